@@ -172,13 +172,13 @@ fn declared(part: &str) -> Option<clap::Command> {
         ("utl", store_utl::Cli::command()),
         ("gateway", store_proxy::gateway_declared()),
         ("grpc-proxy", store_proxy::grpc_proxy_declared()),
-        ("doctor", store_ctl::doctor::declared()),
-        ("upgrade", store_ctl::upgrade::declared()),
+        ("doctor", store_ctl::doctor::clap_command()),
+        ("upgrade", store_ctl::upgrade::clap_command()),
         ("services", store_ctl::overview::ServicesCli::command()),
         ("routes", store_ctl::overview::RoutesCli::command()),
         ("agents", store_ctl::overview::AgentsCli::command()),
         ("status", store_ctl::overview::StatusCli::command()),
-        ("ui", store_ctl::ui::declared()),
+        ("ui", store_ctl::ui::clap_command()),
     ];
     let found = all.into_iter().find(|(name, _)| *name == part)?;
     Some(found.1.name(found.0))

@@ -218,7 +218,7 @@ fn set_error(status: &mut FeedStatus, trouble: &SourceError) {
 fn warn_once(before: &FeedStatus, trouble: &SourceError) {
     if before.error.as_ref() != Some(&trouble.message) {
         tracing::warn!(
-            reason = trouble.reason.word(),
+            reason = trouble.reason.as_str(),
             hint = trouble.hint.as_deref(),
             "{}",
             trouble.message

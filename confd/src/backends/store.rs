@@ -206,7 +206,7 @@ impl Follower {
             let changed = *published != status;
             if changed && published.error != status.error && self.refused.contains(&true) {
                 tracing::warn!(
-                    reason = status.reason.map(Reason::word),
+                    reason = status.reason.map(Reason::as_str),
                     "{}",
                     status.error.as_deref().unwrap_or_default()
                 );

@@ -111,7 +111,7 @@ impl Connection {
             tls,
             globals: globals.clone(),
             current: Mutex::new(current),
-            login: Login::of(globals)?,
+            login: Login::from_globals(globals)?,
         }));
         if let Some(login) = &connection.0.login {
             login.renew(&connection).await?;
@@ -203,17 +203,17 @@ impl Connection {
         loop {
             let current = self.current();
             let mut parts = parts.clone();
-            let shown = login.and_then(|login| login.attach_token(&mut parts.headers));
-            let asked = send(current.channel, build_request(parts, &body));
+            let sent_token = login.and_then(|login| login.attach_token(&mut parts.headers));
+            let call = send(current.channel, build_request(parts, &body));
             // Safe to cancel: the outcome of a write is then reported as unknown.
-            let (meaning, answer) = match timeout_at(deadline, asked).await {
+            let (meaning, response) = match timeout_at(deadline, call).await {
                 Err(_) => return Err(timeout_error(effect, failure.reason)),
-                Ok(Ok(answer)) => match Status::from_header_map(answer.headers()) {
-                    None => return Ok(answer),
-                    Some(status) if status.code() == Code::Ok => return Ok(answer),
+                Ok(Ok(response)) => match Status::from_header_map(response.headers()) {
+                    None => return Ok(response),
+                    Some(status) if status.code() == Code::Ok => return Ok(response),
                     Some(status) => {
                         failure = LastFailure::new(status.message().to_owned());
-                        (FailureKind::from_status(&status), Ok(answer))
+                        (FailureKind::from_status(&status), Ok(response))
                     }
                 },
                 Ok(Err(error)) => {
@@ -229,10 +229,10 @@ impl Connection {
                 meaning => meaning.may_repeat(effect),
             };
             if !should_retry {
-                return give_up(meaning, effect, failure.reason, answer);
+                return final_failure(meaning, effect, failure.reason, response);
             }
             if matches!(meaning, FailureKind::Unauthenticated | FailureKind::AuthOutdated)
-                && let Some(login) = login.filter(|login| login.may_renew() && login.is(&shown))
+                && let Some(login) = login.filter(|login| login.may_renew() && login.is_current(&sent_token))
                 && let Err(failure) = login.renew(&self).await
             {
                 // The user may have been deleted since.
@@ -251,11 +251,11 @@ impl Connection {
 }
 
 /// Builds the result of a failed request that will not be retried.
-fn give_up(
+fn final_failure(
     meaning: FailureKind,
     effect: Effect,
     reason: String,
-    answer: Result<Response<Body>, tonic::transport::Error>,
+    response: Result<Response<Body>, tonic::transport::Error>,
 ) -> Result<Response<Body>, StdError> {
     if meaning == FailureKind::Unknown && effect == Effect::Write {
         let text = reason.clone();
@@ -265,7 +265,7 @@ fn give_up(
             Some(Outcome::Unknown(reason)),
         ));
     }
-    Ok(answer?)
+    Ok(response?)
 }
 
 fn timeout_error(effect: Effect, reason: String) -> StdError {
@@ -345,7 +345,7 @@ async fn connect_any(
 
 impl Outcome {
     /// Extracts the outcome from the status of a failed call, if it has one.
-    pub(crate) fn of(status: &Status) -> Option<&Self> {
+    pub(crate) fn from_status(status: &Status) -> Option<&Self> {
         status.source()?.downcast_ref()
     }
 }

@@ -93,7 +93,7 @@ impl Job<'_> {
             command.process_group(0);
         }
         // Install the handlers before spawning, so that no signal is missed.
-        let mut passed_on = Signals::new();
+        let mut forwarded = Signals::new();
         let mut child = command.spawn().map_err(|cause| match cause.kind() {
             std::io::ErrorKind::NotFound => Failure::error(format!(
                 "exec: {program:?}: executable file not found in $PATH"
@@ -112,7 +112,7 @@ impl Job<'_> {
             // Each is safe to cancel: `wait` can be resumed, and the others hold no state.
             tokio::select! {
                 status = child.wait() => break status,
-                signal = passed_on.next() => {
+                signal = forwarded.next() => {
                     if !is_interactive || !TERMINAL_SIGNALS.contains(&signal) {
                         send(&child, signal, is_interactive);
                     }
@@ -134,7 +134,7 @@ impl Job<'_> {
             status.map_err(|cause| Failure::error(format!("wait for {program:?}: {cause}")))?;
         match exit_error(status) {
             None => Ok(()),
-            Some((line, code)) => Err(Failure::of_command(line, code)),
+            Some((line, code)) => Err(Failure::from_child(line, code)),
         }
     }
 }
@@ -160,9 +160,9 @@ struct Signals(mpsc::UnboundedReceiver<Signal>);
 impl Signals {
     fn new() -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
-        for one in FORWARDED_SIGNALS {
+        for kind in FORWARDED_SIGNALS {
             // Without a handler the signal keeps its default action and terminates this process.
-            let Ok(mut stream) = signal(SignalKind::from_raw(one.as_raw())) else {
+            let Ok(mut stream) = signal(SignalKind::from_raw(kind.as_raw())) else {
                 continue;
             };
             let sender = sender.clone();
@@ -170,7 +170,7 @@ impl Signals {
                 loop {
                     tokio::select! {
                         // Both are safe to cancel: they only wait.
-                        came = stream.recv() => if came.is_none() || sender.send(one).is_err() {
+                        received = stream.recv() => if received.is_none() || sender.send(kind).is_err() {
                             return;
                         },
                         () = sender.closed() => return,
@@ -191,13 +191,13 @@ impl Signals {
 }
 
 /// Signals the child, or its whole process group if it has one.
-fn send(child: &Child, signal: Signal, alone: bool) {
+fn send(child: &Child, signal: Signal, child_only: bool) {
     let id = child.id().and_then(|id| i32::try_from(id).ok());
     let Some(id) = id.and_then(Pid::from_raw) else {
         return;
     };
     // The child may have just exited.
-    let _ = if alone {
+    let _ = if child_only {
         kill_process(id, signal)
     } else {
         kill_process_group(id, signal)

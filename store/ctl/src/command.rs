@@ -153,14 +153,14 @@ pub(crate) async fn with_timeout<T>(
 ) -> Result<T, Failure> {
     // Safe to cancel: nothing waits for a stream that is not open yet.
     match tokio::time::timeout(globals.command_timeout + GRACE, call).await {
-        Ok(answer) => Ok(answer?.into_inner()),
+        Ok(response) => Ok(response?.into_inner()),
         Err(_) => Err(Failure::error(DEADLINE_EXCEEDED)),
     }
 }
 
 /// Commands that current etcdctl lacks. An abbreviation never resolves to one of these if it matches an etcdctl
 /// command.
-pub(crate) fn beyond_etcdctl() -> Vec<&'static str> {
+pub(crate) fn extra_commands() -> Vec<&'static str> {
     let recipes = [
         "service",
         "balance",
@@ -177,14 +177,14 @@ pub(crate) fn beyond_etcdctl() -> Vec<&'static str> {
 }
 
 /// Returns the raw bytes of a key, value or range end argument.
-pub(crate) fn bytes(word: &OsStr) -> Bytes {
-    Bytes::copy_from_slice(word.as_bytes())
+pub(crate) fn bytes(arg: &OsStr) -> Bytes {
+    Bytes::copy_from_slice(arg.as_bytes())
 }
 
 /// Returns a name or number argument as text. Fails if it is not UTF-8.
-pub(crate) fn text(word: &OsString) -> Result<&str, Failure> {
-    word.to_str().ok_or_else(|| {
-        let line = format!("{word:?}: string field contains invalid UTF-8");
+pub(crate) fn text(arg: &OsString) -> Result<&str, Failure> {
+    arg.to_str().ok_or_else(|| {
+        let line = format!("{arg:?}: string field contains invalid UTF-8");
         Failure::bad_arguments(line)
     })
 }
@@ -195,11 +195,11 @@ fn bad_number(text: &str) -> String {
 }
 
 /// Parses a hexadecimal lease ID.
-fn lease_id(text: &str, what: &str) -> Result<i64, Failure> {
+fn lease_id(text: &str, context: &str) -> Result<i64, Failure> {
     i64::from_str_radix(text, 16).map_err(|_| {
         let reason = bad_number(text);
         Failure::bad_arguments(format!(
-            "bad lease ID{what} ({reason}), expecting ID in Hex"
+            "bad lease ID{context} ({reason}), expecting ID in Hex"
         ))
     })
 }

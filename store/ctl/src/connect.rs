@@ -27,11 +27,11 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Connects to the configured endpoints. See [`Connection::open`].
 pub(crate) async fn connect(globals: &Globals) -> Result<Connection, Failure> {
-    to(&globals.endpoints, globals).await
+    to_endpoints(&globals.endpoints, globals).await
 }
 
 /// Like [`connect`], for the given endpoints.
-pub(crate) async fn to(endpoints: &[String], globals: &Globals) -> Result<Connection, Failure> {
+pub(crate) async fn to_endpoints(endpoints: &[String], globals: &Globals) -> Result<Connection, Failure> {
     Connection::open(endpoints, globals).await
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn stream(
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) secure: bool,
-    place: Destination,
+    destination: Destination,
     /// Host and port in URL form.
     authority: String,
     /// tonic's settings: the request authority and the timeouts.
@@ -60,32 +60,32 @@ pub(crate) struct Target {
 impl Target {
     /// Parses `host:port` or an http, https, unix or unixs URL. Without a scheme the flags decide whether to use TLS.
     pub(crate) fn parse(name: &str, globals: &Globals) -> Result<Self, Failure> {
-        let wrong = |why: String| Failure::bad_arguments(format!("endpoint {name:?}: {why}"));
+        let invalid = |reason: String| Failure::bad_arguments(format!("endpoint {name:?}: {reason}"));
         let dial::Target {
             secure,
             destination,
             authority,
-        } = dial::Target::parse(name).map_err(|why| wrong(why.to_string()))?;
+        } = dial::Target::parse(name).map_err(|reason| invalid(reason.to_string()))?;
         let secure = secure.unwrap_or_else(|| {
             let certificates = [&globals.cacert, &globals.cert, &globals.key];
             !globals.insecure_transport || certificates.iter().any(|file| file.is_some())
         });
         // Our connector handles TLS, so tonic always sees plain HTTP.
         let endpoint = Endpoint::from_shared(format!("http://{authority}"))
-            .map_err(|cause| wrong(cause.to_string()))?
+            .map_err(|cause| invalid(cause.to_string()))?
             .connect_timeout(globals.dial_timeout)
             .http2_keep_alive_interval(globals.keepalive_time)
             .keep_alive_timeout(globals.keepalive_timeout);
         Ok(Self {
             secure,
-            place: destination,
+            destination,
             authority: authority.to_owned(),
             endpoint,
         })
     }
 
-    pub(crate) const fn place(&self) -> &Destination {
-        &self.place
+    pub(crate) const fn destination(&self) -> &Destination {
+        &self.destination
     }
 
     pub(crate) fn authority(&self) -> &str {
@@ -102,7 +102,7 @@ impl Target {
         } else {
             None
         };
-        let opened = dial::open_timeout(&self.place, config, globals.dial_timeout).await;
+        let opened = dial::open_timeout(&self.destination, config, globals.dial_timeout).await;
         opened.map_err(|cause| Failure::error(cause.to_string()))
     }
 
@@ -113,15 +113,15 @@ impl Target {
         globals: &Globals,
         tls: Option<Arc<ClientConfig>>,
     ) -> Result<Channel, String> {
-        let place = self.place.clone();
+        let destination = self.destination.clone();
         let config = tls.filter(|_| self.secure);
         let dial_timeout = globals.dial_timeout;
         let (report, mut first_read) = oneshot::channel();
         let mut report = self.secure.then_some(report);
         let connector = tower::service_fn(move |_| {
-            let (place, config, report) = (place.clone(), config.clone(), report.take());
+            let (destination, config, report) = (destination.clone(), config.clone(), report.take());
             async move {
-                let stream = dial::open_timeout(&place, config, dial_timeout).await?;
+                let stream = dial::open_timeout(&destination, config, dial_timeout).await?;
                 Ok::<_, io::Error>(TokioIo::new(FirstRead { stream, report }))
             }
         });

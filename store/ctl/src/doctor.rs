@@ -33,9 +33,9 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// Exit status for warnings without errors.
-const WARNED: u8 = 1;
+const EXIT_WARNING: u8 = 1;
 /// Exit status if a check failed.
-const WRONG: u8 = 3;
+const EXIT_ERROR: u8 = 3;
 
 /// Docker's default socket.
 const ENGINE: &str = "unix:///var/run/docker.sock";
@@ -112,7 +112,7 @@ struct Args {
 
 /// Returns the clap definition of the command.
 #[must_use]
-pub fn declared() -> clap::Command {
+pub fn clap_command() -> clap::Command {
     Args::command()
 }
 
@@ -123,12 +123,12 @@ pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
         Err(error) => {
             // clap reports `--help` as an error too, and picks the right stream and exit status.
             let _ = error.print();
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(WRONG));
+            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(EXIT_ERROR));
         }
     };
     let found = match resolve_endpoints(&mut args.globals).await {
         Ok(()) => check(&args).await,
-        Err(failure) => vec![Finding::wrong("store", failure.one_line(), "")],
+        Err(failure) => vec![Finding::error("store", failure.one_line(), "")],
     };
     print_findings(&found, args.json)
 }
@@ -139,13 +139,13 @@ pub(crate) fn print_findings(found: &[Finding], as_json: bool) -> ExitCode {
         let list: Vec<_> = found.iter().map(Finding::to_json).collect();
         println!("{}", serde_json::Value::from(list));
     } else {
-        for one in found {
-            print!("{one}");
+        for finding in found {
+            print!("{finding}");
         }
     }
-    match found.iter().map(|one| one.state).max() {
-        Some(Severity::Wrong) => ExitCode::from(WRONG),
-        Some(Severity::Warning) => ExitCode::from(WARNED),
+    match found.iter().map(|finding| finding.state).max() {
+        Some(Severity::Error) => ExitCode::from(EXIT_ERROR),
+        Some(Severity::Warning) => ExitCode::from(EXIT_WARNING),
         _ => ExitCode::SUCCESS,
     }
 }
@@ -159,7 +159,7 @@ pub(crate) async fn resolve_endpoints(globals: &mut Globals) -> Result<(), Failu
 
 async fn check(args: &Args) -> Vec<Finding> {
     let globals = &args.globals;
-    let mut found = this_machine(args).await;
+    let mut found = check_host(args).await;
     let listed = match members_or_finding(globals).await {
         Ok(listed) => listed,
         Err(finding) => {
@@ -167,32 +167,32 @@ async fn check(args: &Args) -> Vec<Finding> {
             return found;
         }
     };
-    let all = examine_all(listed.clone(), globals).await;
+    let all = probe_members(listed.clone(), globals).await;
     found.extend(members::evaluate(&all));
-    for one in &all {
-        let date = one
+    for probe in &all {
+        let date = probe
             .metrics
             .as_ref()
             .and_then(|page| Some((page.date?, page)));
         if let Some((date, page)) = date {
-            let ahead = clock::ahead(date, page.asked, page.answered);
-            found.push(clock::evaluate_skew(&one.endpoint, ahead));
+            let ahead = clock::skew_seconds(date, page.sent_at, page.received_at);
+            found.push(clock::evaluate_skew(&probe.endpoint, ahead));
         }
     }
-    found.extend(addresses::advertised(&listed));
+    found.extend(addresses::check_advertised(&listed));
     found.extend(addresses::peers(&listed, globals).await);
     let urls = listed
         .iter()
         .flat_map(|member| member.client_ur_ls.iter().chain(&member.peer_ur_ls));
     for url in urls.filter(|url| url.starts_with("https:") || url.starts_with("unixs:")) {
-        found.push(certificates::shown_at(url, globals).await);
+        found.push(certificates::check_url(url, globals).await);
     }
     found.extend(largest(args).await);
     found
 }
 
 /// Runs the checks that need no running store.
-async fn this_machine(args: &Args) -> Vec<Finding> {
+async fn check_host(args: &Args) -> Vec<Finding> {
     let mut found = Vec::new();
     let folder = args.data_dir.clone();
     // Run sequentially: the disk test stalls processes and would distort the clock check.
@@ -207,9 +207,9 @@ async fn this_machine(args: &Args) -> Vec<Finding> {
     found.push(engine::check(&args.docker_host, args.docker_host != ENGINE).await);
     let listen = args.listen_client_urls.iter().chain(&args.listen_peer_urls);
     let listen = listen.filter(|url| !url.is_empty());
-    found.extend(listen.map(|url| addresses::listenable(url)));
+    found.extend(listen.map(|url| addresses::check_bindable(url)));
     let globals = &args.globals;
-    let files = certificates::given([
+    let files = certificates::configured_paths([
         ("of the store", args.cert_file.as_ref()),
         ("authorities of the store", args.trusted_ca_file.as_ref()),
         ("of the store for peers", args.peer_cert_file.as_ref()),
@@ -223,23 +223,23 @@ async fn this_machine(args: &Args) -> Vec<Finding> {
     found.extend(
         files
             .into_iter()
-            .map(|(kind, path)| certificates::of_file(kind, path)),
+            .map(|(kind, path)| certificates::check_file(kind, path)),
     );
     found
 }
 
 /// Queries every member. Fails if the member list is unavailable.
-pub(crate) async fn examined(globals: &Globals) -> Result<Vec<MemberProbe>, Finding> {
-    Ok(examine_all(members_or_finding(globals).await?, globals).await)
+pub(crate) async fn probe_cluster(globals: &Globals) -> Result<Vec<MemberProbe>, Finding> {
+    Ok(probe_members(members_or_finding(globals).await?, globals).await)
 }
 
-async fn examine_all(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProbe> {
-    let mut asking = JoinSet::new();
+async fn probe_members(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProbe> {
+    let mut tasks = JoinSet::new();
     for member in listed {
-        asking.spawn(members::examine(member, globals.clone()));
+        tasks.spawn(members::probe(member, globals.clone()));
     }
-    let mut all: Vec<MemberProbe> = asking.join_all().await;
-    all.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut all: Vec<MemberProbe> = tasks.join_all().await;
+    all.sort_by(|probe, other| probe.name.cmp(&other.name));
     all
 }
 
@@ -249,7 +249,7 @@ async fn members_or_finding(globals: &Globals) -> Result<Vec<Member>, Finding> {
         let advice = clock_hint(&detail).unwrap_or(
             "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication",
         );
-        Finding::wrong("store", detail, advice)
+        Finding::error("store", detail, advice)
     })
 }
 
@@ -285,11 +285,11 @@ async fn largest(args: &Args) -> Vec<Finding> {
         of = format!("{of} (of {count} keys in total; raise --keys-max to read more)");
     }
     if by_bytes.is_empty() {
-        return vec![Finding::fine("prefixes", of)];
+        return vec![Finding::ok("prefixes", of)];
     }
     vec![
-        Finding::fine("prefixes", format!("{of}; by bytes: {by_bytes}")),
-        Finding::fine("prefixes", format!("by versions: {by_versions}")),
+        Finding::ok("prefixes", format!("{of}; by bytes: {by_bytes}")),
+        Finding::ok("prefixes", format!("by versions: {by_versions}")),
     ]
 }
 
@@ -336,6 +336,6 @@ async fn read(args: &Args) -> Result<(Prefixes, u64), Failure> {
 mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
-        super::declared().debug_assert();
+        super::clap_command().debug_assert();
     }
 }

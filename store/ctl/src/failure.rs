@@ -14,7 +14,7 @@ use crate::channel::Outcome;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    line: Option<String>,
+    message: Option<String>,
     hint: Option<String>,
     status: u8,
     /// Whether a retry may succeed.
@@ -26,7 +26,7 @@ pub(crate) struct Failure {
 impl Failure {
     fn new(line: impl Into<String>, exit: Exit) -> Self {
         Self {
-            line: Some(line.into()),
+            message: Some(line.into()),
             hint: None,
             status: exit.status(),
             is_transient: false,
@@ -41,7 +41,7 @@ impl Failure {
     /// A failure whose messages have already been printed.
     pub(crate) fn already_reported() -> Self {
         Self {
-            line: None,
+            message: None,
             hint: None,
             status: Exit::Error.status(),
             is_transient: false,
@@ -99,7 +99,7 @@ impl Failure {
     }
 
     /// The failure of a child process, with the child's exit status.
-    pub(crate) fn of_command(line: impl Into<String>, status: u8) -> Self {
+    pub(crate) fn from_child(line: impl Into<String>, status: u8) -> Self {
         Self {
             status,
             ..Self::error(line)
@@ -107,8 +107,8 @@ impl Failure {
     }
 
     /// Wraps the message as `what (message)`.
-    pub(crate) fn context(mut self, what: &str) -> Self {
-        self.line = self.line.map(|line| format!("{what} ({line})"));
+    pub(crate) fn context(mut self, operation: &str) -> Self {
+        self.message = self.message.map(|line| format!("{operation} ({line})"));
         self
     }
 
@@ -132,7 +132,7 @@ impl Failure {
 
     /// Prints the failure and returns its exit status.
     pub(crate) fn report(&self) -> ExitCode {
-        if let Some(line) = &self.line {
+        if let Some(line) = &self.message {
             eprintln!("Error: {line}");
         }
         if let Some(hint) = &self.hint {
@@ -158,7 +158,7 @@ fn tls_advice(reason: &str) -> Option<&'static str> {
 impl From<store_utl::Failure> for Failure {
     fn from(failure: store_utl::Failure) -> Self {
         Self {
-            line: Some(failure.message),
+            message: Some(failure.message),
             hint: failure.hint,
             status: failure.exit.status(),
             is_transient: false,
@@ -172,13 +172,13 @@ impl From<Status> for Failure {
         let mut failure = Self::error(status.message());
         failure.cause = EtcdError::of(status.message());
         failure.is_transient = FailureKind::from_status(&status).may_resume();
-        match Outcome::of(&status) {
+        match Outcome::from_status(&status) {
             Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
             Some(Outcome::Unknown(reason)) => {
-                let look = "the request may or may not have been applied: check before retrying";
+                let unknown_outcome = "the request may or may not have been applied: check before retrying";
                 return failure.hint(match reason == status.message() {
-                    true => look.to_owned(),
-                    false => format!("{reason}: {look}"),
+                    true => unknown_outcome.to_owned(),
+                    false => format!("{reason}: {unknown_outcome}"),
                 });
             }
             None => {}
@@ -199,6 +199,6 @@ impl From<Status> for Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.line.as_deref().unwrap_or_default())
+        formatter.write_str(self.message.as_deref().unwrap_or_default())
     }
 }

@@ -151,11 +151,11 @@ impl Globals {
 
     /// Rejects a request larger than `--max-request-bytes`.
     pub(crate) fn check_request_size(&self, request: &impl prost::Message) -> Result<(), Failure> {
-        let (bytes, most) = (request.encoded_len(), self.max_request_bytes);
-        if most == 0 || bytes <= most {
+        let (bytes, max) = (request.encoded_len(), self.max_request_bytes);
+        if max == 0 || bytes <= max {
             return Ok(());
         }
-        let line = format!("trying to send message larger than max ({bytes} vs. {most})");
+        let line = format!("trying to send message larger than max ({bytes} vs. {max})");
         Err(Failure::error(line).hint("raise --max-request-bytes, or send less data per request"))
     }
 
@@ -167,7 +167,7 @@ impl Globals {
     }
 
     /// Configures SRV discovery. `insecure` allows endpoints without TLS.
-    pub(crate) fn discovering(
+    pub(crate) fn with_discovery(
         mut self,
         domain: Option<String>,
         service: Option<String>,
@@ -194,7 +194,7 @@ impl Globals {
     /// Prompts for a missing password if stdin is a terminal.
     pub(crate) fn ask_password(&mut self) -> Result<(), Failure> {
         if self.credentials().is_err() && prompt::is_interactive() {
-            self.password = Some(prompt::hidden("Password: ")?);
+            self.password = Some(prompt::read_hidden("Password: ")?);
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl Globals {
             .await
             .map_err(|error| Failure::error(diagnostics::chain(&error)).hint(error.hint()))?;
         if !self.insecure_discovery {
-            found.retain(|one| one.secure);
+            found.retain(|endpoint| endpoint.secure);
         }
         if found.is_empty() {
             let line = format!(
@@ -240,9 +240,9 @@ impl Globals {
 
 /// Prints the global flags, like `etcdctl options`.
 pub(crate) fn show_options() {
-    let shown = Globals::augment_args(clap::Command::new("etcdctl").disable_help_flag(true))
+    let command = Globals::augment_args(clap::Command::new("etcdctl").disable_help_flag(true))
         .help_template("The following options can be passed to any command:\n\n{options}\n");
-    print!("{}", shown.clone().render_help());
+    print!("{}", command.clone().render_help());
 }
 
 /// Allows spaces in a list such as `a:1, b:1`.

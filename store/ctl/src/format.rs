@@ -120,23 +120,23 @@ impl Printer {
     }
 
     /// Fails if the format does not support this result or stdout cannot be written.
-    pub(crate) fn print(&self, answer: &CommandOutput) -> Result<(), Failure> {
+    pub(crate) fn print(&self, response: &CommandOutput) -> Result<(), Failure> {
         let unsupported =
             |name| Failure::bad_feature(format!("{name} not supported as output format"));
         let bytes = match self.format {
-            Format::Simple => simple::render(answer, self.hex),
-            Format::Fields => fields::render(answer, self.hex)
+            Format::Simple => simple::render(response, self.hex),
+            Format::Fields => fields::render(response, self.hex)
                 .ok_or_else(|| unsupported("fields"))?
                 .into_bytes(),
-            Format::Json => json::render(answer, self.hex).into_bytes(),
-            Format::Protobuf => protobuf::render(answer).ok_or_else(|| unsupported("protobuf"))?,
-            Format::Table => table::render(answer)
+            Format::Json => json::render(response, self.hex).into_bytes(),
+            Format::Protobuf => protobuf::render(response).ok_or_else(|| unsupported("protobuf"))?,
+            Format::Table => table::render(response)
                 .ok_or_else(|| unsupported("table"))?
                 .into_bytes(),
         };
-        if let (Format::Simple, CommandOutput::Health(all)) = (self.format, answer) {
-            let ill = all.iter().filter(|health| health.error.is_some());
-            ill.for_each(|health| eprintln!("{}", simple::health_text(health)));
+        if let (Format::Simple, CommandOutput::Health(all)) = (self.format, response) {
+            let unhealthy = all.iter().filter(|health| health.error.is_some());
+            unhealthy.for_each(|health| eprintln!("{}", simple::health_text(health)));
         }
         let mut out = std::io::stdout().lock();
         out.write_all(&bytes)

@@ -32,7 +32,7 @@ use clap::Parser;
 pub use crate::cmdline::without_empty_variables;
 pub use crate::command::Command;
 pub use crate::flags::Globals;
-pub use crate::v2::declared as declared_v2;
+pub use crate::v2::clap_command as declared_v2;
 
 use crate::failure::Failure;
 

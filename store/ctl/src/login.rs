@@ -37,7 +37,7 @@ impl std::fmt::Debug for Login {
 
 impl Login {
     /// Reads the credentials from the flags. Fails if the password is missing or the token is not a valid header value.
-    pub(crate) fn of(globals: &Globals) -> Result<Option<Self>, Failure> {
+    pub(crate) fn from_globals(globals: &Globals) -> Result<Option<Self>, Failure> {
         if let Some(token) = &globals.auth_jwt_token {
             let token = HeaderValue::try_from(token).map_err(|_| {
                 Failure::bad_arguments("--auth-jwt-token contains invalid characters")
@@ -66,7 +66,7 @@ impl Login {
     }
 
     /// Returns false if the token has been renewed since `token` was sent.
-    pub(crate) fn is(&self, token: &Option<HeaderValue>) -> bool {
+    pub(crate) fn is_current(&self, token: &Option<HeaderValue>) -> bool {
         *self.token() == *token
     }
 
@@ -80,11 +80,11 @@ impl Login {
             return Ok(());
         };
         let request = AuthenticateRequest { name, password };
-        let answer = AuthClient::new(connection.clone())
+        let response = AuthClient::new(connection.clone())
             .authenticate(request)
             .await;
-        let token = match answer {
-            Ok(answer) => Some(answer.into_inner().token),
+        let token = match response {
+            Ok(response) => Some(response.into_inner().token),
             Err(status) if EtcdError::AuthNotEnabled.matches(status.message()) => None,
             Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
                 return Err(Failure::bad_connection(DEADLINE_EXCEEDED)

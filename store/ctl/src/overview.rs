@@ -66,7 +66,7 @@ pub struct ServicesCli {
     #[arg(long, value_name = "LAYOUTS", value_delimiter = ',', default_values = ["native", "registrator"])]
     layout: Vec<String>,
     #[command(flatten)]
-    shown: OutputArgs,
+    output: OutputArgs,
 }
 
 /// The command line of `muster routes`.
@@ -88,7 +88,7 @@ pub struct RoutesCli {
     #[arg(long, value_name = "PATH", default_value = "/services")]
     prefix: String,
     #[command(flatten)]
-    shown: OutputArgs,
+    output: OutputArgs,
 }
 
 /// The command line of `muster agents`.
@@ -107,7 +107,7 @@ pub struct AgentsCli {
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
-    shown: OutputArgs,
+    output: OutputArgs,
 }
 
 /// The command line of `muster status`.
@@ -124,40 +124,40 @@ pub struct AgentsCli {
 )]
 pub struct StatusCli {
     #[command(flatten)]
-    shown: OutputArgs,
+    output: OutputArgs,
 }
 
 /// Runs `muster services`. The arguments exclude the program name.
 pub async fn services(args: Vec<std::ffi::OsString>) -> ExitCode {
-    let cli = match parsed::<ServicesCli>(args) {
+    let cli = match parse::<ServicesCli>(args) {
         Ok(cli) => cli,
         Err(status) => return status,
     };
     let layouts = cli.layout.iter();
     let layouts = layouts.map(|text| Layout::parse(text, &cli.prefix));
     let layouts = layouts.collect::<Result<Vec<_>, _>>();
-    let shown = match layouts {
+    let result = match layouts {
         Ok(layouts) => {
             let view = Services {
                 layouts,
                 names: cli.names,
             };
-            keys(&view, cli.shown).await
+            keys(&view, cli.output).await
         }
-        Err(why) => Err(Failure::bad_arguments(format!("--layout: {why}"))),
+        Err(reason) => Err(Failure::bad_arguments(format!("--layout: {reason}"))),
     };
-    ended(shown)
+    exit_code(result)
 }
 
 /// Runs `muster routes`.
 pub async fn routes(args: Vec<std::ffi::OsString>) -> ExitCode {
-    match parsed::<RoutesCli>(args) {
+    match parse::<RoutesCli>(args) {
         Ok(cli) => {
             let view = Routes {
                 prefix: cli.prefix,
                 texts: cli.texts,
             };
-            ended(keys(&view, cli.shown).await)
+            exit_code(keys(&view, cli.output).await)
         }
         Err(status) => status,
     }
@@ -165,16 +165,16 @@ pub async fn routes(args: Vec<std::ffi::OsString>) -> ExitCode {
 
 /// Runs `muster agents`.
 pub async fn agents(args: Vec<std::ffi::OsString>) -> ExitCode {
-    match parsed::<AgentsCli>(args) {
-        Ok(cli) => ended(keys(&Agents { nodes: cli.nodes }, cli.shown).await),
+    match parse::<AgentsCli>(args) {
+        Ok(cli) => exit_code(keys(&Agents { nodes: cli.nodes }, cli.output).await),
         Err(status) => status,
     }
 }
 
 /// Runs `muster status`.
 pub async fn status(args: Vec<std::ffi::OsString>) -> ExitCode {
-    match parsed::<StatusCli>(args) {
-        Ok(cli) => match store(cli.shown).await {
+    match parse::<StatusCli>(args) {
+        Ok(cli) => match store(cli.output).await {
             Ok(true) => ExitCode::SUCCESS,
             Ok(false) => Failure::already_reported().report(),
             Err(failure) => failure.report(),
@@ -183,7 +183,7 @@ pub async fn status(args: Vec<std::ffi::OsString>) -> ExitCode {
     }
 }
 
-fn parsed<P: Parser>(args: Vec<std::ffi::OsString>) -> Result<P, ExitCode> {
+fn parse<P: Parser>(args: Vec<std::ffi::OsString>) -> Result<P, ExitCode> {
     cmdline::read::<P>(args).map_err(|error| {
         // clap reports `--help` as an error too, and picks the right stream and exit status.
         let _ = error.print();
@@ -191,8 +191,8 @@ fn parsed<P: Parser>(args: Vec<std::ffi::OsString>) -> Result<P, ExitCode> {
     })
 }
 
-fn ended(shown: Result<(), Failure>) -> ExitCode {
-    match shown {
+fn exit_code(result: Result<(), Failure>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
@@ -209,8 +209,8 @@ impl OutputArgs {
     }
 }
 
-async fn keys<V: View>(view: &V, shown: OutputArgs) -> Result<(), Failure> {
-    let (globals, screen, watch) = shown.ready().await?;
+async fn keys<V: View>(view: &V, output: OutputArgs) -> Result<(), Failure> {
+    let (globals, screen, watch) = output.ready().await?;
     if watch {
         follow::live(view, &globals, screen).await
     } else {
@@ -219,8 +219,8 @@ async fn keys<V: View>(view: &V, shown: OutputArgs) -> Result<(), Failure> {
 }
 
 /// Prints the cluster status and returns whether the cluster is healthy.
-async fn store(shown: OutputArgs) -> Result<bool, Failure> {
-    let (globals, screen, watch) = shown.ready().await?;
+async fn store(output: OutputArgs) -> Result<bool, Failure> {
+    let (globals, screen, watch) = output.ready().await?;
     let cluster_status = survey::cluster_status(&globals).await?;
     if !watch {
         match screen.is_json() {
@@ -230,25 +230,25 @@ async fn store(shown: OutputArgs) -> Result<bool, Failure> {
         return Ok(cluster_status.is_healthy());
     }
     let mut facts = std::collections::BTreeMap::new();
-    let mut asked = Ok(cluster_status);
+    let mut polled = Ok(cluster_status);
     loop {
-        let now = match &asked {
+        let now = match &polled {
             Ok(cluster_status) => cluster_status.facts(),
             Err(failure) => [("store".to_owned(), Failure::one_line(failure))].into(),
         };
         if screen.is_live() {
-            screen.page(|style| match &asked {
+            screen.page(|style| match &polled {
                 Ok(cluster_status) => cluster_status.page(style),
                 Err(failure) => format!("{}\n", failure.one_line()),
             })?;
         } else {
-            for (what, was, is) in status::changed_facts(&facts, &now) {
+            for (field, old, new) in status::changed_facts(&facts, &now) {
                 let line = match screen.is_json() {
-                    true => json!({ "what": what, "was": was, "is": is }).to_string(),
+                    true => json!({ "what": field, "was": old, "is": new }).to_string(),
                     false => format!(
-                        "{what}: {} -> {}",
-                        was.as_deref().unwrap_or("-"),
-                        is.as_deref().unwrap_or("-")
+                        "{field}: {} -> {}",
+                        old.as_deref().unwrap_or("-"),
+                        new.as_deref().unwrap_or("-")
                     ),
                 };
                 write(&format!("{line}\n"))?;
@@ -256,7 +256,7 @@ async fn store(shown: OutputArgs) -> Result<bool, Failure> {
         }
         facts = now;
         tokio::time::sleep(POLL_INTERVAL).await;
-        asked = survey::cluster_status(&globals).await;
+        polled = survey::cluster_status(&globals).await;
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) fn is_interactive() -> bool {
 }
 
 /// Reads a line from stdin, without the line ending.
-pub(crate) fn line() -> Result<String, Failure> {
+pub(crate) fn read_line() -> Result<String, Failure> {
     let mut line = String::new();
     std::io::stdin()
         .lock()
@@ -22,8 +22,8 @@ pub(crate) fn line() -> Result<String, Failure> {
 }
 
 /// Prints a prompt and reads a line with echo disabled.
-pub(crate) fn hidden(question: &str) -> Result<String, Failure> {
-    print!("{question}");
+pub(crate) fn read_hidden(prompt: &str) -> Result<String, Failure> {
+    print!("{prompt}");
     // Read the input even if the prompt cannot be shown.
     let _ = std::io::stdout().flush();
     let stdin = std::io::stdin();
@@ -34,7 +34,7 @@ pub(crate) fn hidden(question: &str) -> Result<String, Failure> {
         // If this fails, the input is echoed.
         let _ = tcsetattr(&stdin, OptionalActions::Flush, &silent);
     }
-    let typed = line();
+    let typed = read_line();
     if let Some(before) = &before {
         let _ = tcsetattr(&stdin, OptionalActions::Now, before);
         println!();
@@ -44,8 +44,8 @@ pub(crate) fn hidden(question: &str) -> Result<String, Failure> {
 
 /// Prompts twice for a new password. Fails if the two differ.
 pub(crate) fn new_password(user: &str) -> Result<String, Failure> {
-    let first = hidden(&format!("Password of {user}: "))?;
-    let second = hidden(&format!("Type password of {user} again for confirmation: "))?;
+    let first = read_hidden(&format!("Password of {user}: "))?;
+    let second = read_hidden(&format!("Type password of {user} again for confirmation: "))?;
     if first == second {
         Ok(first)
     } else {

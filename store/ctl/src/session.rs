@@ -18,7 +18,7 @@ pub(crate) struct Session {
     link: Link,
     lease: i64,
     /// The renewal task. It finishes only when the lease is lost.
-    keeper: JoinHandle<()>,
+    keep_alive_task: JoinHandle<()>,
 }
 
 impl Session {
@@ -29,7 +29,7 @@ impl Session {
         ttl_seconds: i64,
         grace: Duration,
     ) -> Result<Self, Failure> {
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let request = LeaseGrantRequest {
             ttl: ttl_seconds,
             id: 0,
@@ -41,7 +41,7 @@ impl Session {
         let lease = granting.await?;
         let ttl = Duration::from_secs(lease.ttl.unsigned_abs());
         Ok(Self {
-            keeper: tokio::spawn(keep(link.clone(), lease.id, asked, ttl, grace.min(ttl / 2))),
+            keep_alive_task: tokio::spawn(keep_alive(link.clone(), lease.id, sent_at, ttl, grace.min(ttl / 2))),
             link: link.clone(),
             lease: lease.id,
         })
@@ -54,19 +54,19 @@ impl Session {
     /// Waits until the lease is lost or about to expire. Safe to cancel.
     pub(crate) async fn lost(&mut self) {
         // A finished task must not be awaited again.
-        if !self.keeper.is_finished() {
+        if !self.keep_alive_task.is_finished() {
             // A panic of the task also means that the lease is lost.
-            let _ = (&mut self.keeper).await;
+            let _ = (&mut self.keep_alive_task).await;
         }
     }
 
     /// Revokes the lease, which deletes its keys. Does nothing if the lease was lost.
     pub(crate) async fn close(self) {
-        if self.keeper.is_finished() {
+        if self.keep_alive_task.is_finished() {
             // The lease has expired, or will before the store is reachable again.
             return;
         }
-        self.keeper.abort();
+        self.keep_alive_task.abort();
         let (connection, _) = self.link.connection();
         let request = LeaseRevokeRequest { id: self.lease };
         // If this fails, the lease expires after its TTL.
@@ -79,7 +79,7 @@ impl Session {
 ///
 /// We count the TTL from sending a renewal and the store counts it from receiving it. Our deadline is therefore the
 /// earlier one, provided that both clocks run at the same rate.
-async fn keep(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Duration) {
+async fn keep_alive(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Duration) {
     let mut renewed = granted;
     let mut backoff = backoff();
     loop {
@@ -87,25 +87,25 @@ async fn keep(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Durat
         sleep(((ttl - grace) / 2).min(ttl / 3)).await;
         loop {
             let (connection, number) = link.connection();
-            let (asked, end) = (Instant::now(), renewed + ttl - grace);
+            let (sent_at, end) = (Instant::now(), renewed + ttl - grace);
             // A member without a leader may never respond, so leave time to try another.
-            let limit = end.min(asked + ttl / 3);
+            let limit = end.min(sent_at + ttl / 3);
             // Safe to cancel: a renewal that was sent does no harm.
             match timeout_at(limit, renew(connection, id)).await {
                 Ok(Ok(0)) => return,
                 Ok(Ok(_)) => {
-                    renewed = asked;
+                    renewed = sent_at;
                     backoff.reset();
                     break;
                 }
                 Ok(Err(_)) | Err(_) if Instant::now() >= end => return,
                 Ok(Err(_)) | Err(_) => {}
             }
-            let again = async {
+            let retry = async {
                 sleep(backoff.delay()).await;
                 link.replace(number).await;
             };
-            if timeout_at(end, again).await.is_err() {
+            if timeout_at(end, retry).await.is_err() {
                 return;
             }
         }
@@ -116,9 +116,9 @@ async fn keep(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Durat
 async fn renew(connection: Connection, id: i64) -> Result<i64, Status> {
     let request = tokio_stream::once(LeaseKeepAliveRequest { id });
     let mut client = LeaseClient::new(connection);
-    let mut answers = client.lease_keep_alive(request).await?.into_inner();
-    let answer = answers.message().await?;
-    answer
-        .map(|answer| answer.ttl)
+    let mut responses = client.lease_keep_alive(request).await?.into_inner();
+    let response = responses.message().await?;
+    response
+        .map(|response| response.ttl)
         .ok_or_else(|| Status::unavailable("the stream ended without a response"))
 }

@@ -54,7 +54,7 @@ struct Args {
 
 /// Returns the clap definition of the command.
 #[must_use]
-pub fn declared() -> clap::Command {
+pub fn clap_command() -> clap::Command {
     Args::command()
 }
 
@@ -92,13 +92,13 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
         };
         let page = Arc::clone(&page);
         tokio::spawn(async move {
-            let answer = service_fn(|request| async {
-                Ok::<_, Infallible>(answer(&page.0, &page.1, request).await)
+            let response = service_fn(|request| async {
+                Ok::<_, Infallible>(handle(&page.0, &page.1, request).await)
             });
             // A dropped browser connection is not an error.
             let _ = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
-                .serve_connection(TokioIo::new(socket), answer)
+                .serve_connection(TokioIo::new(socket), response)
                 .await;
         });
     }
@@ -124,8 +124,8 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
 
 type PageResponse = Response<Either<Full<Bytes>, Incoming>>;
 
-async fn answer(gate: &Gate, members: &Members, request: Request<Incoming>) -> PageResponse {
-    let cookie = match gate.admits(&request) {
+async fn handle(gate: &Gate, members: &Members, request: Request<Incoming>) -> PageResponse {
+    let cookie = match gate.authorize(&request) {
         Ok(cookie) => cookie,
         Err(refused) => return text_response(StatusCode::FORBIDDEN, refused.message()),
     };
@@ -141,9 +141,9 @@ async fn answer(gate: &Gate, members: &Members, request: Request<Incoming>) -> P
         }
         return response.map(|body| Either::Left(Full::new(body)));
     }
-    match members.ask(request).await {
+    match members.forward(request).await {
         Ok(response) => response.map(Either::Right),
-        Err((status, why)) => text_response(status, &why),
+        Err((status, reason)) => text_response(status, &reason),
     }
 }
 
@@ -159,6 +159,6 @@ fn text_response(status: StatusCode, line: &str) -> PageResponse {
 mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
-        super::declared().debug_assert();
+        super::clap_command().debug_assert();
     }
 }

@@ -12,7 +12,7 @@ use crate::doctor::{self, page};
 use crate::flags::Globals;
 
 /// This program's version, the default target.
-const OWN: &str = env!("CARGO_PKG_VERSION");
+const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The command line of `muster upgrade`.
 #[derive(Debug, Parser)]
@@ -34,7 +34,7 @@ struct Args {
     #[arg(long, required = true)]
     check: bool,
     /// Target version
-    #[arg(long, value_name = "VERSION", default_value = OWN, value_parser = version)]
+    #[arg(long, value_name = "VERSION", default_value = OWN_VERSION, value_parser = version)]
     to: Version,
     /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
     #[arg(long)]
@@ -43,7 +43,7 @@ struct Args {
 
 /// Returns the clap definition of the command.
 #[must_use]
-pub fn declared() -> clap::Command {
+pub fn clap_command() -> clap::Command {
     Args::command()
 }
 
@@ -54,8 +54,8 @@ pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
         Err(error) => error.exit(),
     };
     let examined = match doctor::resolve_endpoints(&mut args.globals).await {
-        Ok(()) => doctor::examined(&args.globals).await,
-        Err(failure) => Err(Finding::wrong("store", failure.one_line(), "")),
+        Ok(()) => doctor::probe_cluster(&args.globals).await,
+        Err(failure) => Err(Finding::error("store", failure.one_line(), "")),
     };
     let found = match examined {
         Ok(all) => evaluate(&all, args.to),
@@ -70,7 +70,7 @@ struct Version(u64, u64, u64);
 
 impl Version {
     /// Whether members with these two versions can run in one cluster.
-    fn is_near(self, other: Self) -> bool {
+    fn is_compatible(self, other: Self) -> bool {
         self.0 == other.0 && self.1.abs_diff(other.1) <= 1
     }
 }
@@ -92,9 +92,9 @@ fn version(text: &str) -> Result<Version, String> {
 }
 
 /// Reads a member's muster version from its metrics.
-fn of_member(one: &MemberProbe) -> Option<Version> {
+fn member_version(member: &MemberProbe) -> Option<Version> {
     version(page::label(
-        &one.metrics.as_ref()?.text,
+        &member.metrics.as_ref()?.text,
         "muster_build_info",
         "version",
     )?)
@@ -106,14 +106,14 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
     found.push(quorum_margin(all));
     found.extend(
         all.iter()
-            .filter(|one| one.status.is_ok())
-            .map(|one| evaluate_member(one, to)),
+            .filter(|member| member.status.is_ok())
+            .map(|member| evaluate_member(member, to)),
     );
-    let known: std::collections::BTreeSet<Version> = all.iter().filter_map(of_member).collect();
-    if known.len() > 1 {
-        let list: Vec<String> = known.iter().map(Version::to_string).collect();
-        found.push(match known.contains(&to) {
-            true => Finding::fine(
+    let versions: std::collections::BTreeSet<Version> = all.iter().filter_map(member_version).collect();
+    if versions.len() > 1 {
+        let list: Vec<String> = versions.iter().map(Version::to_string).collect();
+        found.push(match versions.contains(&to) {
+            true => Finding::ok(
                 "upgrade",
                 format!("under way: {} run side by side", list.join(", ")),
             ),
@@ -130,33 +130,33 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
 /// Checks that the cluster keeps its quorum while one member is down.
 fn quorum_margin(all: &[MemberProbe]) -> Finding {
     const CHECK: &str = "majority";
-    let voters: Vec<&MemberProbe> = all.iter().filter(|one| !one.learner).collect();
-    let well = voters.iter().filter(|one| one.status.is_ok()).count();
+    let voters: Vec<&MemberProbe> = all.iter().filter(|member| !member.learner).collect();
+    let healthy = voters.iter().filter(|member| member.status.is_ok()).count();
     let needed = voters.len() / 2 + 1;
     let detail = format!(
-        "{well} of {} voters answer, {needed} are needed",
+        "{healthy} of {} voters answer, {needed} are needed",
         voters.len()
     );
-    if well > needed {
-        Finding::fine(CHECK, format!("{detail}: one can be stopped"))
+    if healthy > needed {
+        Finding::ok(CHECK, format!("{detail}: one can be stopped"))
     } else if voters.len() < 3 {
         let advice = "with fewer than three voters the cluster is unavailable while one restarts: plan for a few \
                       seconds of downtime, or add members";
         Finding::warning(CHECK, detail, advice)
     } else {
         let advice = "restore the missing member first";
-        Finding::wrong(CHECK, format!("{detail}: none can be stopped"), advice)
+        Finding::error(CHECK, format!("{detail}: none can be stopped"), advice)
     }
 }
 
-fn evaluate_member(one: &MemberProbe, to: Version) -> Finding {
+fn evaluate_member(member: &MemberProbe, to: Version) -> Finding {
     const CHECK: &str = "version";
-    let Some(has) = of_member(one) else {
+    let Some(has) = member_version(member) else {
         let detail = format!(
             "{} at {} does not report a muster version",
-            one.name, one.endpoint
+            member.name, member.endpoint
         );
-        let advice = match one.metrics {
+        let advice = match member.metrics {
             None => {
                 "its /metrics has to be readable from here (--listen-metrics-urls may have moved it)"
             }
@@ -165,18 +165,18 @@ fn evaluate_member(one: &MemberProbe, to: Version) -> Finding {
                  `muster ctl make-mirror`"
             }
         };
-        return Finding::wrong(CHECK, detail, advice);
+        return Finding::error(CHECK, detail, advice);
     };
-    let detail = format!("{} at {}: {has} to {to}", one.name, one.endpoint);
-    if !has.is_near(to) {
+    let detail = format!("{} at {}: {has} to {to}", member.name, member.endpoint);
+    if !has.is_compatible(to) {
         let advice = "go through the intermediate versions, one minor version at a time";
-        Finding::wrong(CHECK, detail, advice)
+        Finding::error(CHECK, detail, advice)
     } else if (has.0, has.1) > (to.0, to.1) {
         let advice = "this is a downgrade: take a snapshot first, and make sure that no feature of the newer \
                       version is in use";
         Finding::warning(CHECK, detail, advice)
     } else {
-        Finding::fine(CHECK, detail)
+        Finding::ok(CHECK, detail)
     }
 }
 
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_well_formed() {
-        declared().debug_assert();
+        clap_command().debug_assert();
     }
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
             ("1.9.9", "2.0.0", false),
         ] {
             let [one, other] = [one, other].map(|text| version(text).unwrap());
-            assert_eq!(one.is_near(other), near, "{one} {other}");
+            assert_eq!(one.is_compatible(other), near, "{one} {other}");
         }
     }
 
@@ -227,15 +227,15 @@ mod tests {
     #[test]
     fn three_members_go_up_one_minor_number_and_no_more() {
         let three = |version: &str| ["a", "b", "c"].map(|name| member(name, version));
-        assert_eq!(worst(&three("0.1.0"), "0.1.0"), Severity::Fine);
-        assert_eq!(worst(&three("0.1.0"), "0.1.7"), Severity::Fine);
-        assert_eq!(worst(&three("0.1.0"), "0.2.0"), Severity::Fine);
+        assert_eq!(worst(&three("0.1.0"), "0.1.0"), Severity::Ok);
+        assert_eq!(worst(&three("0.1.0"), "0.1.7"), Severity::Ok);
+        assert_eq!(worst(&three("0.1.0"), "0.2.0"), Severity::Ok);
         assert_eq!(worst(&three("0.2.0"), "0.1.0"), Severity::Warning);
-        assert_eq!(worst(&three("0.1.0"), "0.3.0"), Severity::Wrong);
-        assert_eq!(worst(&three("not one"), "0.1.0"), Severity::Wrong);
+        assert_eq!(worst(&three("0.1.0"), "0.3.0"), Severity::Error);
+        assert_eq!(worst(&three("not one"), "0.1.0"), Severity::Error);
         let mut mixed = three("0.1.0");
         mixed[0] = member("a", "0.2.0");
-        assert_eq!(worst(&mixed, "0.2.0"), Severity::Fine);
+        assert_eq!(worst(&mixed, "0.2.0"), Severity::Ok);
         assert_eq!(worst(&mixed, "0.1.1"), Severity::Warning);
     }
 
@@ -243,8 +243,8 @@ mod tests {
     fn one_must_be_able_to_be_away() {
         let mut three = ["a", "b", "c"].map(|name| member(name, "0.1.0"));
         three[1].status = Err("it does not answer".to_owned());
-        assert_eq!(worst(&three, "0.1.0"), Severity::Wrong);
-        assert_eq!(quorum_margin(&three).state, Severity::Wrong);
+        assert_eq!(worst(&three, "0.1.0"), Severity::Error);
+        assert_eq!(quorum_margin(&three).state, Severity::Error);
         assert_eq!(
             quorum_margin(&[member("a", "0.1.0")]).state,
             Severity::Warning

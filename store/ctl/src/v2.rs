@@ -141,7 +141,7 @@ enum Command {
 
 /// Returns the clap definition of the v2 command line.
 #[must_use]
-pub fn declared() -> clap::Command {
+pub fn clap_command() -> clap::Command {
     Cli::command()
 }
 
@@ -171,8 +171,8 @@ fn usage_error(error: &clap::Error) -> Failure {
             print!("{error}");
             Failure::already_reported().with_exit(Exit::Done)
         }
-        (_, Some(ContextValue::String(word))) => {
-            refused(format_args!("No help topic for '{word}'")).with_exit(Exit::InvalidInput)
+        (_, Some(ContextValue::String(arg))) => {
+            plain_error(format_args!("No help topic for '{arg}'")).with_exit(Exit::InvalidInput)
         }
         _ => Failure::error(syntax::flags::first_line(error)),
     }
@@ -182,7 +182,7 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
     if let Command::Backup(backup) = cli.command {
         return Ok(backup.run()?);
     }
-    let output = Output::of(&cli.flags.output)?;
+    let output = Output::parse(&cli.flags.output)?;
     let client = Client::new(&cli.flags).await?;
     match cli.command {
         Command::Mk(write) => write.mk(&client, output).await,
@@ -195,9 +195,9 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
         Command::Rmdir(remove) => remove.rm(&client, output, true).await,
         Command::Get(read) => read.get(&client, output).await,
         Command::Ls(read) => read.ls(&client, output).await,
-        Command::Watch(watch) => watched(watch.run(&client, output)).await,
-        Command::ExecWatch(watch) => watched(watch.exec(&client)).await,
-        Command::ClusterHealth(health) => watched(health.run(&client)).await,
+        Command::Watch(watch) => until_interrupted(watch.run(&client, output)).await,
+        Command::ExecWatch(watch) => until_interrupted(watch.exec(&client)).await,
+        Command::ClusterHealth(health) => until_interrupted(health.run(&client)).await,
         Command::Member(member) => member.run(&client).await,
         Command::Backup(_) => Ok(()),
         Command::User(user) => user.run(&client).await,
@@ -207,13 +207,13 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
 }
 
 /// Prints an error for which etcdctl omits the `Error:` prefix.
-fn refused(line: impl std::fmt::Display) -> Failure {
+fn plain_error(line: impl std::fmt::Display) -> Failure {
     eprintln!("{line}");
     Failure::already_reported()
 }
 
 /// Runs `work` until it finishes or the process is interrupted.
-async fn watched(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     // Safe to cancel: it only reads.
     tokio::select! {
         done = work => done,
@@ -238,7 +238,7 @@ impl Flags {
         match &self.username {
             None => Ok(None),
             Some(user) if user.contains(':') => Ok(Some(user.clone())),
-            Some(user) => Ok(Some(format!("{user}:{}", prompt::hidden("Password: ")?))),
+            Some(user) => Ok(Some(format!("{user}:{}", prompt::read_hidden("Password: ")?))),
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::bytes;
 use store_utl::progress::Progress;
 
-use crate::connect::{Connection, to};
+use crate::connect::{Connection, to_endpoints};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::web;
@@ -90,12 +90,12 @@ impl Check {
         let found = LOADS.iter().find(|(names, ..)| names.contains(&name));
         let (_, clients, rate, keys) =
             *found.ok_or_else(|| Failure::bad_feature(format!("unknown load option {name}")))?;
-        let mut site = Workload::open(prefix, clients, globals).await?;
+        let mut workload = Workload::open(prefix, clients, globals).await?;
         let outcome = match &self {
-            Self::Perf { duration, .. } => perf(&site, rate, *duration).await,
-            Self::Datascale { .. } => datascale(&site, keys, globals).await,
+            Self::Perf { duration, .. } => perf(&workload, rate, *duration).await,
+            Self::Datascale { .. } => datascale(&workload, keys, globals).await,
         };
-        site.clear(load).await?;
+        workload.clear(load).await?;
         let passed = outcome?;
         for line in &passed.lines {
             println!("{line}");
@@ -126,22 +126,22 @@ impl Workload {
         let mut connections = Vec::new();
         for number in 0..clients.min(CONNECTIONS_MAX) {
             let endpoint = &globals.endpoints[number % globals.endpoints.len().max(1)];
-            connections.push(to(std::slice::from_ref(endpoint), globals).await?);
+            connections.push(to_endpoints(std::slice::from_ref(endpoint), globals).await?);
         }
-        let site = Self {
+        let workload = Self {
             prefix: bytes(prefix),
             connections,
             clients,
         };
         let request = RangeRequest {
-            key: site.prefix.clone(),
-            range_end: prefix_end(&site.prefix),
+            key: workload.prefix.clone(),
+            range_end: prefix_end(&workload.prefix),
             limit: 1,
             ..RangeRequest::default()
         };
-        let there = site.client(0).range(request).await?.into_inner();
-        if there.kvs.is_empty() {
-            Ok(site)
+        let existing = workload.client(0).range(request).await?.into_inner();
+        if existing.kvs.is_empty() {
+            Ok(workload)
         } else {
             Err(Failure::invalid_input(format!(
                 "prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {}' first",
@@ -158,14 +158,14 @@ impl Workload {
     /// others.
     async fn write(&self, goal: Goal, mut each: impl FnMut(u64)) -> (Vec<Duration>, Vec<String>) {
         let (sender, mut results) = mpsc::unbounded_channel();
-        let began = Instant::now();
+        let started = Instant::now();
         for number in 0..self.clients {
             let (mut client, sender) = (self.client(number), sender.clone());
             let (prefix, clients) = (self.prefix.clone(), self.clients as u64);
             tokio::spawn(async move {
                 let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
                 let mut turn = number as u64;
-                while let Some(due) = goal.due(began, turn) {
+                while let Some(due) = goal.due(started, turn) {
                     tokio::time::sleep_until(due).await;
                     let key = [&prefix[..], format!("{turn:020}").as_bytes()].concat();
                     let request = PutRequest {
@@ -173,10 +173,10 @@ impl Workload {
                         value: value.clone(),
                         ..PutRequest::default()
                     };
-                    let asked = Instant::now();
+                    let sent_at = Instant::now();
                     let outcome = client.put(request).await;
                     let outcome = outcome
-                        .map(|_| asked.elapsed())
+                        .map(|_| sent_at.elapsed())
                         .map_err(|status| status.message().to_owned());
                     if sender.send(outcome).is_err() {
                         return;
@@ -232,28 +232,28 @@ enum Goal {
 
 impl Goal {
     /// Returns when write `number` is due, or `None` once the goal is reached.
-    fn due(self, began: Instant, number: u64) -> Option<Instant> {
+    fn due(self, started: Instant, number: u64) -> Option<Instant> {
         match self {
-            Self::Count(count) => (number < count).then_some(began),
+            Self::Count(count) => (number < count).then_some(started),
             Self::Rate(rate, time) => {
                 let after = Duration::from_secs_f64(number as f64 / f64::from(rate));
                 // Stop on time even if the store has fallen behind.
-                (after < time && began.elapsed() < time).then(|| began + after)
+                (after < time && started.elapsed() < time).then(|| started + after)
             }
         }
     }
 }
 
-async fn perf(site: &Workload, rate: u32, time: Duration) -> Result<Verdict, Failure> {
-    let (began, mut progress) = (Instant::now(), Progress::new());
-    let (took, failed) = site
+async fn perf(workload: &Workload, rate: u32, time: Duration) -> Result<Verdict, Failure> {
+    let (started, mut progress) = (Instant::now(), Progress::new());
+    let (took, failed) = workload
         .write(Goal::Rate(rate, time), |_| {
-            let (done, total) = (began.elapsed().as_millis() as u64, time.as_millis() as u64);
+            let (done, total) = (started.elapsed().as_millis() as u64, time.as_millis() as u64);
             progress.show(done, total, || format!("{} s", time.as_secs()));
         })
         .await;
     progress.clear();
-    let elapsed = began.elapsed().as_secs_f64();
+    let elapsed = started.elapsed().as_secs_f64();
     if !failed.is_empty() {
         return Ok(too_many(failed));
     }
@@ -269,12 +269,12 @@ fn evaluate(took: &[Duration], elapsed: f64, rate: u32) -> Verdict {
     let squares: f64 = seconds().map(|time| (time - mean).powi(2)).sum();
     let deviation = (squares / count).sqrt();
     let mut all = true;
-    let mut line = |passed: bool, yes: String, no: String| {
+    let mut line = |passed: bool, pass_text: String, fail_text: String| {
         all &= passed;
         if passed {
-            format!("PASS: {yes}")
+            format!("PASS: {pass_text}")
         } else {
-            format!("FAIL: {no}")
+            format!("FAIL: {fail_text}")
         }
     };
     let mut lines = vec![
@@ -298,14 +298,14 @@ fn evaluate(took: &[Duration], elapsed: f64, rate: u32) -> Verdict {
     Verdict { lines, all }
 }
 
-async fn datascale(site: &Workload, keys: u64, globals: &Globals) -> Result<Verdict, Failure> {
-    let before = resident(globals).await?;
+async fn datascale(workload: &Workload, keys: u64, globals: &Globals) -> Result<Verdict, Failure> {
+    let before = resident_bytes(globals).await?;
     println!(
         "Start data scale check for work load [{keys} key-value pairs, {VALUE_BYTES} bytes per key-value, {} concurrent clients].",
-        site.clients
+        workload.clients
     );
     let mut progress = Progress::new();
-    let (_, failed) = site
+    let (_, failed) = workload
         .write(Goal::Count(keys), |done| {
             progress.show(done, keys, || format!("{keys} keys"));
         })
@@ -314,7 +314,7 @@ async fn datascale(site: &Workload, keys: u64, globals: &Globals) -> Result<Verd
     if !failed.is_empty() {
         return Ok(too_many(failed));
     }
-    let megabytes = (resident(globals).await? - before).max(0.0) / 1_000_000.0;
+    let megabytes = (resident_bytes(globals).await? - before).max(0.0) / 1_000_000.0;
     Ok(Verdict {
         lines: vec![format!(
             "PASS: Approximate system memory used : {megabytes:.2} MB."
@@ -326,14 +326,14 @@ async fn datascale(site: &Workload, keys: u64, globals: &Globals) -> Result<Verd
 fn too_many(mut failed: Vec<String>) -> Verdict {
     let mut lines = vec!["FAIL: too many errors".to_owned()];
     failed.sort_unstable();
-    for alike in failed.chunk_by(|one, other| one == other) {
-        lines.push(format!("FAIL: ERROR({}) -> {}", alike[0], alike.len()));
+    for group in failed.chunk_by(|one, other| one == other) {
+        lines.push(format!("FAIL: ERROR({}) -> {}", group[0], group.len()));
     }
     Verdict { lines, all: false }
 }
 
 /// Resident memory of the first endpoint's member, in bytes.
-async fn resident(globals: &Globals) -> Result<f64, Failure> {
+async fn resident_bytes(globals: &Globals) -> Result<f64, Failure> {
     let endpoint = globals.endpoints.first().map_or("", String::as_str);
     let unknown = || {
         Failure::error(format!(
@@ -342,14 +342,14 @@ async fn resident(globals: &Globals) -> Result<f64, Failure> {
     };
     let request = Request::get("/metrics").body(Full::default());
     let request = request.map_err(|_| unknown())?;
-    let answer = web::ask(endpoint, request, globals).await?;
-    let body = answer.into_body().collect().await.map_err(|_| unknown())?;
+    let response = web::send(endpoint, request, globals).await?;
+    let body = response.into_body().collect().await.map_err(|_| unknown())?;
     let body = body.to_bytes();
     let text = String::from_utf8_lossy(&body);
     let line = text
         .lines()
         .find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
-    line.and_then(|figure| figure.parse().ok())
+    line.and_then(|number| number.parse().ok())
         .ok_or_else(unknown)
 }
 

@@ -25,7 +25,7 @@ pub enum Downgrade {
 
 impl Downgrade {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let (args, action, what) = match &self {
+        let (args, action, label) = match &self {
             Self::Validate { args } => (args, DowngradeAction::Validate, "validate"),
             Self::Enable { args } => (args, DowngradeAction::Enable, "enable"),
             Self::Cancel { args } => (args, DowngradeAction::Cancel, "cancel"),
@@ -44,7 +44,7 @@ impl Downgrade {
         };
         let mut client = MaintenanceClient::new(connect(globals).await?);
         let done = with_timeout(globals, client.downgrade(request)).await?;
-        let line = format!("Downgrade {what} success, cluster version {}", done.version);
+        let line = format!("Downgrade {label} success, cluster version {}", done.version);
         printer.print(&CommandOutput::done(done.header, line))
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::bytes;
-use super::lock::{HeldKey, expired, grace, lost, run_while_held, show};
+use super::lock::{HeldKey, expired_error, grace, wait_lost, run_while_held, show};
 use crate::child::{self, Job};
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
@@ -75,7 +75,7 @@ impl Elect {
                 let link = Link::open(globals).await?;
                 let grace = grace(self.grace, self.ttl);
                 let mut session = Session::open(&link, self.ttl, grace).await?;
-                let led = lead(
+                let result = lead(
                     name,
                     (proposal, &self.command),
                     &link,
@@ -86,7 +86,7 @@ impl Elect {
                 .await;
                 // Revoking the lease deletes the candidate's key, which resigns.
                 session.close().await;
-                led
+                result
             }
         }
     }
@@ -102,24 +102,24 @@ async fn lead(
 ) -> Result<(), Failure> {
     let (lease, value) = (session.lease(), bytes(proposal));
     let campaign = async {
-        let place = Waiter::take(link, name, value, lease).await?;
-        let revision = place.wait(link).await?;
+        let waiter = Waiter::enqueue(link, name, value, lease).await?;
+        let revision = waiter.wait(link).await?;
         Ok::<_, Failure>(HeldKey {
-            key: place.key,
-            token: place.token,
+            key: waiter.key,
+            token: waiter.token,
             revision,
         })
     };
     // Each is safe to cancel: the candidate's key is attached to the lease, which is revoked next.
     let held = tokio::select! {
         held = campaign => held?,
-        () = session.lost() => return Err(expired()),
+        () = session.lost() => return Err(expired_error()),
         () = child::interrupted() => return Err(Failure::error("context canceled")),
     };
     if command.is_empty() {
         show(&held.key, link, printer).await?;
         return tokio::select! {
-            () = lost(session, link, &held) => Err(Failure::error("elect: session expired")),
+            () = wait_lost(session, link, &held) => Err(Failure::error("elect: session expired")),
             () = child::interrupted() => Ok(()),
         };
     }
@@ -149,7 +149,7 @@ async fn resign(name: &[u8], globals: &Globals) -> Result<(), Failure> {
     };
     // The comparison makes a retry harmless: it cannot remove the next leader.
     let request = ops::txn(
-        [ops::created(&leader.key, leader.create_revision)],
+        [ops::created_at(&leader.key, leader.create_revision)],
         [ops::delete(&leader.key)],
         [],
     );
@@ -180,7 +180,7 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
     let request = LeaderRequest {
         name: name.to_vec().into(),
     };
-    let mut shown = None;
+    let mut last_printed = None;
     let watched = async {
         let mut backoff = backoff();
         loop {
@@ -189,10 +189,10 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
                 let mut leaders = client.observe(request.clone()).await?.into_inner();
                 while let Some(leader) = leaders.message().await? {
                     // A reopened stream starts by repeating the current leader.
-                    if leader.kv == shown {
+                    if leader.kv == last_printed {
                         continue;
                     }
-                    shown.clone_from(&leader.kv);
+                    last_printed.clone_from(&leader.kv);
                     backoff.reset();
                     let range = RangeResponse {
                         header: leader.header,

@@ -14,7 +14,7 @@ use store_proto::etcdserverpb::{
 };
 
 use super::with_timeout;
-use crate::connect::{Connection, connect, to};
+use crate::connect::{Connection, connect, to_endpoints};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{CommandOutput, Health, Printer};
@@ -78,7 +78,7 @@ impl Endpoint {
                 let mut all = Vec::new();
                 let mut failed = false;
                 for endpoint in selection.endpoints(globals).await? {
-                    let asked = async {
+                    let call = async {
                         with_timeout(
                             globals,
                             maintenance(&endpoint, globals)
@@ -87,7 +87,7 @@ impl Endpoint {
                         )
                         .await
                     };
-                    match asked.await {
+                    match call.await {
                         Ok(status) => all.push((endpoint, status)),
                         Err(failure) => {
                             eprintln!(
@@ -108,14 +108,14 @@ impl Endpoint {
                 let (mut all, mut last) = (Vec::new(), None);
                 for endpoint in selection.endpoints(globals).await? {
                     let request = HashKvRequest { revision: rev };
-                    let asked = async {
+                    let call = async {
                         with_timeout(
                             globals,
                             maintenance(&endpoint, globals).await?.hash_kv(request),
                         )
                         .await
                     };
-                    match asked.await {
+                    match call.await {
                         Ok(hash) => all.push((endpoint, hash)),
                         Err(failure) => {
                             eprintln!("Failed to get the hash of endpoint {endpoint} ({failure})");
@@ -134,9 +134,9 @@ impl Defrag {
     pub(super) async fn run(self, globals: &Globals) -> Result<(), Failure> {
         let mut failed = false;
         for endpoint in self.selection.endpoints(globals).await? {
-            let began = Instant::now();
-            let took = || syntax::duration::written(began.elapsed());
-            let asked = async {
+            let started = Instant::now();
+            let took = || syntax::duration::written(started.elapsed());
+            let request = async {
                 with_timeout(
                     globals,
                     maintenance(&endpoint, globals)
@@ -145,7 +145,7 @@ impl Defrag {
                 )
                 .await
             };
-            match asked.await {
+            match request.await {
                 Ok(_) => println!(
                     "Finished defragmenting etcd member[{endpoint}]. took {}",
                     took()
@@ -172,18 +172,18 @@ async fn maintenance(
     globals: &Globals,
 ) -> Result<MaintenanceClient<Connection>, Failure> {
     Ok(MaintenanceClient::new(
-        to(&[endpoint.to_owned()], globals).await?,
+        to_endpoints(&[endpoint.to_owned()], globals).await?,
     ))
 }
 
 async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> Result<(), Failure> {
     // Check concurrently: each unresponsive endpoint takes the full timeout.
     let all = futures::future::join_all(endpoints.iter().map(async |endpoint| {
-        let began = Instant::now();
+        let started = Instant::now();
         let error = check_health(endpoint, globals).await.err();
         let health = Health {
             endpoint: endpoint.clone(),
-            took: syntax::duration::written(began.elapsed()),
+            took: syntax::duration::written(started.elapsed()),
             error: error.as_ref().map(ToString::to_string),
         };
         (health, error)
@@ -230,7 +230,7 @@ impl From<Failure> for Unhealthy {
 
 /// An endpoint is healthy if a linearizable read succeeds and no alarm is active.
 async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Unhealthy> {
-    let connection = to(&[endpoint.to_owned()], globals).await?;
+    let connection = to_endpoints(&[endpoint.to_owned()], globals).await?;
     let request = RangeRequest {
         key: "health".into(),
         ..RangeRequest::default()

@@ -125,13 +125,13 @@ impl Get {
                 )));
             }
         };
-        for (name, least, most) in [
+        for (name, min, max) in [
             ("Create", self.min_create_rev, self.max_create_rev),
             ("Mod", self.min_mod_rev, self.max_mod_rev),
         ] {
-            if most > 0 && least > most {
+            if max > 0 && min > max {
                 return Err(Failure::bad_feature(format!(
-                    "getMin{name}Rev(={least}) > getMax{name}Rev(={most})"
+                    "getMin{name}Rev(={min}) > getMax{name}Rev(={max})"
                 )));
             }
         }
@@ -153,7 +153,7 @@ impl Get {
     }
 
     /// Prints each chunk as it arrives if the format allows it. Otherwise merges the chunks into one response.
-    async fn streamed(
+    async fn run_streaming(
         &self,
         request: RangeRequest,
         globals: &Globals,
@@ -163,33 +163,33 @@ impl Get {
             values_only: self.print_value_only,
         };
         let mut client = client(globals).await?;
-        let mut pieces = match client.range_stream(request.clone()).await {
-            Ok(pieces) => pieces.into_inner(),
+        let mut chunks = match client.range_stream(request.clone()).await {
+            Ok(chunks) => chunks.into_inner(),
             // The store does not support range streams, or not with sorting or filters.
             Err(status) if status.code() == Code::Unimplemented => {
-                let whole = with_timeout(globals, client.range(request)).await?;
-                return printer.print(&CommandOutput::Range(whole, style));
+                let response = with_timeout(globals, client.range(request)).await?;
+                return printer.print(&CommandOutput::Range(response, style));
             }
             Err(status) => return Err(status.into()),
         };
-        let mut whole = RangeResponse::default();
-        while let Some(piece) = pieces.message().await? {
-            let Some(mut piece) = piece.range_response else {
+        let mut response = RangeResponse::default();
+        while let Some(chunk) = chunks.message().await? {
+            let Some(mut chunk) = chunk.range_response else {
                 continue;
             };
             if printer.format == Format::Simple {
-                printer.print(&CommandOutput::Range(piece, style))?;
+                printer.print(&CommandOutput::Range(chunk, style))?;
                 continue;
             }
-            whole.kvs.append(&mut piece.kvs);
+            response.kvs.append(&mut chunk.kvs);
             // All chunks are read at the revision of the first.
-            whole.header = whole.header.or(piece.header);
-            whole.more |= piece.more;
-            whole.count = whole.count.max(piece.count);
+            response.header = response.header.or(chunk.header);
+            response.more |= chunk.more;
+            response.count = response.count.max(chunk.count);
         }
         match printer.format {
             Format::Simple => Ok(()),
-            _ => printer.print(&CommandOutput::Range(whole, style)),
+            _ => printer.print(&CommandOutput::Range(response, style)),
         }
     }
 
@@ -206,7 +206,7 @@ impl Get {
             ));
         }
         if self.stream {
-            return self.streamed(request, globals, printer).await;
+            return self.run_streaming(request, globals, printer).await;
         }
         let range = with_timeout(globals, client(globals).await?.range(request)).await?;
         let style = RangeStyle {
@@ -386,7 +386,7 @@ pub(super) fn range(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         ));
     }
-    let mut args = args.iter().map(|word| bytes(word));
+    let mut args = args.iter().map(|arg| bytes(arg));
     let key = args.next().unwrap_or_default();
     Ok(match (prefix || from_key, key.is_empty()) {
         (false, _) => (key, args.next().unwrap_or_default()),

@@ -6,7 +6,7 @@ use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
 use super::with_timeout;
-use crate::connect::to;
+use crate::connect::to_endpoints;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{CommandOutput, Printer};
@@ -31,7 +31,7 @@ impl MoveLeader {
         })?;
         // The request must go to the leader.
         for endpoint in &globals.endpoints {
-            let connection = to(std::slice::from_ref(endpoint), globals).await?;
+            let connection = to_endpoints(std::slice::from_ref(endpoint), globals).await?;
             let mut client = MaintenanceClient::new(connection);
             let status = with_timeout(globals, client.status(StatusRequest {})).await?;
             if status.leader != status.header.unwrap_or_default().member_id {

@@ -50,7 +50,7 @@ impl Lease {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
             Self::Grant { args } => {
-                let ttl = one(&args, "grant command needs TTL argument")?;
+                let ttl = single_arg(&args, "grant command needs TTL argument")?;
                 let ttl = ttl.parse().map_err(|_| {
                     Failure::bad_arguments(format!("bad TTL ({})", bad_number(ttl)))
                 })?;
@@ -61,7 +61,7 @@ impl Lease {
                 printer.print(&CommandOutput::Grant(lease))
             }
             Self::Revoke { args } => {
-                let id = lease_id(one(&args, "revoke command needs 1 argument")?, " arg")?;
+                let id = lease_id(single_arg(&args, "revoke command needs 1 argument")?, " arg")?;
                 let request = LeaseRevokeRequest { id };
                 let done = with_timeout(globals, client(globals).await?.lease_revoke(request))
                     .await
@@ -70,7 +70,7 @@ impl Lease {
             }
             Self::Timetolive { args, keys } => {
                 let id = lease_id(
-                    one(&args, "timetolive command needs lease ID as argument")?,
+                    single_arg(&args, "timetolive command needs lease ID as argument")?,
                     " arg",
                 )?;
                 let request = LeaseTimeToLiveRequest { id, keys };
@@ -88,7 +88,7 @@ impl Lease {
             }
             Self::KeepAlive { args, once } => {
                 let id = lease_id(
-                    one(&args, "keep-alive command needs lease ID as argument")?,
+                    single_arg(&args, "keep-alive command needs lease ID as argument")?,
                     " arg",
                 )?;
                 keep_alive(id, once, globals, printer).await
@@ -114,8 +114,8 @@ async fn keep_alive(
     let mut end = Instant::now() + globals.command_timeout;
     loop {
         let number = connection.number();
-        let answer = match renewed(&connection, id, globals.command_timeout).await {
-            Ok(answer) => answer,
+        let response = match renew_once(&connection, id, globals.command_timeout).await {
+            Ok(response) => response,
             Err(status) => {
                 let pause = backoff.delay();
                 let is_transient = FailureKind::from_status(&status).may_resume();
@@ -129,20 +129,20 @@ async fn keep_alive(
             }
         };
         backoff.reset();
-        if answer.ttl == 0 && once {
+        if response.ttl == 0 && once {
             return Err(Failure::bad_connection(
                 "etcdserver: requested lease not found",
             ));
         }
-        if answer.ttl == 0 {
+        if response.ttl == 0 {
             if printer.format == Format::Simple {
                 println!("lease {id:016x} expired or revoked.");
             }
             return Ok(());
         }
-        let ttl = Duration::from_secs(answer.ttl.unsigned_abs());
+        let ttl = Duration::from_secs(response.ttl.unsigned_abs());
         end = Instant::now() + ttl;
-        printer.print(&CommandOutput::KeepAlive(answer))?;
+        printer.print(&CommandOutput::KeepAlive(response))?;
         if once {
             return Ok(());
         }
@@ -151,26 +151,26 @@ async fn keep_alive(
 }
 
 /// Renews the lease once, on a new stream.
-async fn renewed(
+async fn renew_once(
     connection: &Connection,
     id: i64,
     limit: Duration,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    let asked = async {
+    let call = async {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
         let mut client = LeaseClient::new(connection.clone());
-        let mut answers = client.lease_keep_alive(request).await?.into_inner();
-        let answer = answers.message().await?;
-        answer.ok_or_else(|| Status::unavailable("the stream ended without a response"))
+        let mut responses = client.lease_keep_alive(request).await?.into_inner();
+        let response = responses.message().await?;
+        response.ok_or_else(|| Status::unavailable("the stream ended without a response"))
     };
     // Safe to cancel: a renewal that was sent does no harm.
-    let asked = timeout(limit, asked).await;
-    asked.unwrap_or_else(|_| Err(Status::deadline_exceeded(DEADLINE_EXCEEDED)))
+    let call = timeout(limit, call).await;
+    call.unwrap_or_else(|_| Err(Status::deadline_exceeded(DEADLINE_EXCEEDED)))
 }
 
-fn one<'a>(args: &'a [String], otherwise: &str) -> Result<&'a str, Failure> {
+fn single_arg<'a>(args: &'a [String], usage: &str) -> Result<&'a str, Failure> {
     match args {
-        [word] => Ok(word),
-        _ => Err(Failure::bad_arguments(format!("lease {otherwise}"))),
+        [arg] => Ok(arg),
+        _ => Err(Failure::bad_arguments(format!("lease {usage}"))),
     }
 }

@@ -51,7 +51,7 @@ impl Lock {
         if self.exclusive {
             validate_ttl(self.ttl)?;
         }
-        under_lease(
+        with_lease(
             self.ttl,
             self.grace,
             globals,
@@ -73,23 +73,23 @@ impl Lock {
         printer: &Printer,
     ) -> Result<(), Failure> {
         let lease = session.lease();
-        let taking = async {
+        let acquire = async {
             if self.exclusive {
-                take_key(link, name, lease, self.at_once).await
+                acquire_key(link, name, lease, self.at_once).await
             } else {
-                take_place(link, name, lease, self.at_once).await
+                acquire_queued(link, name, lease, self.at_once).await
             }
         };
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held = tokio::select! {
-            held = taking => held?,
-            () = session.lost() => return Err(expired()),
+            held = acquire => held?,
+            () = session.lost() => return Err(expired_error()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
         if command.is_empty() {
             self.show(&held, link, printer).await?;
             return tokio::select! {
-                () = lost(session, link, &held) => Err(expired()),
+                () = wait_lost(session, link, &held) => Err(expired_error()),
                 () = child::interrupted() => Ok(()),
             };
         }
@@ -127,14 +127,14 @@ pub(super) struct HeldKey {
 }
 
 /// Runs `work` with a new lease and revokes the lease afterwards. `work` also receives the grace period.
-pub(super) async fn under_lease(
+pub(super) async fn with_lease(
     ttl_seconds: i64,
-    given: Option<Duration>,
+    configured: Option<Duration>,
     globals: &Globals,
     work: impl AsyncFnOnce(&Link, &mut Session, Duration) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let link = Link::open(globals).await?;
-    let grace = grace(given, ttl_seconds);
+    let grace = grace(configured, ttl_seconds);
     let mut session = Session::open(&link, ttl_seconds, grace).await?;
     let done = work(&link, &mut session, grace).await;
     session.close().await;
@@ -142,22 +142,22 @@ pub(super) async fn under_lease(
 }
 
 /// Returns the child's grace period, by default a third of the TTL.
-pub(super) fn grace(given: Option<Duration>, ttl_seconds: i64) -> Duration {
-    given.unwrap_or_else(|| Duration::from_secs(ttl_seconds.unsigned_abs()) / 3)
+pub(super) fn grace(configured: Option<Duration>, ttl_seconds: i64) -> Duration {
+    configured.unwrap_or_else(|| Duration::from_secs(ttl_seconds.unsigned_abs()) / 3)
 }
 
 /// Waits until the lease is lost or the key is deleted.
-pub(super) async fn lost(session: &mut Session, link: &Link, held: &HeldKey) {
+pub(super) async fn wait_lost(session: &mut Session, link: &Link, held: &HeldKey) {
     // If the store rejects the watch, rely on the lease alone.
-    let gone = async {
-        if follow::ended(link, &held.key, held.token).await.is_err() {
+    let deleted = async {
+        if follow::wait_deleted(link, &held.key, held.token).await.is_err() {
             std::future::pending::<()>().await;
         }
     };
     // Both are safe to cancel: they only wait.
     tokio::select! {
         () = session.lost() => {}
-        () = gone => {}
+        () = deleted => {}
     }
 }
 
@@ -169,43 +169,43 @@ pub(super) async fn run_while_held(
     job: Job<'_>,
 ) -> Result<(), Failure> {
     let mut is_lost = false;
-    let losing = async {
-        lost(session, link, held).await;
+    let on_loss = async {
+        wait_lost(session, link, held).await;
         is_lost = true;
     };
-    let done = job.run(losing).await;
-    if is_lost { Err(expired()) } else { done }
+    let done = job.run(on_loss).await;
+    if is_lost { Err(expired_error()) } else { done }
 }
 
 /// Joins the wait queue and returns once this client is first.
-async fn take_place(
+async fn acquire_queued(
     link: &Link,
     name: &[u8],
     lease: i64,
-    at_once: bool,
+    no_wait: bool,
 ) -> Result<HeldKey, Failure> {
-    let place = Waiter::take(link, name, Bytes::new(), lease).await?;
-    let revision = if at_once {
-        match place.is_first(link).await? {
+    let waiter = Waiter::enqueue(link, name, Bytes::new(), lease).await?;
+    let revision = if no_wait {
+        match waiter.is_first(link).await? {
             Ok(revision) => revision,
-            Err(holder) => return Err(taken(&String::from_utf8_lossy(&holder))),
+            Err(holder) => return Err(held_error(&String::from_utf8_lossy(&holder))),
         }
     } else {
-        place.wait(link).await?
+        waiter.wait(link).await?
     };
     Ok(HeldKey {
-        key: place.key,
-        token: place.token,
+        key: waiter.key,
+        token: waiter.token,
         revision,
     })
 }
 
 /// Acquires `key` by creating it if it does not exist.
-pub(super) async fn take_key(
+pub(super) async fn acquire_key(
     link: &Link,
     key: impl AsRef<[u8]>,
     lease: i64,
-    at_once: bool,
+    no_wait: bool,
 ) -> Result<HeldKey, Failure> {
     let key = key.as_ref();
     loop {
@@ -214,26 +214,26 @@ pub(super) async fn take_key(
             [ops::put(key, client_id(), lease), ops::get_key(key)],
             [ops::get_key(key), ops::get_key(key)],
         );
-        let answer = link.txn(Retry::Endless, request).await?;
-        let Some(found) = ops::key_of(&answer, 1) else {
-            return Err(expired());
+        let response = link.txn(Retry::Endless, request).await?;
+        let Some(found) = ops::key_of(&response, 1) else {
+            return Err(expired_error());
         };
         // Compare leases: a retried transaction finds the key that its first attempt created.
         if found.lease == lease {
             return Ok(HeldKey {
                 key: Bytes::copy_from_slice(key),
                 token: found.create_revision,
-                revision: ops::revision_of(&answer),
+                revision: ops::revision_of(&response),
             });
         }
-        if at_once {
-            return Err(taken(&String::from_utf8_lossy(&found.value)));
+        if no_wait {
+            return Err(held_error(&String::from_utf8_lossy(&found.value)));
         }
-        follow::gone(link, key).await?;
+        follow::wait_absent(link, key).await?;
     }
 }
 
-fn taken(by: &str) -> Failure {
+fn held_error(by: &str) -> Failure {
     Failure::error(format!("already held by {by}")).hint("omit --try to wait for it")
 }
 
@@ -247,6 +247,6 @@ pub(super) async fn show(key: &[u8], link: &Link, printer: &Printer) -> Result<(
     printer.print(&CommandOutput::Range(range, RangeStyle::default()))
 }
 
-pub(super) fn expired() -> Failure {
+pub(super) fn expired_error() -> Failure {
     Failure::error("session expired")
 }

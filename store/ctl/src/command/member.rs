@@ -89,12 +89,12 @@ impl Member {
                     peer_ur_ls: urls(&peer_urls)?,
                     is_learner: learner || safe,
                 };
-                let asked = if safe {
+                let result = if safe {
                     safely::add_learner(globals, request).await
                 } else {
                     with_timeout(globals, client(globals).await?.member_add(request)).await
                 };
-                let added = shortfall::with_quorum_hint(asked, globals, Change::Add).await?;
+                let added = shortfall::with_quorum_hint(result, globals, Change::Add).await?;
                 let id = added.member.as_ref().map_or(0, |member| member.id);
                 printer.print(&CommandOutput::MemberAdd(added, name.to_owned(), peer_urls))?;
                 if safe {
@@ -107,9 +107,9 @@ impl Member {
             Self::Remove { args } => {
                 let id = id(&args)?;
                 let request = MemberRemoveRequest { id };
-                let asked =
+                let result =
                     with_timeout(globals, client(globals).await?.member_remove(request)).await;
-                let done = shortfall::with_quorum_hint(asked, globals, Change::Remove(id)).await?;
+                let done = shortfall::with_quorum_hint(result, globals, Change::Remove(id)).await?;
                 printer.print(&CommandOutput::MemberRemove(done, id))
             }
             Self::Update { args, peer_urls } => {
@@ -123,9 +123,9 @@ impl Member {
             Self::Promote { args } => {
                 let id = id(&args)?;
                 let request = MemberPromoteRequest { id };
-                let asked =
+                let result =
                     with_timeout(globals, client(globals).await?.member_promote(request)).await;
-                let done = shortfall::with_quorum_hint(asked, globals, Change::Promote(id)).await?;
+                let done = shortfall::with_quorum_hint(result, globals, Change::Promote(id)).await?;
                 printer.print(&CommandOutput::MemberPromote(done, id))
             }
         }
@@ -142,9 +142,9 @@ fn name(args: &[String]) -> Result<&str, Failure> {
         [name] => Ok(name),
         more => {
             let mut line = String::from("too many arguments");
-            for word in more {
-                if word.to_lowercase().starts_with("http") {
-                    line.push_str(&format!(", did you mean --peer-urls={word}"));
+            for arg in more {
+                if arg.to_lowercase().starts_with("http") {
+                    line.push_str(&format!(", did you mean --peer-urls={arg}"));
                 }
             }
             Err(Failure::bad_arguments(line))
@@ -160,12 +160,12 @@ fn urls(urls: &str) -> Result<Vec<String>, Failure> {
 }
 
 fn id(args: &[String]) -> Result<u64, Failure> {
-    let [word] = args else {
+    let [arg] = args else {
         return Err(Failure::bad_arguments("member ID is not provided"));
     };
-    u64::from_str_radix(word, 16).map_err(|_| {
+    u64::from_str_radix(arg, 16).map_err(|_| {
         Failure::bad_arguments(format!(
-            "bad member ID arg (strconv.ParseUint: parsing {word:?}: invalid syntax), expecting ID in Hex"
+            "bad member ID arg (strconv.ParseUint: parsing {arg:?}: invalid syntax), expecting ID in Hex"
         ))
     })
 }

@@ -124,7 +124,7 @@ impl MakeMirror {
     }
 
     /// Maps a source key to its destination key.
-    fn renamed(&self, key: &Bytes) -> Bytes {
+    fn dest_key_for(&self, key: &Bytes) -> Bytes {
         let prefix = self.prefix.as_bytes();
         if !self.no_dest_prefix && (self.dest_prefix.is_empty() || !key.starts_with(prefix)) {
             return key.clone();
@@ -152,7 +152,7 @@ impl Copier<'_> {
         // `--rev` is inclusive.
         let mut seen = self.mirror.rev.saturating_sub(1).max(0);
         while seen == 0 {
-            match self.all().await {
+            match self.copy_all().await {
                 Ok(revision) => seen = revision,
                 Err(failure) if !failure.is_transient() => return Err(failure),
                 Err(_) => tokio::time::sleep(RETRY_DELAY).await,
@@ -161,7 +161,7 @@ impl Copier<'_> {
         let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
         report_timer.tick().await;
         loop {
-            let failure = self.changes(&mut seen, &mut report_timer).await;
+            let failure = self.copy_changes(&mut seen, &mut report_timer).await;
             if !failure.is_transient() {
                 return Err(failure);
             }
@@ -170,7 +170,7 @@ impl Copier<'_> {
     }
 
     /// Copies all existing keys as of one revision, and returns that revision.
-    async fn all(&mut self) -> Result<i64, Failure> {
+    async fn copy_all(&mut self) -> Result<i64, Failure> {
         let (key, range_end) = self.mirror.range();
         let mut request = RangeRequest {
             key,
@@ -197,33 +197,33 @@ impl Copier<'_> {
     }
 
     /// Copies the changes after `seen` until an error occurs, and returns the error.
-    async fn changes(
+    async fn copy_changes(
         &mut self,
         seen: &mut i64,
         report_timer: &mut tokio::time::Interval,
     ) -> Failure {
-        let mut answers = match self.watch(*seen + 1).await {
-            Ok(answers) => answers,
+        let mut responses = match self.watch(*seen + 1).await {
+            Ok(responses) => responses,
             Err(failure) => return failure,
         };
         loop {
             // Both are safe to cancel.
-            let answer = tokio::select! {
-                answer = answers.message() => answer,
+            let response = tokio::select! {
+                response = responses.message() => response,
                 _ = report_timer.tick() => {
                     println!("{}", self.copied);
                     continue;
                 }
             };
-            let answer = match answer {
-                Ok(Some(answer)) => answer,
+            let response = match response {
+                Ok(Some(response)) => response,
                 Ok(None) => return Failure::transient("the source ended the stream"),
                 Err(status) => return Failure::transient(status.message()),
             };
-            if answer.canceled {
-                return Failure::error(super::watch::reason(&answer));
+            if response.canceled {
+                return Failure::error(super::watch::reason(&response));
             }
-            if let Err(failure) = self.take(answer, seen).await {
+            if let Err(failure) = self.copy_events(response, seen).await {
                 return failure;
             }
         }
@@ -245,28 +245,28 @@ impl Copier<'_> {
             .map_err(Failure::into_transient)?;
         let mut client = WatchClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
-        let answers = client.watch(requests).await;
-        Ok(answers
+        let responses = client.watch(requests).await;
+        Ok(responses
             .map_err(|status| Failure::transient(status.message()))?
             .into_inner())
     }
 
     /// Writes the events of a watch response, one revision at a time.
-    async fn take(&mut self, answer: WatchResponse, seen: &mut i64) -> Result<(), Failure> {
+    async fn copy_events(&mut self, response: WatchResponse, seen: &mut i64) -> Result<(), Failure> {
         let mut writes = Vec::new();
         // `seen` advances only after a write, so a new watch redelivers unwritten events.
-        let mut taken = *seen;
-        for event in answer.events {
+        let mut last_revision = *seen;
+        for event in response.events {
             let deleted = event.r#type() == EventType::Delete;
             let kv = event.kv.unwrap_or_default();
-            if kv.mod_revision > taken && !writes.is_empty() {
+            if kv.mod_revision > last_revision && !writes.is_empty() {
                 self.write(std::mem::take(&mut writes)).await?;
-                *seen = taken;
+                *seen = last_revision;
             }
-            taken = kv.mod_revision;
+            last_revision = kv.mod_revision;
             writes.push(if deleted {
                 Request::RequestDeleteRange(DeleteRangeRequest {
-                    key: self.mirror.renamed(&kv.key),
+                    key: self.mirror.dest_key_for(&kv.key),
                     ..DeleteRangeRequest::default()
                 })
             } else {
@@ -274,13 +274,13 @@ impl Copier<'_> {
             });
         }
         self.write(writes).await?;
-        *seen = taken;
+        *seen = last_revision;
         Ok(())
     }
 
     fn put(&self, key: &Bytes, value: Bytes) -> Request {
         Request::RequestPut(PutRequest {
-            key: self.mirror.renamed(key),
+            key: self.mirror.dest_key_for(key),
             value,
             ..PutRequest::default()
         })
@@ -345,7 +345,7 @@ mod tests {
         ] {
             let args = format!("x dest {flags}");
             let line = Line::try_parse_from(args.split_whitespace()).unwrap();
-            let renamed = line.mirror.renamed(&Bytes::from(key));
+            let renamed = line.mirror.dest_key_for(&Bytes::from(key));
             assert_eq!(renamed, wanted, "{flags} {key}");
         }
     }

@@ -36,13 +36,13 @@ pub enum Role {
     GrantPermission {
         args: Vec<OsString>,
         #[command(flatten)]
-        reach: RangeArgs,
+        range_args: RangeArgs,
     },
     /// Revoke a permission from a role: ROLE KEY [END]
     RevokePermission {
         args: Vec<OsString>,
         #[command(flatten)]
-        reach: RangeArgs,
+        range_args: RangeArgs,
     },
 }
 
@@ -58,9 +58,9 @@ pub struct RangeArgs {
 }
 
 impl RangeArgs {
-    fn of(&self, args: &[OsString]) -> Result<(Bytes, Bytes), Failure> {
-        let word = |at: usize| args.get(at).map(|word| bytes(word));
-        let (key, end) = (word(0).unwrap_or_default(), word(1));
+    fn key_range(&self, args: &[OsString]) -> Result<(Bytes, Bytes), Failure> {
+        let arg = |at: usize| args.get(at).map(|arg| bytes(arg));
+        let (key, end) = (arg(0).unwrap_or_default(), arg(1));
         match (self.prefix, self.from_key, end) {
             (true, true, None) => Err(Failure::bad_arguments(
                 "--from-key and --prefix flags are mutually exclusive",
@@ -89,14 +89,14 @@ impl Role {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
             Self::Add { args } => {
-                let name = one(&args, "add")?;
+                let name = single_arg(&args, "add")?;
                 let line = format!("Role {name} created");
                 let request = AuthRoleAddRequest { name };
                 let done = with_timeout(globals, client(globals).await?.role_add(request)).await?;
                 printer.print(&CommandOutput::done(done.header, line))
             }
             Self::Delete { args } => {
-                let role = one(&args, "delete")?;
+                let role = single_arg(&args, "delete")?;
                 let line = format!("Role {role} deleted");
                 let request = AuthRoleDeleteRequest { role };
                 let done =
@@ -104,7 +104,7 @@ impl Role {
                 printer.print(&CommandOutput::done(done.header, line))
             }
             Self::Get { args } => {
-                let role = one(&args, "get")?;
+                let role = single_arg(&args, "get")?;
                 let request = AuthRoleGetRequest { role: role.clone() };
                 let found = with_timeout(globals, client(globals).await?.role_get(request)).await?;
                 printer.print(&CommandOutput::Role(role, found))
@@ -119,27 +119,27 @@ impl Role {
                 let list = with_timeout(globals, client(globals).await?.role_list(request)).await?;
                 printer.print(&CommandOutput::Roles(list))
             }
-            Self::GrantPermission { args, reach } => {
-                let request = granted(&args, &reach)?;
+            Self::GrantPermission { args, range_args } => {
+                let request = grant_request(&args, &range_args)?;
                 let line = format!("Role {} updated", request.name);
                 let mut client = client(globals).await?;
                 let done = with_timeout(globals, client.role_grant_permission(request)).await?;
                 printer.print(&CommandOutput::done(done.header, line))
             }
-            Self::RevokePermission { args, reach } => {
-                let [role, place @ ..] = args.as_slice() else {
-                    return Err(revoke_needs());
+            Self::RevokePermission { args, range_args } => {
+                let [role, key_args @ ..] = args.as_slice() else {
+                    return Err(revoke_usage_error());
                 };
-                if place.is_empty() {
-                    return Err(revoke_needs());
+                if key_args.is_empty() {
+                    return Err(revoke_usage_error());
                 }
                 let role = text(role)?;
-                let (key, range_end) = reach.of(place)?;
+                let (key, range_end) = range_args.key_range(key_args)?;
                 // Print the key as typed, although an empty key is sent as a zero byte.
-                let what = revoked(place[0].as_encoded_bytes(), &range_end);
+                let description = revoked_text(key_args[0].as_encoded_bytes(), &range_end);
                 let line = [
                     &b"Permission of "[..],
-                    &what,
+                    &description,
                     b" is revoked from role ",
                     role.as_bytes(),
                 ];
@@ -157,20 +157,20 @@ impl Role {
     }
 }
 
-fn granted(
+fn grant_request(
     args: &[OsString],
-    reach: &RangeArgs,
+    range_args: &RangeArgs,
 ) -> Result<AuthRoleGrantPermissionRequest, Failure> {
-    let [name, kind, place @ ..] = args else {
-        return Err(grant_needs());
+    let [name, kind, key_args @ ..] = args else {
+        return Err(grant_usage_error());
     };
-    if place.is_empty() {
-        return Err(grant_needs());
+    if key_args.is_empty() {
+        return Err(grant_usage_error());
     }
     let (name, kind) = (text(name)?, text(kind)?);
     let kind_of = Type::from_str_name(&kind.to_ascii_uppercase())
         .ok_or_else(|| Failure::bad_arguments(format!("invalid permission type: {kind}")))?;
-    let (key, range_end) = reach.of(place)?;
+    let (key, range_end) = range_args.key_range(key_args)?;
     Ok(AuthRoleGrantPermissionRequest {
         name: name.to_owned(),
         perm: Some(Permission {
@@ -181,19 +181,19 @@ fn granted(
     })
 }
 
-fn grant_needs() -> Failure {
+fn grant_usage_error() -> Failure {
     Failure::bad_arguments(
         "role grant command requires role name, permission type, and key [endkey] as its argument",
     )
 }
 
-fn revoke_needs() -> Failure {
+fn revoke_usage_error() -> Failure {
     Failure::bad_arguments(
         "role revoke-permission command requires role name and key [endkey] as its argument",
     )
 }
 
-fn revoked(key: &[u8], range_end: &[u8]) -> Vec<u8> {
+fn revoked_text(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     match range_end {
         b"" => [b"key ", key].concat(),
         b"\0" => [b"range [", key, b", <open ended>"].concat(),
@@ -201,11 +201,11 @@ fn revoked(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     }
 }
 
-fn one(args: &[String], what: &str) -> Result<String, Failure> {
+fn single_arg(args: &[String], command: &str) -> Result<String, Failure> {
     match args {
-        [word] => Ok(word.clone()),
+        [arg] => Ok(arg.clone()),
         _ => Err(Failure::bad_arguments(format!(
-            "role {what} command requires role name as its argument"
+            "role {command} command requires role name as its argument"
         ))),
     }
 }

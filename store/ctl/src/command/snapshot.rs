@@ -69,7 +69,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));
-    let shown = file.display();
+    let displayed = file.display();
     let stopped = |cause| Failure::error(format!("listen for signals: {cause}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(stopped)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(stopped)?;
@@ -79,7 +79,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
         .prefix(".snapshot-")
         .suffix(".part")
         .tempfile_in(folder)
-        .map_err(|cause| Failure::interrupted(format!("could not open {shown}.part ({cause})")))?;
+        .map_err(|cause| Failure::interrupted(format!("could not open {displayed}.part ({cause})")))?;
     let mut download = Download {
         part,
         digest: Sha256::new(),
@@ -96,13 +96,13 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     };
     download.progress.clear();
     received?;
-    let failed = |cause: std::io::Error| Failure::interrupted(format!("write {shown}: {cause}"));
+    let failed = |cause: std::io::Error| Failure::interrupted(format!("write {displayed}: {cause}"));
     download.part.as_file().sync_all().map_err(failed)?;
     let persisted = download.part.persist(file);
     persisted.map_err(|error| failed(error.error))?;
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
     synced.map_err(failed)?;
-    println!("Snapshot saved at {shown}");
+    println!("Snapshot saved at {displayed}");
     if !download.version.is_empty() {
         println!("Server version {}", download.version);
     }

@@ -9,19 +9,19 @@ pub(super) fn split_args(line: &[u8]) -> Option<Vec<OsString>> {
     let mut args = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.first() {
-        let word;
+        let arg;
         if *first == b'"' {
-            (word, rest) = string(rest)?;
+            (arg, rest) = string(rest)?;
         } else if *first == b'\'' {
             let quoted = &rest[1..];
             let end = quoted.iter().position(|byte| *byte == b'\'')?;
-            (word, rest) = (quoted[..end].to_vec(), &quoted[end + 1..]);
+            (arg, rest) = (quoted[..end].to_vec(), &quoted[end + 1..]);
         } else {
             let end = rest.iter().position(u8::is_ascii_whitespace);
             let end = end.unwrap_or(rest.len());
-            (word, rest) = (rest[..end].to_vec(), &rest[end..]);
+            (arg, rest) = (rest[..end].to_vec(), &rest[end..]);
         }
-        args.push(OsString::from_vec(word));
+        args.push(OsString::from_vec(arg));
         rest = rest.trim_ascii_start();
     }
     Some(args)
@@ -60,7 +60,7 @@ pub(super) fn string(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
                     b'v' => 0x0b,
                     b'\\' | b'"' => *escape,
                     _ => {
-                        rest = numbered(*escape, rest, &mut bytes)?;
+                        rest = numeric_escape(*escape, rest, &mut bytes)?;
                         continue;
                     }
                 };
@@ -72,7 +72,7 @@ pub(super) fn string(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 }
 
 /// `\101`, `\x41`, `\u0041` and `\U00000041`: the first two are a byte, the others a character.
-fn numbered<'a>(escape: u8, rest: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn numeric_escape<'a>(escape: u8, rest: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     let read = |digits: &[u8], radix| {
         let text = std::str::from_utf8(digits).ok()?;
         let all = text.chars().all(|digit| digit.is_digit(radix));

@@ -39,16 +39,16 @@ impl Txn {
     }
 
     fn request(&self, input: &mut impl BufRead) -> Result<TxnRequest, Failure> {
-        let ask = |question: &str| {
+        let print_prompt = |prompt: &str| {
             if self.interactive {
-                println!("{question}");
+                println!("{prompt}");
             }
         };
-        ask("compares:");
+        print_prompt("compares:");
         let compare = paragraph(input, comparison)?;
-        ask("success requests (get, put, del):");
+        print_prompt("success requests (get, put, del):");
         let success = paragraph(input, operation)?;
-        ask("failure requests (get, put, del):");
+        print_prompt("failure requests (get, put, del):");
         let failure = paragraph(input, operation)?;
         Ok(TxnRequest {
             compare,
@@ -83,9 +83,9 @@ fn paragraph<T>(
 
 /// `mod("key") > "0"`
 fn comparison(line: &[u8]) -> Result<Compare, Failure> {
-    let shown = String::from_utf8_lossy(line);
-    let malformed = || Failure::invalid_input(format!("malformed comparison: {shown}"));
-    let invalid = || Failure::invalid_input(format!("invalid txn compare request: {shown}"));
+    let displayed = String::from_utf8_lossy(line);
+    let malformed = || Failure::invalid_input(format!("malformed comparison: {displayed}"));
+    let invalid = || Failure::invalid_input(format!("invalid txn compare request: {displayed}"));
     let open = line.iter().position(|byte| *byte == b'(');
     let (target, rest) = line.split_at(open.ok_or_else(malformed)?);
     let (key, rest) = string(rest[1..].trim_ascii_start()).ok_or_else(malformed)?;
@@ -118,7 +118,7 @@ fn comparison(line: &[u8]) -> Result<Compare, Failure> {
         }
         other => {
             return Err(Failure::invalid_input(format!(
-                "malformed comparison: {shown} (unknown target {other})"
+                "malformed comparison: {displayed} (unknown target {other})"
             )));
         }
     };
@@ -146,8 +146,8 @@ enum Operation {
 }
 
 fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
-    let shown = String::from_utf8_lossy(line);
-    let invalid = || Failure::invalid_input(format!("invalid txn request: {shown}"));
+    let displayed = String::from_utf8_lossy(line);
+    let invalid = || Failure::invalid_input(format!("invalid txn request: {displayed}"));
     let args = split_args(line).ok_or_else(invalid)?;
     let line = cmdline::read::<Line>(args).map_err(|_| invalid())?;
     let request = match line.operation {

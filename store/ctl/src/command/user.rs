@@ -66,13 +66,13 @@ impl User {
                 new_user_password,
                 no_password,
             } => {
-                let word = one(&args, "add command")?;
+                let arg = single_arg(&args, "add command")?;
                 let (name, password) = if no_password {
-                    (word, String::new())
+                    (arg, String::new())
                 } else if new_user_password.is_empty() {
-                    split(word, interactive)?
+                    split(arg, interactive)?
                 } else {
-                    (word, new_user_password)
+                    (arg, new_user_password)
                 };
                 let request = AuthUserAddRequest {
                     name: name.to_owned(),
@@ -87,7 +87,7 @@ impl User {
                 ))
             }
             Self::Delete { args } => {
-                let name = one(&args, "delete command")?.to_owned();
+                let name = single_arg(&args, "delete command")?.to_owned();
                 let line = format!("User {name} deleted");
                 let request = AuthUserDeleteRequest { name };
                 let done =
@@ -95,7 +95,7 @@ impl User {
                 printer.print(&CommandOutput::done(done.header, line))
             }
             Self::Get { args, detail } => {
-                let name = one(&args, "get command")?;
+                let name = single_arg(&args, "get command")?;
                 get(name, detail, globals, printer).await
             }
             Self::List { args } => {
@@ -109,7 +109,7 @@ impl User {
                 printer.print(&CommandOutput::Users(list))
             }
             Self::Passwd { args, interactive } => {
-                let name = one(&args, "passwd command")?.to_owned();
+                let name = single_arg(&args, "passwd command")?.to_owned();
                 let password = password(&name, interactive)?;
                 let request = AuthUserChangePasswordRequest {
                     name,
@@ -124,7 +124,7 @@ impl User {
                 ))
             }
             Self::GrantRole { args } => {
-                let [user, role] = two(args, "grant command")?;
+                let [user, role] = two_args(args, "grant command")?;
                 let line = format!("Role {role} is granted to user {user}");
                 let request = AuthUserGrantRoleRequest { user, role };
                 let mut client = client(globals).await?;
@@ -132,7 +132,7 @@ impl User {
                 printer.print(&CommandOutput::done(done.header, line))
             }
             Self::RevokeRole { args } => {
-                let [name, role] = two(args, "revoke-role")?;
+                let [name, role] = two_args(args, "revoke-role")?;
                 let line = format!("Role {role} is revoked from user {name}");
                 let request = AuthUserRevokeRoleRequest { name, role };
                 let mut client = client(globals).await?;
@@ -168,11 +168,11 @@ async fn get(
 }
 
 /// Splits `NAME:PASSWORD`, or reads the password if there is no colon.
-fn split(word: &str, interactive: bool) -> Result<(&str, String), Failure> {
-    match word.split_once(':') {
+fn split(arg: &str, interactive: bool) -> Result<(&str, String), Failure> {
+    match arg.split_once(':') {
         Some(("", _)) => Err(Failure::bad_arguments("empty user name is not allowed")),
         Some((name, password)) => Ok((name, password.to_owned())),
-        None => Ok((word, password(word, interactive)?)),
+        None => Ok((arg, password(arg, interactive)?)),
     }
 }
 
@@ -181,7 +181,7 @@ fn password(user: &str, interactive: bool) -> Result<String, Failure> {
         prompt::new_password(user)
     } else {
         // The first word, as etcdctl reads it.
-        let line = prompt::line()?;
+        let line = prompt::read_line()?;
         Ok(line
             .split_whitespace()
             .next()
@@ -190,19 +190,19 @@ fn password(user: &str, interactive: bool) -> Result<String, Failure> {
     }
 }
 
-fn one<'a>(args: &'a [String], what: &str) -> Result<&'a str, Failure> {
+fn single_arg<'a>(args: &'a [String], command: &str) -> Result<&'a str, Failure> {
     match args {
-        [word] => Ok(word),
+        [arg] => Ok(arg),
         _ => Err(Failure::bad_arguments(format!(
-            "user {what} requires user name as its argument"
+            "user {command} requires user name as its argument"
         ))),
     }
 }
 
-fn two(args: Vec<String>, what: &str) -> Result<[String; 2], Failure> {
+fn two_args(args: Vec<String>, command: &str) -> Result<[String; 2], Failure> {
     args.try_into().map_err(|_| {
         Failure::bad_arguments(format!(
-            "user {what} requires user name and role name as its argument"
+            "user {command} requires user name and role name as its argument"
         ))
     })
 }

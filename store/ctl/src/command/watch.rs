@@ -101,8 +101,8 @@ impl Watch {
         }
         let request = self.request()?;
         // Only interactive mode sends progress requests.
-        let (_questions, asked) = mpsc::unbounded_channel();
-        self.follow(source, request, asked, &printer).await?;
+        let (_progress_tx, progress_rx) = mpsc::unbounded_channel();
+        self.follow(source, request, progress_rx, &printer).await?;
         Err(Failure::interrupted("watch is canceled by the server"))
     }
 
@@ -111,7 +111,7 @@ impl Watch {
         &self,
         source: Source,
         mut request: WatchCreateRequest,
-        mut asked: mpsc::UnboundedReceiver<Progress>,
+        mut progress_rx: mpsc::UnboundedReceiver<Progress>,
         printer: &Printer,
     ) -> Result<(), Failure> {
         let mut backoff = backoff();
@@ -119,7 +119,7 @@ impl Watch {
             let number = source.connection.number();
             let from = request.start_revision;
             match self
-                .stream(&source, &mut request, &mut asked, printer)
+                .stream(&source, &mut request, &mut progress_rx, printer)
                 .await
             {
                 Ended::Cancelled => return Ok(()),
@@ -142,31 +142,31 @@ impl Watch {
         &self,
         source: &Source,
         request: &mut WatchCreateRequest,
-        asked: &mut mpsc::UnboundedReceiver<Progress>,
+        progress_rx: &mut mpsc::UnboundedReceiver<Progress>,
         printer: &Printer,
     ) -> Ended {
-        let (requests, mut answers) = match source.open(request.clone()).await {
+        let (requests, mut responses) = match source.open(request.clone()).await {
             Ok(stream) => stream,
             Err(status) => return status.into(),
         };
         loop {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 // Both are safe to cancel: a half-read message stays in the stream.
-                answer = answers.message() => answer,
-                Some(Progress) = asked.recv() => {
+                response = responses.message() => response,
+                Some(Progress) = progress_rx.recv() => {
                     // A closed stream is detected by the other branch.
                     let _ = requests.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                     continue;
                 }
             };
-            let answer = match answer {
-                Ok(Some(answer)) => answer,
+            let response = match response {
+                Ok(Some(response)) => response,
                 Ok(None) => return Status::unavailable("the store ended the stream").into(),
                 Err(status) => return status.into(),
             };
-            let revision = answer.header.unwrap_or_default().revision;
-            if answer.canceled {
-                let reason = reason(&answer);
+            let revision = response.header.unwrap_or_default().revision;
+            if response.canceled {
+                let reason = reason(&response);
                 let meaning = FailureKind::from_response(Code::Ok, reason);
                 if matches!(meaning, FailureKind::AuthOutdated | FailureKind::NotExecuted) {
                     return Ended::Broken(meaning, Failure::error(reason));
@@ -174,42 +174,42 @@ impl Watch {
                 eprintln!("watch was canceled ({reason})");
                 return match printer.format {
                     Format::Simple => Ended::Cancelled,
-                    _ => match printer.print(&CommandOutput::Watch(answer)) {
+                    _ => match printer.print(&CommandOutput::Watch(response)) {
                         Ok(()) => Ended::Cancelled,
                         Err(failure) => Ended::Failed(failure),
                     },
                 };
             }
-            if answer.created {
+            if response.created {
                 if request.start_revision == 0 {
                     request.start_revision = revision + 1;
                 }
                 continue;
             }
-            let next = match answer.events.last().and_then(|event| event.kv.as_ref()) {
+            let next = match response.events.last().and_then(|event| event.kv.as_ref()) {
                 Some(kv) => kv.mod_revision + 1,
                 None => {
                     println!("progress notify: {revision}");
                     revision + 1
                 }
             };
-            if let Err(failure) = self.act(answer, printer).await {
+            if let Err(failure) = self.handle_response(response, printer).await {
                 return Ended::Failed(failure);
             }
             request.start_revision = request.start_revision.max(next);
         }
     }
 
-    async fn act(&self, answer: WatchResponse, printer: &Printer) -> Result<(), Failure> {
-        let answer = CommandOutput::Watch(answer);
-        printer.print(&answer)?;
-        let (CommandOutput::Watch(answer), [program, arguments @ ..]) =
-            (answer, self.exec.as_slice())
+    async fn handle_response(&self, response: WatchResponse, printer: &Printer) -> Result<(), Failure> {
+        let response = CommandOutput::Watch(response);
+        printer.print(&response)?;
+        let (CommandOutput::Watch(response), [program, arguments @ ..]) =
+            (response, self.exec.as_slice())
         else {
             return Ok(());
         };
-        let revision = answer.header.unwrap_or_default().revision;
-        for event in &answer.events {
+        let revision = response.header.unwrap_or_default().revision;
+        for event in &response.events {
             let kv = event.kv.clone().unwrap_or_default();
             let status = tokio::process::Command::new(program)
                 .args(arguments)
@@ -277,23 +277,23 @@ impl Source {
     ) -> Result<(Requests, Streaming<WatchResponse>), Status> {
         let (requests, receiver) = mpsc::unbounded_channel();
         let _ = requests.send(RequestUnion::CreateRequest(create));
-        let asked = UnboundedReceiverStream::new(receiver).map(|union| WatchRequest {
+        let outgoing = UnboundedReceiverStream::new(receiver).map(|union| WatchRequest {
             request_union: Some(union),
         });
-        let mut request = Request::new(asked);
+        let mut request = Request::new(outgoing);
         // Require a leader, so that a partitioned member fails the watch instead of staying silent.
-        let yes = MetadataValue::from_static("true");
-        request.metadata_mut().insert("hasleader", yes);
+        let enabled = MetadataValue::from_static("true");
+        request.metadata_mut().insert("hasleader", enabled);
         let client = WatchClient::new(self.connection.clone());
         let mut client = client.max_decoding_message_size(self.response_bytes_max);
         Ok((requests, client.watch(request).await?.into_inner()))
     }
 }
 
-pub(super) fn reason(answer: &WatchResponse) -> &str {
-    if answer.compact_revision != 0 {
+pub(super) fn reason(response: &WatchResponse) -> &str {
+    if response.compact_revision != 0 {
         "etcdserver: mvcc: required revision has been compacted"
     } else {
-        &answer.cancel_reason
+        &response.cancel_reason
     }
 }

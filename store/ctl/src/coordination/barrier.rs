@@ -18,21 +18,21 @@ pub(crate) enum Admission {
     /// Earlier participants have filled the barrier.
     Full,
     /// The participant's own key was deleted.
-    Gone,
+    Deleted,
 }
 
-/// Decides whether a participant may enter. `participants` and `mine` are create revisions, and `ready` is whether that
-/// key exists. Only the first `wanted` arrivals are admitted.
+/// Decides whether a participant may enter. `participants` and `own` are create revisions, and `ready` is whether that
+/// key exists. Only the first `required` arrivals are admitted.
 #[must_use]
-pub(crate) fn admission(participants: &[i64], mine: i64, ready: bool, wanted: usize) -> Admission {
-    if !participants.contains(&mine) {
-        return Admission::Gone;
+pub(crate) fn admission(participants: &[i64], own: i64, ready: bool, required: usize) -> Admission {
+    if !participants.contains(&own) {
+        return Admission::Deleted;
     }
-    let earlier = participants.iter().filter(|at| **at < mine).count();
-    match (earlier < wanted, ready) {
+    let earlier = participants.iter().filter(|at| **at < own).count();
+    match (earlier < required, ready) {
         (false, _) => Admission::Full,
         (true, true) => Admission::Open,
-        (true, false) if participants.len() >= wanted => Admission::Complete,
+        (true, false) if participants.len() >= required => Admission::Complete,
         (true, false) => Admission::Wait {
             present: participants.len(),
         },
@@ -53,7 +53,7 @@ mod tests {
             (&[6], 6, true, 2, Admission::Open),
             (&[5, 6, 7], 7, true, 2, Admission::Full),
             (&[5, 6, 7], 7, false, 2, Admission::Full),
-            (&[5, 6], 7, true, 2, Admission::Gone),
+            (&[5, 6], 7, true, 2, Admission::Deleted),
         ] {
             assert_eq!(
                 admission(participants, mine, ready, wanted),

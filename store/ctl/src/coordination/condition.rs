@@ -25,8 +25,8 @@ impl Condition {
     ) -> bool {
         let mut items = items.into_iter();
         match self {
-            Self::Count(wanted) => items.count() as u64 >= *wanted,
-            Self::Item(wanted) => items.any(|name| name == Some(wanted.as_str())),
+            Self::Count(required) => items.count() as u64 >= *required,
+            Self::Item(required) => items.any(|name| name == Some(required.as_str())),
             Self::Manual => false,
         }
     }
@@ -35,7 +35,7 @@ impl Condition {
 impl fmt::Display for Condition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Count(wanted) => write!(formatter, "count={wanted}"),
+            Self::Count(required) => write!(formatter, "count={required}"),
             Self::Item(name) => write!(formatter, "item={name}"),
             Self::Manual => formatter.write_str("told"),
         }

@@ -10,7 +10,7 @@ pub(crate) enum MembershipEvent {
 impl MembershipEvent {
     /// The event's name in the output.
     #[must_use]
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Joined => "joined",
             Self::Left => "left",

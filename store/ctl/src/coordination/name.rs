@@ -29,14 +29,14 @@ impl FromStr for Name {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let odd = |char: char| char.is_control() || char.is_whitespace();
-        let why = if text.is_empty() {
+        let is_forbidden = |char: char| char.is_control() || char.is_whitespace();
+        let reason = if text.is_empty() {
             "is empty"
         } else if text.len() > BYTES_MAX {
             "is longer than 253 bytes"
         } else if text.contains('/') {
             "contains a slash"
-        } else if text.chars().any(odd) {
+        } else if text.chars().any(is_forbidden) {
             "contains whitespace or control characters"
         } else if text == "." || text == ".." || text.starts_with('_') {
             "is reserved: `.`, `..` and a leading `_` are not allowed"
@@ -45,17 +45,17 @@ impl FromStr for Name {
         };
         Err(NameError {
             text: text.chars().take(80).collect(),
-            why,
+            reason,
         })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("name {text:?} {why}")]
+#[error("name {text:?} {reason}")]
 pub(crate) struct NameError {
     /// The invalid name, truncated to 80 characters.
     text: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub(crate) enum Stage {
 impl Stage {
     /// The stage's name in the output.
     #[must_use]
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
             Self::Running => "running",

@@ -3,36 +3,36 @@
 
 /// A waiter's position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn<'a> {
+pub(crate) enum Position<'a> {
     /// The waiter is first.
-    Mine,
+    First,
     /// The key of the direct predecessor. Watching only that key wakes one waiter at a time.
     Behind(&'a [u8]),
     /// The waiter's key was deleted or recreated.
-    Gone,
+    Deleted,
 }
 
-/// Returns the position of the key `mine` with create revision `created`. `line` lists all keys with their create
+/// Returns the position of the key `own_key` with create revision `created`. `waiters` lists all keys with their create
 /// revisions, in any order.
 #[must_use]
-pub(crate) fn turn<'a>(
-    mine: &[u8],
+pub(crate) fn position<'a>(
+    own_key: &[u8],
     created: i64,
-    line: impl IntoIterator<Item = (&'a [u8], i64)>,
-) -> Turn<'a> {
-    let mut standing = false;
+    waiters: impl IntoIterator<Item = (&'a [u8], i64)>,
+) -> Position<'a> {
+    let mut is_queued = false;
     let mut before: Option<(i64, &[u8])> = None;
-    for (key, at) in line {
-        if key == mine {
-            standing = at == created;
+    for (key, at) in waiters {
+        if key == own_key {
+            is_queued = at == created;
         } else if at < created && before.is_none_or(|last| last < (at, key)) {
             before = Some((at, key));
         }
     }
     match before {
-        _ if !standing => Turn::Gone,
-        None => Turn::Mine,
-        Some((_, key)) => Turn::Behind(key),
+        _ if !is_queued => Position::Deleted,
+        None => Position::First,
+        Some((_, key)) => Position::Behind(key),
     }
 }
 
@@ -46,13 +46,13 @@ mod tests {
     fn the_earliest_goes_first() {
         let line: [(&[u8], i64); 3] = [(b"l/9", 5), (b"l/1", 7), (b"l/5", 6)];
         for (mine, created, wanted) in [
-            (&b"l/9"[..], 5, Turn::Mine),
-            (b"l/5", 6, Turn::Behind(b"l/9")),
-            (b"l/1", 7, Turn::Behind(b"l/5")),
-            (b"l/1", 4, Turn::Gone),
-            (b"l/2", 8, Turn::Gone),
+            (&b"l/9"[..], 5, Position::First),
+            (b"l/5", 6, Position::Behind(b"l/9")),
+            (b"l/1", 7, Position::Behind(b"l/5")),
+            (b"l/1", 4, Position::Deleted),
+            (b"l/2", 8, Position::Deleted),
         ] {
-            assert_eq!(turn(mine, created, line), wanted);
+            assert_eq!(position(mine, created, line), wanted);
         }
     }
 
@@ -66,10 +66,10 @@ mod tests {
             let standing: Vec<(&[u8], i64)> = sorted.iter().rev().map(|(at, key)| (*key, *at)).collect();
             for (place, (at, key)) in sorted.iter().enumerate() {
                 let wanted = match place.checked_sub(1) {
-                    None => Turn::Mine,
-                    Some(before) => Turn::Behind(sorted[before].1),
+                    None => Position::First,
+                    Some(before) => Position::Behind(sorted[before].1),
                 };
-                prop_assert_eq!(turn(key, *at, standing.iter().copied()), wanted);
+                prop_assert_eq!(position(key, *at, standing.iter().copied()), wanted);
             }
         }
     }

@@ -47,37 +47,37 @@ fn scope(url: &str) -> AddressScope {
 }
 
 /// Checks the URLs that the members advertise.
-pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
+pub(super) fn check_advertised(members: &[Member]) -> Vec<Finding> {
     let urls = |member: &Member| -> Vec<String> {
         let all = member.client_ur_ls.iter().chain(&member.peer_ur_ls);
         all.cloned().collect()
     };
-    let every: Vec<String> = members.iter().flat_map(urls).collect();
+    let all_urls: Vec<String> = members.iter().flat_map(urls).collect();
     let mut found = Vec::new();
-    for url in every
+    for url in all_urls
         .iter()
         .filter(|url| scope(url) == AddressScope::Wildcard)
     {
-        found.push(Finding::wrong(
+        found.push(Finding::error(
             CHECK,
             format!("{url} is advertised, but clients cannot connect to a wildcard address"),
             "use the machine's address in --advertise-client-urls and --initial-advertise-peer-urls",
         ));
     }
-    let here = every.iter().filter(|url| scope(url) == AddressScope::Local);
-    let here: Vec<&String> = here.collect();
-    if members.len() > 1 && !here.is_empty() && here.len() < every.len() {
-        found.push(Finding::wrong(
+    let local = all_urls.iter().filter(|url| scope(url) == AddressScope::Local);
+    let local: Vec<&String> = local.collect();
+    if members.len() > 1 && !local.is_empty() && local.len() < all_urls.len() {
+        found.push(Finding::error(
             CHECK,
             format!(
                 "{} is reachable only from the machine that advertises it",
-                here[0]
+                local[0]
             ),
             "advertise an address the other machines can reach",
         ));
     }
     let clear = |url: &&String| url.starts_with("http:") && scope(url) == AddressScope::Remote;
-    if let Some(url) = every.iter().find(clear) {
+    if let Some(url) = all_urls.iter().find(clear) {
         found.push(Finding::warning(
             CHECK,
             format!("{url} is not encrypted"),
@@ -85,8 +85,8 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
         ));
     }
     if found.is_empty() {
-        let list = every.join(", ");
-        found.push(Finding::fine(CHECK, format!("advertised: {list}")));
+        let list = all_urls.join(", ");
+        found.push(Finding::ok(CHECK, format!("advertised: {list}")));
     }
     found
 }
@@ -114,7 +114,7 @@ pub(super) async fn peers(members: &[Member], globals: &Globals) -> Vec<Finding>
 }
 
 /// Whether a store here could listen on a URL.
-pub(super) fn listenable(url: &str) -> Finding {
+pub(super) fn check_bindable(url: &str) -> Finding {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     if url.starts_with("unix") {
         return Finding::skipped(CHECK, format!("{url}: a socket file"));
@@ -123,7 +123,7 @@ pub(super) fn listenable(url: &str) -> Finding {
         .rsplit_once(':')
         .and_then(|(_, port)| port.parse().ok());
     let Some(port) = port else {
-        return Finding::wrong(
+        return Finding::error(
             CHECK,
             format!("{url} has no port"),
             "write http://host:port",
@@ -133,14 +133,14 @@ pub(super) fn listenable(url: &str) -> Finding {
     let addresses = (host(url), port).to_socket_addrs();
     let bound = addresses.and_then(|all| TcpListener::bind(&*all.collect::<Vec<_>>()));
     match bound {
-        Ok(_) => Finding::fine(CHECK, format!("{url} is free to listen on")),
-        Err(cause) if cause.kind() == ErrorKind::AddrInUse => taken(url, occupant::find(port)),
-        Err(cause) if host(url).contains(':') => Finding::wrong(
+        Ok(_) => Finding::ok(CHECK, format!("{url} is free to listen on")),
+        Err(cause) if cause.kind() == ErrorKind::AddrInUse => port_in_use(url, occupant::find(port)),
+        Err(cause) if host(url).contains(':') => Finding::error(
             CHECK,
             format!("cannot listen on {url}: {cause}"),
             "this machine may have no IPv6: listen on 127.0.0.1, an address it has, or 0.0.0.0",
         ),
-        Err(cause) => Finding::wrong(
+        Err(cause) => Finding::error(
             CHECK,
             format!("cannot listen on {url}: {cause}"),
             "listen on an address that this machine has, and a port the user may use",
@@ -149,15 +149,15 @@ pub(super) fn listenable(url: &str) -> Finding {
 }
 
 /// A port in use is fine if a store holds it, and an error otherwise.
-fn taken(url: &str, by: Option<occupant::PortOwner>) -> Finding {
+fn port_in_use(url: &str, by: Option<occupant::PortOwner>) -> Finding {
     let detail = format!("{url} is in use already");
     match by {
         // The process is not visible, for example because another user owns it.
-        None => Finding::fine(CHECK, format!("{detail} (by the store, if it runs)")),
+        None => Finding::ok(CHECK, format!("{detail} (by the store, if it runs)")),
         Some(by) if STORES.contains(&by.name.as_str()) => {
-            Finding::fine(CHECK, format!("{detail} by {by}"))
+            Finding::ok(CHECK, format!("{detail} by {by}"))
         }
-        Some(by) => Finding::wrong(
+        Some(by) => Finding::error(
             CHECK,
             format!("{detail} by {by}"),
             "stop that program, or choose another port",
@@ -179,7 +179,7 @@ mod tests {
     }
 
     fn worst(members: &[Member]) -> Severity {
-        let found = advertised(members);
+        let found = check_advertised(members);
         found.iter().map(|one| one.state).max().unwrap()
     }
 
@@ -189,35 +189,35 @@ mod tests {
         let far = member("https://10.0.0.5:2379", "https://10.0.0.5:2380");
         let clear = member("http://10.0.0.6:2379", "https://10.0.0.6:2380");
         let nowhere = member("http://0.0.0.0:2379", "http://[::]:2380");
-        assert_eq!(worst(std::slice::from_ref(&local)), Severity::Fine);
-        assert_eq!(worst(&[local.clone(), local.clone()]), Severity::Fine);
-        assert_eq!(worst(&[far.clone(), local]), Severity::Wrong);
+        assert_eq!(worst(std::slice::from_ref(&local)), Severity::Ok);
+        assert_eq!(worst(&[local.clone(), local.clone()]), Severity::Ok);
+        assert_eq!(worst(&[far.clone(), local]), Severity::Error);
         assert_eq!(worst(&[far, clear]), Severity::Warning);
-        assert_eq!(worst(&[nowhere]), Severity::Wrong);
+        assert_eq!(worst(&[nowhere]), Severity::Error);
     }
 
     #[test]
     fn what_cannot_be_listened_on_is_said() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let found = listenable(&format!("http://127.0.0.1:{port}"));
+        let found = check_bindable(&format!("http://127.0.0.1:{port}"));
         assert!(found.detail.contains("already by"), "{found}");
-        assert_eq!(found.state, Severity::Wrong, "not by a store");
+        assert_eq!(found.state, Severity::Error, "not by a store");
         for (by, state) in [
-            (None, Severity::Fine),
-            (Some("muster"), Severity::Fine),
-            (Some("etcd"), Severity::Fine),
-            (Some("etcd-proxy"), Severity::Wrong),
+            (None, Severity::Ok),
+            (Some("muster"), Severity::Ok),
+            (Some("etcd"), Severity::Ok),
+            (Some("etcd-proxy"), Severity::Error),
         ] {
             let by = by.map(|name| occupant::PortOwner {
                 name: name.to_owned(),
                 pid: 7,
             });
-            assert_eq!(super::taken("u", by).state, state);
+            assert_eq!(port_in_use("u", by).state, state);
         }
         // TEST-NET-1 of RFC 5737: no machine's own.
-        let strange = listenable("http://192.0.2.1:2379");
-        assert_eq!(strange.state, Severity::Wrong);
-        assert_eq!(listenable("http://localhost").state, Severity::Wrong);
+        let strange = check_bindable("http://192.0.2.1:2379");
+        assert_eq!(strange.state, Severity::Error);
+        assert_eq!(check_bindable("http://localhost").state, Severity::Error);
     }
 }

@@ -16,12 +16,12 @@ const CHECK: &str = "certificate";
 /// Seconds.
 const DAY: i64 = 24 * 60 * 60;
 /// 30 days: the store's own warning threshold, and enough time to renew.
-const SOON_DAYS: i64 = 30;
+const WARNING_DAYS: i64 = 30;
 /// 3 days: a weekend.
-const NOW_DAYS: i64 = 3;
+const ERROR_DAYS: i64 = 3;
 
 /// Checks the certificates in a file and reports the earliest expiry.
-pub(super) fn of_file(kind: &str, path: &Path) -> Finding {
+pub(super) fn check_file(kind: &str, path: &Path) -> Finding {
     let name = format!("{kind} {}", path.display());
     match Certificate::from_file(path) {
         Ok(all) => evaluate_chain(&name, &all),
@@ -29,13 +29,13 @@ pub(super) fn of_file(kind: &str, path: &Path) -> Finding {
             let cause = std::error::Error::source(&error);
             let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
             let advice = error.hint().to_owned();
-            Finding::wrong(CHECK, format!("{error}{cause}"), advice)
+            Finding::error(CHECK, format!("{error}{cause}"), advice)
         }
     }
 }
 
 /// Checks the certificate chain presented at a TLS URL.
-pub(super) async fn shown_at(url: &str, globals: &Globals) -> Finding {
+pub(super) async fn check_url(url: &str, globals: &Globals) -> Finding {
     let name = format!("presented at {url}");
     let stream = match connect::stream(url, globals, true).await {
         Ok(Stream::Tls(stream)) => stream,
@@ -51,9 +51,9 @@ pub(super) async fn shown_at(url: &str, globals: &Globals) -> Finding {
         chain.iter().map(|der| Certificate::parse(der)).collect();
     match all {
         Ok(all) => evaluate_chain(&name, &all),
-        Err(why) => Finding::wrong(
+        Err(reason) => Finding::error(
             CHECK,
-            format!("{name}: {why}"),
+            format!("{name}: {reason}"),
             "replace that member's certificate",
         ),
     }
@@ -62,11 +62,11 @@ pub(super) async fn shown_at(url: &str, globals: &Globals) -> Finding {
 fn evaluate_chain(name: &str, all: &[Certificate]) -> Finding {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
-    let begins = all.iter().map(|one| one.not_before).max();
-    let ends = all.iter().map(|one| one.not_after).min();
-    match (begins, ends) {
-        (Some(begins), Some(ends)) => evaluate(name, begins - now, ends - now),
-        _ => Finding::wrong(
+    let not_before = all.iter().map(|certificate| certificate.not_before).max();
+    let not_after = all.iter().map(|certificate| certificate.not_after).min();
+    match (not_before, not_after) {
+        (Some(not_before), Some(not_after)) => evaluate(name, not_before - now, not_after - now),
+        _ => Finding::error(
             CHECK,
             format!("{name}: no certificate found"),
             "configure a certificate",
@@ -74,36 +74,36 @@ fn evaluate_chain(name: &str, all: &[Certificate]) -> Finding {
     }
 }
 
-/// `begins` and `ends` in seconds from now.
-fn evaluate(name: &str, begins: i64, ends: i64) -> Finding {
-    let days = ends.div_euclid(DAY);
+/// `starts_in` and `expires_in` in seconds from now.
+fn evaluate(name: &str, starts_in: i64, expires_in: i64) -> Finding {
+    let days = expires_in.div_euclid(DAY);
     const RENEW: &str = "replace the file: the store reloads it without a restart";
-    if begins > 0 {
-        return Finding::wrong(
+    if starts_in > 0 {
+        return Finding::error(
             CHECK,
-            format!("{name} is not valid for another {} days", begins / DAY),
+            format!("{name} is not valid for another {} days", starts_in / DAY),
             "check the clocks of this machine and of the issuer",
         );
     }
-    if ends <= 0 {
-        Finding::wrong(CHECK, format!("{name} expired {} days ago", -days), RENEW)
-    } else if days < NOW_DAYS {
-        Finding::wrong(CHECK, format!("{name} expires in {days} days"), RENEW)
-    } else if days < SOON_DAYS {
+    if expires_in <= 0 {
+        Finding::error(CHECK, format!("{name} expired {} days ago", -days), RENEW)
+    } else if days < ERROR_DAYS {
+        Finding::error(CHECK, format!("{name} expires in {days} days"), RENEW)
+    } else if days < WARNING_DAYS {
         Finding::warning(CHECK, format!("{name} expires in {days} days"), RENEW)
     } else {
-        Finding::fine(CHECK, format!("{name} is valid for {days} days"))
+        Finding::ok(CHECK, format!("{name} is valid for {days} days"))
     }
 }
 
-/// Keeps the paths that are set and not empty. A missing file is reported later, by [`of_file`].
-pub(super) fn given<'p>(
+/// Keeps the paths that are set and not empty. A missing file is reported later, by [`check_file`].
+pub(super) fn configured_paths<'p>(
     named: impl IntoIterator<Item = (&'static str, Option<&'p PathBuf>)>,
 ) -> Vec<(&'static str, &'p PathBuf)> {
-    let given = named
+    let configured = named
         .into_iter()
         .filter_map(|(kind, path)| Some((kind, path?)));
-    given
+    configured
         .filter(|(_, path)| path.as_path() != Path::new(""))
         .collect()
 }
@@ -116,12 +116,12 @@ mod tests {
     #[test]
     fn what_ends_soon_is_warned_of() {
         for (begins, ends, state) in [
-            (-1, 31 * DAY, Severity::Fine),
+            (-1, 31 * DAY, Severity::Ok),
             (-1, 30 * DAY - 1, Severity::Warning),
-            (-1, 3 * DAY - 1, Severity::Wrong),
-            (-1, 0, Severity::Wrong),
-            (-1, -5 * DAY, Severity::Wrong),
-            (DAY, 90 * DAY, Severity::Wrong),
+            (-1, 3 * DAY - 1, Severity::Error),
+            (-1, 0, Severity::Error),
+            (-1, -5 * DAY, Severity::Error),
+            (DAY, 90 * DAY, Severity::Error),
         ] {
             let found = evaluate("a", begins, ends);
             assert_eq!(found.state, state, "{found}");

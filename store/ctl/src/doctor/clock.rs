@@ -18,7 +18,7 @@ const JUMP_MAX: Duration = Duration::from_millis(20);
 /// 2 s: one second above the rounding error. Skew affects certificates, tokens and logs, but not leases.
 const SKEW_MAX: f64 = 2.0;
 /// 60 s: signed tokens and fresh certificates begin to be refused.
-const SKEW_WRONG: f64 = 60.0;
+const SKEW_ERROR: f64 = 60.0;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ClockSample {
@@ -31,15 +31,15 @@ struct ClockSample {
 /// Samples the wall clock and the monotonic clock. Blocks.
 pub(super) fn check() -> Finding {
     let mut run = ClockSample::default();
-    let (began, began_wall) = (Instant::now(), SystemTime::now());
-    let mut last = began;
-    while began.elapsed() < SAMPLE_TIME {
+    let (started, started_wall) = (Instant::now(), SystemTime::now());
+    let mut last = started;
+    while started.elapsed() < SAMPLE_TIME {
         std::thread::sleep(TICK);
         let (now, wall) = (Instant::now(), SystemTime::now());
         run.pause = run.pause.max(now - last);
         last = now;
-        let by_wall = wall.duration_since(began_wall).unwrap_or_default();
-        run.jump = run.jump.max(by_wall.abs_diff(now - began));
+        let wall_elapsed = wall.duration_since(started_wall).unwrap_or_default();
+        run.jump = run.jump.max(wall_elapsed.abs_diff(now - started));
     }
     evaluate(run)
 }
@@ -65,23 +65,23 @@ fn evaluate(run: ClockSample) -> Finding {
             "processes pause for longer than a heartbeat: check for overload, swapping or CPU limits",
         );
     }
-    Finding::fine(CHECK, detail)
+    Finding::ok(CHECK, detail)
 }
 
 /// Returns the minimum number of seconds by which a member's clock is ahead of ours (negative if behind). `date` is
-/// truncated to whole seconds and was taken between `asked` and `answered`. Returns `None` if truncation and the round
+/// truncated to whole seconds and was taken between `sent_at` and `received_at`. Returns `None` if truncation and the round
 /// trip can explain the difference.
-pub(super) fn ahead(date: SystemTime, asked: SystemTime, answered: SystemTime) -> Option<f64> {
+pub(super) fn skew_seconds(date: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Option<f64> {
     let seconds = |later: SystemTime, earlier: SystemTime| match later.duration_since(earlier) {
         Ok(ahead) => ahead.as_secs_f64(),
         Err(behind) => -behind.duration().as_secs_f64(),
     };
     // The member's real time was up to one second later than `date`.
-    let (least, most) = (seconds(date, answered), seconds(date, asked) + 1.0);
-    if least > 0.0 {
-        Some(least)
-    } else if most < 0.0 {
-        Some(most)
+    let (min, max) = (seconds(date, received_at), seconds(date, sent_at) + 1.0);
+    if min > 0.0 {
+        Some(min)
+    } else if max < 0.0 {
+        Some(max)
     } else {
         None
     }
@@ -89,18 +89,18 @@ pub(super) fn ahead(date: SystemTime, asked: SystemTime, answered: SystemTime) -
 
 pub(super) fn evaluate_skew(endpoint: &str, ahead: Option<f64>) -> Finding {
     let Some(ahead) = ahead else {
-        return Finding::fine(CHECK, format!("{endpoint} has the same time"));
+        return Finding::ok(CHECK, format!("{endpoint} has the same time"));
     };
-    let (by, way) = (ahead.abs(), if ahead > 0.0 { "ahead" } else { "behind" });
-    let detail = format!("{endpoint} is {by:.1} s {way}");
+    let (skew, direction) = (ahead.abs(), if ahead > 0.0 { "ahead" } else { "behind" });
+    let detail = format!("{endpoint} is {skew:.1} s {direction}");
     const ADVICE: &str = "synchronize the clocks (chrony, systemd-timesyncd): the validity of certificates and \
                           tokens depends on them";
-    if by >= SKEW_WRONG {
-        Finding::wrong(CHECK, detail, ADVICE)
-    } else if by >= SKEW_MAX {
+    if skew >= SKEW_ERROR {
+        Finding::error(CHECK, detail, ADVICE)
+    } else if skew >= SKEW_MAX {
         Finding::warning(CHECK, detail, ADVICE)
     } else {
-        Finding::fine(CHECK, detail)
+        Finding::ok(CHECK, detail)
     }
 }
 
@@ -119,17 +119,17 @@ mod tests {
             (15_000, 10_000, 10_500, Some(4.5)),
             (5_000, 10_000, 10_500, Some(-4.0)),
         ] {
-            assert_eq!(ahead(at(date), at(asked), at(answered)), expected);
+            assert_eq!(skew_seconds(at(date), at(asked), at(answered)), expected);
         }
     }
 
     #[test]
     fn skew_pauses_and_jumps_are_judged() {
         for (ahead, state) in [
-            (None, Severity::Fine),
-            (Some(1.9), Severity::Fine),
+            (None, Severity::Ok),
+            (Some(1.9), Severity::Ok),
             (Some(-2.0), Severity::Warning),
-            (Some(60.0), Severity::Wrong),
+            (Some(60.0), Severity::Error),
         ] {
             assert_eq!(evaluate_skew("a", ahead).state, state);
         }
@@ -137,7 +137,7 @@ mod tests {
             pause: Duration::from_millis(pause),
             jump: Duration::from_millis(jump),
         };
-        assert_eq!(evaluate(run(100, 20)).state, Severity::Fine);
+        assert_eq!(evaluate(run(100, 20)).state, Severity::Ok);
         assert_eq!(evaluate(run(101, 0)).state, Severity::Warning);
         assert_eq!(evaluate(run(0, 21)).state, Severity::Warning);
     }

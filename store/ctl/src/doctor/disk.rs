@@ -30,7 +30,7 @@ const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
 #[derive(Clone, Debug)]
 struct Measured {
     /// Sorted.
-    took: Vec<Duration>,
+    durations: Vec<Duration>,
     free_bytes: u64,
     in_memory: bool,
 }
@@ -38,11 +38,11 @@ struct Measured {
 /// Measures in `folder`, or in its nearest existing ancestor. Blocks.
 pub(super) fn check(folder: &Path) -> Finding {
     let absolute = std::path::absolute(folder).unwrap_or_default();
-    let there = absolute.ancestors().find(|folder| folder.exists());
-    let folder = there.unwrap_or(folder);
+    let existing = absolute.ancestors().find(|folder| folder.exists());
+    let folder = existing.unwrap_or(folder);
     match measure(folder) {
         Ok(measured) => evaluate(folder, &measured),
-        Err(cause) => Finding::wrong(
+        Err(cause) => Finding::error(
             CHECK,
             format!(
                 "write in {}: {cause}{}",
@@ -84,12 +84,12 @@ fn measure(folder: &Path) -> io::Result<Measured> {
     // Sync preallocated blocks, as the store's log does with its zero-filled segments.
     file.write_all(&vec![0; WRITE_BYTES * SYNCS_MAX])?;
     file.sync_all()?;
-    let took = time_syncs(&file)?;
-    let room = fstatvfs(&file)?;
+    let durations = time_syncs(&file)?;
+    let stat = fstatvfs(&file)?;
     let kind = fstatfs(&file)?.f_type;
     Ok(Measured {
-        took,
-        free_bytes: room.f_bavail.saturating_mul(room.f_frsize),
+        durations,
+        free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         in_memory: IN_MEMORY.contains(&kind),
     })
 }
@@ -97,14 +97,14 @@ fn measure(folder: &Path) -> io::Result<Measured> {
 fn time_syncs(file: &File) -> io::Result<Vec<Duration>> {
     use std::os::unix::fs::FileExt as _;
     let block = [0x5a; WRITE_BYTES];
-    let began = Instant::now();
+    let started = Instant::now();
     let mut took = Vec::with_capacity(SYNCS_MAX);
     for at in 0..SYNCS_MAX {
         let before = Instant::now();
         file.write_all_at(&block, (at * WRITE_BYTES) as u64)?;
         fdatasync(file)?;
         took.push(before.elapsed());
-        if began.elapsed() > TIME_MAX {
+        if started.elapsed() > TIME_MAX {
             break;
         }
     }
@@ -114,12 +114,12 @@ fn time_syncs(file: &File) -> io::Result<Vec<Duration>> {
 
 fn evaluate(folder: &Path, measured: &Measured) -> Finding {
     let (median, slowest) = (
-        percentile(&measured.took, 50),
-        percentile(&measured.took, 99),
+        percentile(&measured.durations, 50),
+        percentile(&measured.durations, 99),
     );
     let detail = format!(
         "{} syncs in {}: median {}, 99th percentile {}; {} free",
-        measured.took.len(),
+        measured.durations.len(),
         folder.display(),
         millis(median),
         millis(slowest),
@@ -133,7 +133,7 @@ fn evaluate(folder: &Path, measured: &Measured) -> Finding {
         );
     }
     if slowest >= TOO_SLOW {
-        return Finding::wrong(
+        return Finding::error(
             CHECK,
             detail,
             "every write waits for a sync: use a dedicated local SSD",
@@ -150,7 +150,7 @@ fn evaluate(folder: &Path, measured: &Measured) -> Finding {
             "99% of syncs should take less than 10 ms; check what else uses this disk, or use a faster one",
         );
     }
-    Finding::fine(CHECK, detail)
+    Finding::ok(CHECK, detail)
 }
 
 /// Returns zero for an empty list.
@@ -181,14 +181,14 @@ mod tests {
     fn slow_full_and_forgetful_disks_are_told_apart() {
         let room = FREE_BYTES_MIN;
         for (ms, free_bytes, in_memory, state) in [
-            (1, room, false, Severity::Fine),
+            (1, room, false, Severity::Ok),
             (10, room, false, Severity::Warning),
-            (100, room, false, Severity::Wrong),
+            (100, room, false, Severity::Error),
             (1, room - 1, false, Severity::Warning),
             (1, room, true, Severity::Warning),
         ] {
             let measured = Measured {
-                took: vec![Duration::from_millis(ms)],
+                durations: vec![Duration::from_millis(ms)],
                 free_bytes,
                 in_memory,
             };
@@ -201,7 +201,7 @@ mod tests {
     fn nothing_is_left_in_the_folder() {
         let folder = tempfile::tempdir().unwrap();
         let measured = measure(folder.path()).unwrap();
-        assert!(!measured.took.is_empty());
+        assert!(!measured.durations.is_empty());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 
@@ -214,7 +214,7 @@ mod tests {
         let file = above.path().join("file");
         std::fs::write(&file, "").unwrap();
         let found = check(&file);
-        assert_eq!(found.state, Severity::Wrong);
+        assert_eq!(found.state, Severity::Error);
         assert!(found.detail.contains("/file"), "{found}");
     }
 }

@@ -38,8 +38,8 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
         Err(RequestError::Connect(cause)) if cause.kind() == ErrorKind::NotFound && !named => {
             Finding::skipped(CHECK, format!("not found at {}", path.display()))
         }
-        Err(RequestError::Connect(cause)) => refused(path, &cause),
-        Err(cause) => Finding::wrong(
+        Err(RequestError::Connect(cause)) => connect_finding(path, &cause),
+        Err(cause) => Finding::error(
             CHECK,
             format!("{} does not answer: {cause}", path.display()),
             "restart the engine, or select another one with --docker-host",
@@ -47,7 +47,7 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
     }
 }
 
-fn refused(path: &Path, cause: &std::io::Error) -> Finding {
+fn connect_finding(path: &Path, cause: &std::io::Error) -> Finding {
     let detail = format!("{}: {cause}", path.display());
     let advice = match cause.kind() {
         ErrorKind::PermissionDenied => {
@@ -60,12 +60,12 @@ fn refused(path: &Path, cause: &std::io::Error) -> Finding {
         }
         _ => "start the engine, mount its socket there, or set --docker-host".to_owned(),
     };
-    Finding::wrong(CHECK, detail, advice)
+    Finding::error(CHECK, detail, advice)
 }
 
 fn evaluate(path: &Path, status: u16, body: &[u8]) -> Finding {
-    let said: Value = serde_json::from_slice(body).unwrap_or_default();
-    let api = said["ApiVersion"].as_str().unwrap_or_default();
+    let parsed: Value = serde_json::from_slice(body).unwrap_or_default();
+    let api = parsed["ApiVersion"].as_str().unwrap_or_default();
     let Some(version) = numbers(api) else {
         let detail = format!(
             "{} did not report its version: status {status}",
@@ -73,13 +73,13 @@ fn evaluate(path: &Path, status: u16, body: &[u8]) -> Finding {
         );
         return Finding::skipped(CHECK, detail);
     };
-    let release = said["Version"].as_str().unwrap_or_default();
+    let release = parsed["Version"].as_str().unwrap_or_default();
     let detail = format!("version {release}, API {api} at {}", path.display());
     if version < API_MIN {
         let advice = "upgrade the engine: Docker 20.10 is the oldest tested version";
         Finding::warning(CHECK, detail, advice)
     } else {
-        Finding::fine(CHECK, detail)
+        Finding::ok(CHECK, detail)
     }
 }
 
@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn an_old_engine_is_warned_of() {
-        assert_eq!(state_of("1.41"), Severity::Fine);
-        assert_eq!(state_of("1.51"), Severity::Fine);
+        assert_eq!(state_of("1.41"), Severity::Ok);
+        assert_eq!(state_of("1.51"), Severity::Ok);
         assert_eq!(state_of("1.40"), Severity::Warning);
         assert_eq!(state_of("new"), Severity::Skipped);
         let forbidden = evaluate(Path::new("/s"), 403, b"<html>");
@@ -116,10 +116,10 @@ mod tests {
         let path = folder.path().join("docker.sock");
         let host = format!("unix://{}", path.display());
         assert_eq!(check(&host, false).await.state, Severity::Skipped);
-        assert_eq!(check(&host, true).await.state, Severity::Wrong);
+        assert_eq!(check(&host, true).await.state, Severity::Error);
         drop(UnixListener::bind(&path).unwrap());
         let found = check(&host, false).await;
-        assert_eq!(found.state, Severity::Wrong, "{found}");
+        assert_eq!(found.state, Severity::Error, "{found}");
         assert!(found.advice.contains("start the engine"), "{found}");
         assert_eq!(check("tcp://h:2375", true).await.state, Severity::Skipped);
     }
@@ -128,7 +128,7 @@ mod tests {
     async fn a_socket_that_is_not_for_this_user_names_its_group() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let group = file.as_file().metadata().unwrap().gid();
-        let found = refused(file.path(), &ErrorKind::PermissionDenied.into());
+        let found = connect_finding(file.path(), &ErrorKind::PermissionDenied.into());
         assert!(
             found.advice.contains(&format!("--group-add {group}")),
             "{found}"

@@ -6,20 +6,20 @@ use serde_json::{Value, json};
 /// Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
-    Fine,
+    Ok,
     /// The check did not run because a required input is missing.
     Skipped,
     /// Works, but is degraded or will fail eventually.
     Warning,
     /// Does not work, or is about to fail.
-    Wrong,
+    Error,
 }
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     /// Name of the check, one word.
-    pub(crate) what: &'static str,
+    pub(crate) check: &'static str,
     pub(crate) state: Severity,
     pub(crate) detail: String,
     /// Suggested fix; may be empty.
@@ -27,54 +27,54 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    fn new(what: &'static str, state: Severity, detail: impl Into<String>) -> Self {
+    fn new(check: &'static str, state: Severity, detail: impl Into<String>) -> Self {
         Self {
-            what,
+            check,
             state,
             detail: detail.into(),
             advice: String::new(),
         }
     }
 
-    pub(crate) fn fine(what: &'static str, detail: impl Into<String>) -> Self {
-        Self::new(what, Severity::Fine, detail)
+    pub(crate) fn ok(check: &'static str, detail: impl Into<String>) -> Self {
+        Self::new(check, Severity::Ok, detail)
     }
 
     /// `detail` gives the reason for skipping the check.
-    pub(crate) fn skipped(what: &'static str, detail: impl Into<String>) -> Self {
-        Self::new(what, Severity::Skipped, detail)
+    pub(crate) fn skipped(check: &'static str, detail: impl Into<String>) -> Self {
+        Self::new(check, Severity::Skipped, detail)
     }
 
     pub(crate) fn warning(
-        what: &'static str,
+        check: &'static str,
         detail: impl Into<String>,
         advice: impl Into<String>,
     ) -> Self {
-        Self::new(what, Severity::Warning, detail).advise(advice)
+        Self::new(check, Severity::Warning, detail).with_advice(advice)
     }
 
-    pub(crate) fn wrong(
-        what: &'static str,
+    pub(crate) fn error(
+        check: &'static str,
         detail: impl Into<String>,
         advice: impl Into<String>,
     ) -> Self {
-        Self::new(what, Severity::Wrong, detail).advise(advice)
+        Self::new(check, Severity::Error, detail).with_advice(advice)
     }
 
-    fn advise(mut self, advice: impl Into<String>) -> Self {
+    fn with_advice(mut self, advice: impl Into<String>) -> Self {
         self.advice = advice.into();
         self
     }
 
     pub(crate) fn to_json(&self) -> Value {
         let state = match self.state {
-            Severity::Fine => "ok",
+            Severity::Ok => "ok",
             Severity::Skipped => "skipped",
             Severity::Warning => "warning",
-            Severity::Wrong => "wrong",
+            Severity::Error => "wrong",
         };
         json!({
-            "what": self.what,
+            "what": self.check,
             "ok": self.state <= Severity::Skipped,
             "state": state,
             "detail": self.detail,
@@ -86,12 +86,12 @@ impl Finding {
 impl std::fmt::Display for Finding {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let state = match self.state {
-            Severity::Fine => "ok",
+            Severity::Ok => "ok",
             Severity::Skipped => "-",
             Severity::Warning => "WARN",
-            Severity::Wrong => "WRONG",
+            Severity::Error => "WRONG",
         };
-        writeln!(formatter, "{state:<6} {:<12} {}", self.what, self.detail)?;
+        writeln!(formatter, "{state:<6} {:<12} {}", self.check, self.detail)?;
         if !self.advice.is_empty() {
             writeln!(formatter, "{:<19} → {}", "", self.advice)?;
         }
@@ -114,9 +114,9 @@ mod tests {
 
     #[test]
     fn a_finding_is_a_line_and_its_advice_another() {
-        let fine = Finding::fine("disk", "fast");
+        let fine = Finding::ok("disk", "fast");
         assert_eq!(fine.to_string(), "ok     disk         fast\n");
-        let wrong = Finding::wrong("quota", "full", "delete something");
+        let wrong = Finding::error("quota", "full", "delete something");
         assert_eq!(
             wrong.to_string(),
             "WRONG  quota        full\n                    → delete something\n"

@@ -11,7 +11,7 @@ use store_proto::etcdserverpb::{Member, RangeRequest, StatusRequest, StatusRespo
 use super::finding::{Finding, bytes};
 use super::page::{self, Page};
 use crate::command::with_timeout;
-use crate::connect::to;
+use crate::connect::to_endpoints;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
@@ -24,7 +24,7 @@ const READ_SLOW: Duration = Duration::from_millis(500);
 /// Warning threshold in percent of the quota. The store uses the same one.
 const QUOTA_WARNING: u64 = 80;
 /// Above this percentage a burst of writes raises the NOSPACE alarm.
-const QUOTA_WRONG: u64 = 95;
+const QUOTA_ERROR: u64 = 95;
 /// Warning threshold in percent of the open file limit.
 const FILES_WARNING: f64 = 80.0;
 /// 4096: a lower limit is a shell default and too low for a server, which needs one descriptor per client.
@@ -46,7 +46,7 @@ pub(crate) struct MemberProbe {
     pub(crate) metrics: Option<Page>,
 }
 
-pub(crate) async fn examine(member: Member, globals: Globals) -> MemberProbe {
+pub(crate) async fn probe(member: Member, globals: Globals) -> MemberProbe {
     let name = match member.name.is_empty() {
         true => format!("{:x}", member.id),
         false => member.name,
@@ -60,7 +60,7 @@ pub(crate) async fn examine(member: Member, globals: Globals) -> MemberProbe {
         read: Err(String::new()),
         metrics: None,
     };
-    match reach(&member.client_ur_ls, member.id, &globals).await {
+    match find_endpoint(&member.client_ur_ls, member.id, &globals).await {
         Ok((endpoint, status)) => {
             examined.status = Ok(status);
             examined.read = read(&endpoint, &globals)
@@ -80,7 +80,7 @@ pub(crate) async fn examine(member: Member, globals: Globals) -> MemberProbe {
 ///
 /// # Errors
 /// The member has never started and has no URLs, or the error of its last advertised URL.
-pub(crate) async fn reach(
+pub(crate) async fn find_endpoint(
     advertised: &[String],
     id: u64,
     globals: &Globals,
@@ -89,19 +89,19 @@ pub(crate) async fn reach(
     if advertised.is_empty() {
         return Err(last);
     }
-    let is_it = |status: &StatusResponse| {
+    let is_member = |status: &StatusResponse| {
         let header = status.header.as_ref();
         header.is_some_and(|header| header.member_id == id)
     };
-    let given = globals.endpoints.iter();
-    for endpoint in given.filter(|given| !advertised.contains(given)) {
-        if let Some(status) = status(endpoint, globals).await.ok().filter(is_it) {
+    let configured = globals.endpoints.iter();
+    for endpoint in configured.filter(|configured| !advertised.contains(configured)) {
+        if let Some(status) = status(endpoint, globals).await.ok().filter(is_member) {
             return Ok((endpoint.clone(), status));
         }
     }
     for endpoint in advertised {
         match status(endpoint, globals).await {
-            Ok(status) if is_it(&status) => return Ok((endpoint.clone(), status)),
+            Ok(status) if is_member(&status) => return Ok((endpoint.clone(), status)),
             Ok(_) => last = Failure::error(format!("another member answers at {endpoint}")),
             Err(failure) => last = failure,
         }
@@ -110,23 +110,23 @@ pub(crate) async fn reach(
 }
 
 async fn status(endpoint: &str, globals: &Globals) -> Result<StatusResponse, Failure> {
-    let connection = to(&[endpoint.to_owned()], globals).await?;
+    let connection = to_endpoints(&[endpoint.to_owned()], globals).await?;
     let mut client = MaintenanceClient::new(connection);
     with_timeout(globals, client.status(StatusRequest {})).await
 }
 
 async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
-    let connection = to(&[endpoint.to_owned()], globals).await?;
+    let connection = to_endpoints(&[endpoint.to_owned()], globals).await?;
     let request = RangeRequest {
         key: "health".into(),
         ..RangeRequest::default()
     };
-    let began = Instant::now();
+    let started = Instant::now();
     match with_timeout(globals, KvClient::new(connection).range(request)).await {
         // The store confirms the read with a quorum before it checks permissions.
-        Err(failure) if failure.is(EtcdError::PermissionDenied) => Ok(began.elapsed()),
+        Err(failure) if failure.is(EtcdError::PermissionDenied) => Ok(started.elapsed()),
         Err(failure) => Err(failure),
-        Ok(_) => Ok(began.elapsed()),
+        Ok(_) => Ok(started.elapsed()),
     }
 }
 
@@ -142,37 +142,37 @@ pub(crate) fn evaluate(all: &[MemberProbe]) -> Vec<Finding> {
 
 /// Checks that each member responds and keeps up.
 pub(crate) fn health_findings(all: &[MemberProbe]) -> Vec<Finding> {
-    let front = all.iter().flat_map(|one| &one.status);
-    let front = front.map(|status| status.raft_index).max().unwrap_or(0);
-    all.iter().map(|one| evaluate_member(one, front)).collect()
+    let highest_index = all.iter().flat_map(|member| &member.status);
+    let highest_index = highest_index.map(|status| status.raft_index).max().unwrap_or(0);
+    all.iter().map(|member| evaluate_member(member, highest_index)).collect()
 }
 
-fn evaluate_member(one: &MemberProbe, front: u64) -> Finding {
-    let status = match &one.status {
+fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
+    let status = match &member.status {
         Ok(status) => status,
-        Err(why) => {
-            return Finding::wrong(
+        Err(reason) => {
+            return Finding::error(
                 CHECK,
-                format!("{} at {}: {why}", one.name, one.endpoint),
+                format!("{} at {}: {reason}", member.name, member.endpoint),
                 "start it or check its log; if it is permanently gone, run `muster ctl member remove`",
             );
         }
     };
-    let role = match (one.learner, status.leader == one.id) {
+    let role = match (member.learner, status.leader == member.id) {
         (true, _) => "learner",
         (_, true) => "leader",
         _ => "follower",
     };
     let mut detail = format!(
         "{} at {}: {role}, {}",
-        one.name, one.endpoint, status.version
+        member.name, member.endpoint, status.version
     );
     // Learners always reject linearizable reads.
-    match &one.read {
-        Err(why) if !one.learner => {
-            return Finding::wrong(
+    match &member.read {
+        Err(reason) if !member.learner => {
+            return Finding::error(
                 CHECK,
-                format!("{detail}, a read fails: {why}"),
+                format!("{detail}, a read fails: {reason}"),
                 "reads need a majority of the members: check the others",
             );
         }
@@ -184,40 +184,40 @@ fn evaluate_member(one: &MemberProbe, front: u64) -> Finding {
     }
     if !status.errors.is_empty() {
         let advice = "run `muster ctl alarm list` and see the manual for each alarm";
-        return Finding::wrong(
+        return Finding::error(
             CHECK,
             format!("{detail}; {}", status.errors.join("; ")),
             advice,
         );
     }
-    let lag = front.saturating_sub(status.raft_applied_index);
+    let lag = highest_index.saturating_sub(status.raft_applied_index);
     if lag > LAG_MAX {
         let advice = "it is catching up, or its machine is too slow: check again in a minute";
         return Finding::warning(CHECK, format!("{detail}, {lag} entries behind"), advice);
     }
-    if one.read.as_ref().is_ok_and(|took| *took > READ_SLOW) {
+    if member.read.as_ref().is_ok_and(|took| *took > READ_SLOW) {
         let advice = "check its disk, its CPU and the network between the members";
         return Finding::warning(CHECK, detail, advice);
     }
-    Finding::fine(CHECK, detail)
+    Finding::ok(CHECK, detail)
 }
 
 /// Checks that there is a leader and that the cluster can tolerate a failure.
 fn quorum(all: &[MemberProbe]) -> Finding {
     const CHECK: &str = "quorum";
-    let voters = all.iter().filter(|one| !one.learner).count();
-    let well = all
+    let voters = all.iter().filter(|member| !member.learner).count();
+    let healthy = all
         .iter()
-        .filter(|one| !one.learner && one.status.is_ok())
+        .filter(|member| !member.learner && member.status.is_ok())
         .count();
     let needed = voters / 2 + 1;
-    let detail = format!("{well} of {voters} voters answer, {needed} are needed");
+    let detail = format!("{healthy} of {voters} voters answer, {needed} are needed");
     let leaders: std::collections::BTreeSet<u64> = all
         .iter()
-        .filter_map(|one| one.status.as_ref().ok().map(|status| status.leader))
+        .filter_map(|member| member.status.as_ref().ok().map(|status| status.leader))
         .collect();
-    if well < needed || leaders.iter().all(|leader| *leader == 0) {
-        return Finding::wrong(
+    if healthy < needed || leaders.iter().all(|leader| *leader == 0) {
+        return Finding::error(
             CHECK,
             format!("{detail}; there is no leader"),
             "start the other members",
@@ -232,7 +232,7 @@ fn quorum(all: &[MemberProbe]) -> Finding {
             advice,
         );
     }
-    if well == needed && voters > 1 {
+    if healthy == needed && voters > 1 {
         let advice =
             "one more failure stops all writes: restore the missing members, or add a member";
         return Finding::warning(CHECK, detail, advice);
@@ -241,7 +241,7 @@ fn quorum(all: &[MemberProbe]) -> Finding {
         let advice = "use an odd number of voters: the extra voter adds no fault tolerance";
         return Finding::warning(CHECK, detail, advice);
     }
-    Finding::fine(CHECK, detail)
+    Finding::ok(CHECK, detail)
 }
 
 /// Major and minor.
@@ -252,74 +252,74 @@ fn release(version: &str) -> (u64, u64) {
 
 fn versions(all: &[MemberProbe]) -> Finding {
     const CHECK: &str = "version";
-    let known: std::collections::BTreeSet<&str> = all
+    let distinct: std::collections::BTreeSet<&str> = all
         .iter()
-        .filter_map(|one| {
-            one.status
+        .filter_map(|member| {
+            member.status
                 .as_ref()
                 .ok()
                 .map(|status| status.version.as_str())
         })
         .collect();
-    let list = known.iter().copied().collect::<Vec<_>>().join(", ");
+    let list = distinct.iter().copied().collect::<Vec<_>>().join(", ");
     let releases: std::collections::BTreeSet<(u64, u64)> =
-        known.iter().map(|version| release(version)).collect();
+        distinct.iter().map(|version| release(version)).collect();
     let first = releases.first().copied().unwrap_or_default();
     let last = releases.last().copied().unwrap_or_default();
-    if known.len() <= 1 {
-        Finding::fine(CHECK, format!("all members: {list}"))
+    if distinct.len() <= 1 {
+        Finding::ok(CHECK, format!("all members: {list}"))
     } else if first.0 != last.0 || last.1 - first.1 > 1 {
         let advice = "members may be at most one minor version apart: upgrade the oldest";
-        Finding::wrong(CHECK, list, advice)
+        Finding::error(CHECK, list, advice)
     } else {
         let advice = "finish the upgrade: new features stay off until all members have them";
         Finding::warning(CHECK, list, advice)
     }
 }
 
-fn quota(one: &MemberProbe) -> Option<Finding> {
+fn quota(member: &MemberProbe) -> Option<Finding> {
     const CHECK: &str = "quota";
-    let status = one.status.as_ref().ok()?;
+    let status = member.status.as_ref().ok()?;
     let size = u64::try_from(status.db_size).unwrap_or(0);
-    let told = u64::try_from(status.db_size_quota)
+    let reported = u64::try_from(status.db_size_quota)
         .ok()
-        .filter(|told| *told > 0);
-    let of_metrics = || {
-        let text = &one.metrics.as_ref()?.text;
+        .filter(|reported| *reported > 0);
+    let from_metrics = || {
+        let text = &member.metrics.as_ref()?.text;
         page::number(text, "etcd_server_quota_backend_bytes").map(|quota| quota as u64)
     };
-    let Some(limit) = told.or_else(of_metrics).filter(|limit| *limit > 0) else {
-        let detail = format!("{}: {} used, quota not reported", one.name, bytes(size));
+    let Some(limit) = reported.or_else(from_metrics).filter(|limit| *limit > 0) else {
+        let detail = format!("{}: {} used, quota not reported", member.name, bytes(size));
         return Some(Finding::skipped(CHECK, detail));
     };
     let percent = u64::try_from(u128::from(size) * 100 / u128::from(limit)).unwrap_or(u64::MAX);
     let (size, limit) = (bytes(size), bytes(limit));
-    let detail = format!("{}: {size} of {limit} ({percent} %)", one.name);
+    let detail = format!("{}: {size} of {limit} ({percent} %)", member.name);
     const ADVICE: &str = "delete unneeded keys, compact (`muster ctl compaction`), defragment (etcd only), or raise \
                           --quota-backend-bytes; the prefixes below show what uses the space";
-    Some(if percent >= QUOTA_WRONG {
-        Finding::wrong(CHECK, detail, ADVICE)
+    Some(if percent >= QUOTA_ERROR {
+        Finding::error(CHECK, detail, ADVICE)
     } else if percent >= QUOTA_WARNING {
         Finding::warning(CHECK, detail, ADVICE)
     } else {
-        Finding::fine(CHECK, detail)
+        Finding::ok(CHECK, detail)
     })
 }
 
-fn files(one: &MemberProbe) -> Finding {
+fn files(member: &MemberProbe) -> Finding {
     const CHECK: &str = "files";
-    let text = one.metrics.as_ref().map_or("", |page| page.text.as_str());
+    let text = member.metrics.as_ref().map_or("", |page| page.text.as_str());
     let numbers = ["process_open_fds", "process_max_fds"].map(|name| page::number(text, name));
-    let [Some(open), Some(most)] = numbers else {
-        let detail = format!("{}: unknown (no /metrics at {})", one.name, one.endpoint);
+    let [Some(open), Some(max)] = numbers else {
+        let detail = format!("{}: unknown (no /metrics at {})", member.name, member.endpoint);
         return Finding::skipped(CHECK, detail);
     };
-    let detail = format!("{}: {open} open, limit {most}", one.name);
+    let detail = format!("{}: {open} open, limit {max}", member.name);
     const ADVICE: &str = "each client needs a file descriptor: raise the limit (LimitNOFILE= in the unit, ulimit -n)";
-    if most < FILES_MIN || open * 100.0 > most * FILES_WARNING {
+    if max < FILES_MIN || open * 100.0 > max * FILES_WARNING {
         Finding::warning(CHECK, detail, ADVICE)
     } else {
-        Finding::fine(CHECK, detail)
+        Finding::ok(CHECK, detail)
     }
 }
 

@@ -19,22 +19,22 @@ pub(crate) struct Page {
     pub(crate) text: String,
     /// The `Date` header, in whole seconds.
     pub(crate) date: Option<SystemTime>,
-    pub(crate) asked: SystemTime,
-    pub(crate) answered: SystemTime,
+    pub(crate) sent_at: SystemTime,
+    pub(crate) received_at: SystemTime,
 }
 
 pub(crate) async fn get(endpoint: &str, path: &str, globals: &Globals) -> Result<Page, Failure> {
     let failed = |cause: &dyn std::fmt::Display| Failure::error(format!("get {path}: {cause}"));
     let stream = connect::stream(endpoint, globals, false).await?;
-    let asked_for = async {
+    let fetch = async {
         let request = http::Request::get(path)
             .header(HOST, host(endpoint))
             .body(Full::default())
             .map_err(|cause| failed(&cause))?;
-        let asked = SystemTime::now();
+        let sent_at = SystemTime::now();
         let response = http_client::send_once(stream, request).await;
         let response = response.map_err(|cause| failed(&cause))?;
-        let answered = SystemTime::now();
+        let received_at = SystemTime::now();
         if !response.status().is_success() {
             return Err(failed(&response.status()));
         }
@@ -45,12 +45,12 @@ pub(crate) async fn get(endpoint: &str, path: &str, globals: &Globals) -> Result
         Ok(Page {
             text: String::from_utf8_lossy(&body).into_owned(),
             date,
-            asked,
-            answered,
+            sent_at,
+            received_at,
         })
     };
     // Safe to cancel: it only reads.
-    match tokio::time::timeout(globals.command_timeout, asked_for).await {
+    match tokio::time::timeout(globals.command_timeout, fetch).await {
         Ok(page) => page,
         Err(_) => Err(failed(&"request timed out")),
     }

@@ -53,7 +53,7 @@ impl Largest {
     }
 
     /// Ranks a prefix, unless a single child accounts for most of it. That child is ranked instead.
-    fn take(&mut self, prefix: &[u8], sum: Sum, below: &Sum) {
+    fn rank(&mut self, prefix: &[u8], sum: Sum, below: &Sum) {
         let (size, inside) = ((self.measure)(&sum), (self.measure)(below));
         // "Most" is more than 90%.
         if size == 0 || u128::from(inside) * 10 > u128::from(size) * 9 {
@@ -100,13 +100,13 @@ impl Prefixes {
         let same = key
             .iter()
             .zip(&self.last)
-            .take_while(|(ours, theirs)| ours == theirs)
+            .take_while(|(ours, other)| ours == other)
             .count();
         while self.open.last().is_some_and(|open| open.length > same) {
             self.close();
         }
-        let begun = self.open.last().map_or(0, |open| open.length);
-        let ends = key.iter().enumerate().skip(begun);
+        let open_len = self.open.last().map_or(0, |open| open.length);
+        let ends = key.iter().enumerate().skip(open_len);
         for (at, _) in ends.filter(|(at, byte)| **byte == SEPARATOR && at + 1 < key.len()) {
             if self.open.len() > DEPTH_MAX {
                 break;
@@ -123,20 +123,20 @@ impl Prefixes {
             bytes: (key.len() + value_bytes) as u64,
             versions,
         };
-        self.note(key, sum, &Sum::default());
+        self.record(key, sum, &Sum::default());
     }
 
     /// Closes the longest open prefix and adds its totals to its parent.
     fn close(&mut self) {
         if let Some(ended) = self.open.pop() {
             let prefix = self.last[..ended.length].to_vec();
-            self.note(&prefix, ended.sum, &ended.below);
+            self.record(&prefix, ended.sum, &ended.below);
         }
     }
 
-    fn note(&mut self, prefix: &[u8], sum: Sum, below: &Sum) {
-        self.by_bytes.take(prefix, sum, below);
-        self.by_versions.take(prefix, sum, below);
+    fn record(&mut self, prefix: &[u8], sum: Sum, below: &Sum) {
+        self.by_bytes.rank(prefix, sum, below);
+        self.by_versions.rank(prefix, sum, below);
         if let Some(above) = self.open.last_mut() {
             above.sum.add(sum);
             above.below.bytes = above.below.bytes.max(sum.bytes);

@@ -13,12 +13,12 @@ use super::quote::quoted;
 use super::{CommandOutput, RangeStyle};
 
 /// Returns `None` for results that etcdctl does not print in this format.
-pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Option<String> {
+pub(crate) fn render(response: &CommandOutput, hex: bool) -> Option<String> {
     let mut out = Lines {
         text: String::new(),
         hex,
     };
-    match answer {
+    match response {
         CommandOutput::Range(range, _) => {
             out.header(range.header.as_ref());
             range.kvs.iter().for_each(|kv| out.pair("", kv));
@@ -176,13 +176,13 @@ impl Lines {
         self.field("RaftTerm", header.raft_term);
     }
 
-    fn pair(&mut self, which: &str, kv: &KeyValue) {
-        self.field(&format!("{which}Key"), quoted(&kv.key));
-        self.field(&format!("{which}CreateRevision"), kv.create_revision);
-        self.field(&format!("{which}ModRevision"), kv.mod_revision);
-        self.field(&format!("{which}Version"), kv.version);
-        self.field(&format!("{which}Value"), quoted(&kv.value));
-        self.lease(&format!("{which}Lease"), kv.lease);
+    fn pair(&mut self, prefix: &str, kv: &KeyValue) {
+        self.field(&format!("{prefix}Key"), quoted(&kv.key));
+        self.field(&format!("{prefix}CreateRevision"), kv.create_revision);
+        self.field(&format!("{prefix}ModRevision"), kv.mod_revision);
+        self.field(&format!("{prefix}Version"), kv.version);
+        self.field(&format!("{prefix}Value"), quoted(&kv.value));
+        self.lease(&format!("{prefix}Lease"), kv.lease);
     }
 
     fn transaction(&mut self, txn: &TxnResponse) {

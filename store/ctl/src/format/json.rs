@@ -14,8 +14,8 @@ use store_proto::mvccpb::KeyValue;
 use super::CommandOutput;
 
 /// Renders one line of JSON.
-pub(crate) fn render(answer: &CommandOutput, hex: bool) -> String {
-    let text = value(answer, hex).to_string();
+pub(crate) fn render(response: &CommandOutput, hex: bool) -> String {
+    let text = value(response, hex).to_string();
     // Go escapes these HTML characters. They can only occur inside strings.
     text.replace('<', "\\u003c")
         .replace('>', "\\u003e")
@@ -23,40 +23,40 @@ pub(crate) fn render(answer: &CommandOutput, hex: bool) -> String {
         + "\n"
 }
 
-fn value(answer: &CommandOutput, hex: bool) -> Value {
-    match answer {
+fn value(response: &CommandOutput, hex: bool) -> Value {
+    match response {
         CommandOutput::Range(range, _) => range_object(range),
-        CommandOutput::Put(put) => Object::of(put.header.as_ref())
-            .maybe("prev_kv", put.prev_kv.as_ref().map(pair))
-            .done(),
-        CommandOutput::Delete(deleted) => Object::of(deleted.header.as_ref())
+        CommandOutput::Put(put) => Object::with_header(put.header.as_ref())
+            .set_optional("prev_kv", put.prev_kv.as_ref().map(pair))
+            .finish(),
+        CommandOutput::Delete(deleted) => Object::with_header(deleted.header.as_ref())
             .set("deleted", deleted.deleted)
             .set("prev_kvs", pairs(&deleted.prev_kvs))
-            .done(),
+            .finish(),
         CommandOutput::Txn(txn) => transaction(txn),
-        CommandOutput::Compaction(done, _) => Object::of(done.header.as_ref()).done(),
-        CommandOutput::Revoke(done, _) => Object::of(done.header.as_ref()).done(),
+        CommandOutput::Compaction(done, _) => Object::with_header(done.header.as_ref()).finish(),
+        CommandOutput::Revoke(done, _) => Object::with_header(done.header.as_ref()).finish(),
         CommandOutput::Grant(lease) => Object::flat(lease.header.as_ref())
-            .always("ID", lease.id)
-            .always("TTL", lease.ttl)
-            .always("Error", lease.error.clone())
-            .done(),
+            .set_always("ID", lease.id)
+            .set_always("TTL", lease.ttl)
+            .set_always("Error", lease.error.clone())
+            .finish(),
         CommandOutput::TimeToLive(lease, _) => Object::flat(lease.header.as_ref())
-            .always("id", lease.id)
-            .always("ttl", lease.ttl)
-            .always("granted-ttl", lease.granted_ttl)
-            .always("keys", match lease.keys.as_slice() {
+            .set_always("id", lease.id)
+            .set_always("ttl", lease.ttl)
+            .set_always("granted-ttl", lease.granted_ttl)
+            .set_always("keys", match lease.keys.as_slice() {
                 [] => Value::Null,
                 keys => keys.iter().map(|key| json!(base64(key))).collect(),
             })
-            .done(),
+            .finish(),
         CommandOutput::KeepAlive(lease) => Object::flat(lease.header.as_ref())
-            .always("ID", lease.id)
-            .always("TTL", lease.ttl)
-            .done(),
+            .set_always("ID", lease.id)
+            .set_always("TTL", lease.ttl)
+            .finish(),
         CommandOutput::Leases(leases) => Object::flat(leases.header.as_ref())
-            .always("leases", leases.leases.iter().map(|LeaseStatus { id }| json!({ "id": id })).collect::<Value>())
-            .done(),
+            .set_always("leases", leases.leases.iter().map(|LeaseStatus { id }| json!({ "id": id })).collect::<Value>())
+            .finish(),
         CommandOutput::Members(list) => member_object(list.header.as_ref(), None, &list.members, hex),
         CommandOutput::MemberAdd(added, ..) => {
             member_object(added.header.as_ref(), added.member.as_ref(), &added.members, hex)
@@ -66,53 +66,53 @@ fn value(answer: &CommandOutput, hex: bool) -> Value {
         CommandOutput::MemberPromote(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
         CommandOutput::Alarms(alarms) => {
             let list: Value = alarms.alarms.iter().map(|alarm| {
-                Object::default().set("memberID", alarm.member_id).set("alarm", alarm.alarm).done()
+                Object::default().set("memberID", alarm.member_id).set("alarm", alarm.alarm).finish()
             }).collect();
-            Object::of(alarms.header.as_ref()).set("alarms", list).done()
+            Object::with_header(alarms.header.as_ref()).set("alarms", list).finish()
         }
         CommandOutput::Watch(watch) => json!({
-            "Header": Object::flat(watch.header.as_ref()).done(),
+            "Header": Object::flat(watch.header.as_ref()).finish(),
             "Events": if watch.events.is_empty() { Value::Null } else { watch.events.iter().map(|event| {
                 Object::default()
                     .set("type", event.r#type)
-                    .maybe("kv", event.kv.as_ref().map(pair))
-                    .maybe("prev_kv", event.prev_kv.as_ref().map(pair))
-                    .done()
+                    .set_optional("kv", event.kv.as_ref().map(pair))
+                    .set_optional("prev_kv", event.prev_kv.as_ref().map(pair))
+                    .finish()
             }).collect::<Value>() },
             "CompactRevision": watch.compact_revision,
             "Canceled": watch.canceled,
             "Created": watch.created,
             "CancelReason": watch.cancel_reason,
         }),
-        CommandOutput::AuthStatus(status) => Object::of(status.header.as_ref())
+        CommandOutput::AuthStatus(status) => Object::with_header(status.header.as_ref())
             .set("enabled", status.enabled)
             .set("authRevision", status.auth_revision)
-            .done(),
-        CommandOutput::Role(_, role) => Object::of(role.header.as_ref())
+            .finish(),
+        CommandOutput::Role(_, role) => Object::with_header(role.header.as_ref())
             .set("perm", role.perm.iter().map(permission).collect::<Value>())
-            .done(),
-        CommandOutput::Roles(list) => Object::of(list.header.as_ref()).set("roles", list.roles.clone()).done(),
-        CommandOutput::User(_, user) => Object::of(user.header.as_ref()).set("roles", user.roles.clone()).done(),
-        CommandOutput::Users(list) => Object::of(list.header.as_ref()).set("users", list.users.clone()).done(),
-        CommandOutput::Done(done) => Object::of(done.header.as_ref()).done(),
+            .finish(),
+        CommandOutput::Roles(list) => Object::with_header(list.header.as_ref()).set("roles", list.roles.clone()).finish(),
+        CommandOutput::User(_, user) => Object::with_header(user.header.as_ref()).set("roles", user.roles.clone()).finish(),
+        CommandOutput::Users(list) => Object::with_header(list.header.as_ref()).set("users", list.users.clone()).finish(),
+        CommandOutput::Done(done) => Object::with_header(done.header.as_ref()).finish(),
         CommandOutput::Health(all) => all.iter().map(|health| {
             Object::default()
-                .always("endpoint", health.endpoint.clone())
-                .always("health", health.error.is_none())
-                .always("took", health.took.clone())
+                .set_always("endpoint", health.endpoint.clone())
+                .set_always("health", health.error.is_none())
+                .set_always("took", health.took.clone())
                 .set("error", health.error.clone().unwrap_or_default())
-                .done()
+                .finish()
         }).collect(),
         CommandOutput::Status(all) => all.iter().map(|(endpoint, status)| {
             json!({ "Endpoint": endpoint, "Status": status_object(status) })
         }).collect(),
         CommandOutput::Hash(all) => all.iter().map(|(endpoint, hash)| {
-            let object = Object::of(hash.header.as_ref())
+            let object = Object::with_header(hash.header.as_ref())
                 // Printed even if 0 (an empty store), because scripts compare it.
-                .always("hash", hash.hash)
+                .set_always("hash", hash.hash)
                 .set("compact_revision", hash.compact_revision)
                 .set("hash_revision", hash.hash_revision)
-                .done();
+                .finish();
             json!({ "Endpoint": endpoint, "HashKV": object })
         }).collect(),
     }
@@ -122,10 +122,10 @@ fn value(answer: &CommandOutput, hex: bool) -> Value {
 struct Object(Map<String, Value>);
 
 impl Object {
-    fn of(header: Option<&ResponseHeader>) -> Self {
-        Self::default().maybe(
+    fn with_header(header: Option<&ResponseHeader>) -> Self {
+        Self::default().set_optional(
             "header",
-            header.map(|header| Self::flat(Some(header)).done()),
+            header.map(|header| Self::flat(Some(header)).finish()),
         )
     }
 
@@ -139,7 +139,7 @@ impl Object {
             .set("raft_term", header.raft_term)
     }
 
-    fn always(mut self, name: &str, value: impl Into<Value>) -> Self {
+    fn set_always(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.insert(name.to_owned(), value.into());
         self
     }
@@ -149,7 +149,7 @@ impl Object {
         let value = value.into();
         let empty = match &value {
             Value::Null => true,
-            Value::Bool(yes) => !yes,
+            Value::Bool(flag) => !flag,
             Value::Number(number) => number.as_i64() == Some(0),
             Value::String(text) => text.is_empty(),
             Value::Array(list) => list.is_empty(),
@@ -158,18 +158,18 @@ impl Object {
         if empty {
             self
         } else {
-            self.always(name, value)
+            self.set_always(name, value)
         }
     }
 
-    fn maybe(self, name: &str, value: Option<Value>) -> Self {
+    fn set_optional(self, name: &str, value: Option<Value>) -> Self {
         match value {
-            Some(value) => self.always(name, value),
+            Some(value) => self.set_always(name, value),
             None => self,
         }
     }
 
-    fn done(self) -> Value {
+    fn finish(self) -> Value {
         Value::Object(self.0)
     }
 }
@@ -186,7 +186,7 @@ fn pair(kv: &KeyValue) -> Value {
         .set("version", kv.version)
         .set("value", base64(&kv.value))
         .set("lease", kv.lease)
-        .done()
+        .finish()
 }
 
 fn pairs(kvs: &[KeyValue]) -> Value {
@@ -194,11 +194,11 @@ fn pairs(kvs: &[KeyValue]) -> Value {
 }
 
 fn range_object(range: &RangeResponse) -> Value {
-    Object::of(range.header.as_ref())
+    Object::with_header(range.header.as_ref())
         .set("kvs", pairs(&range.kvs))
         .set("more", range.more)
         .set("count", range.count)
-        .done()
+        .finish()
 }
 
 fn transaction(txn: &TxnResponse) -> Value {
@@ -218,10 +218,10 @@ fn transaction(txn: &TxnResponse) -> Value {
             json!({ "Response": response })
         })
         .collect();
-    Object::of(txn.header.as_ref())
+    Object::with_header(txn.header.as_ref())
         .set("succeeded", txn.succeeded)
         .set("responses", responses)
-        .done()
+        .finish()
 }
 
 fn permission(permission: &Permission) -> Value {
@@ -229,7 +229,7 @@ fn permission(permission: &Permission) -> Value {
         .set("permType", permission.perm_type)
         .set("key", base64(&permission.key))
         .set("range_end", base64(&permission.range_end))
-        .done()
+        .finish()
 }
 
 /// Renders a membership response, optionally with IDs in hex.
@@ -240,29 +240,29 @@ fn member_object(
     hex: bool,
 ) -> Value {
     let object = match header.filter(|_| hex) {
-        None => Object::of(header),
-        Some(header) => Object::default().always(
+        None => Object::with_header(header),
+        Some(header) => Object::default().set_always(
             "header",
             Object::default()
-                .always("cluster_id", format!("{:x}", header.cluster_id))
-                .always("member_id", format!("{:x}", header.member_id))
+                .set_always("cluster_id", format!("{:x}", header.cluster_id))
+                .set_always("member_id", format!("{:x}", header.member_id))
                 .set("revision", header.revision)
                 .set("raft_term", header.raft_term)
-                .done(),
+                .finish(),
         ),
     };
     object
-        .maybe("member", one.map(|one| member(one, hex)))
+        .set_optional("member", one.map(|one| member(one, hex)))
         .set(
             "members",
             all.iter().map(|one| member(one, hex)).collect::<Value>(),
         )
-        .done()
+        .finish()
 }
 
 fn member(member: &Member, hex: bool) -> Value {
     let object = if hex {
-        Object::default().always("ID", format!("{:x}", member.id))
+        Object::default().set_always("ID", format!("{:x}", member.id))
     } else {
         Object::default().set("ID", member.id)
     };
@@ -271,14 +271,14 @@ fn member(member: &Member, hex: bool) -> Value {
         .set("peerURLs", member.peer_ur_ls.clone())
         .set("clientURLs", member.client_ur_ls.clone())
         .set("isLearner", member.is_learner)
-        .done()
+        .finish()
 }
 
 fn status_object(status: &StatusResponse) -> Value {
-    Object::of(status.header.as_ref())
+    Object::with_header(status.header.as_ref())
         .set("version", status.version.clone())
         // Printed even if 0 (an empty store), because scripts compute with it.
-        .always("dbSize", status.db_size)
+        .set_always("dbSize", status.db_size)
         .set("leader", status.leader)
         .set("raftIndex", status.raft_index)
         .set("raftTerm", status.raft_term)
@@ -288,14 +288,14 @@ fn status_object(status: &StatusResponse) -> Value {
         .set("isLearner", status.is_learner)
         .set("storageVersion", status.storage_version.clone())
         .set("dbSizeQuota", status.db_size_quota)
-        .maybe(
+        .set_optional(
             "downgradeInfo",
             status.downgrade_info.as_ref().map(|downgrade| {
                 Object::default()
                     .set("enabled", downgrade.enabled)
                     .set("targetVersion", downgrade.target_version.clone())
-                    .done()
+                    .finish()
             }),
         )
-        .done()
+        .finish()
 }

@@ -7,9 +7,9 @@ use store_proto::etcdserverpb::AuthEnableResponse;
 use super::CommandOutput;
 
 /// Returns `None` for results that are not a single message.
-pub(crate) fn render(answer: &CommandOutput) -> Option<Vec<u8>> {
+pub(crate) fn render(response: &CommandOutput) -> Option<Vec<u8>> {
     // etcdctl prints only the header for these, because its Go types for them are not protobuf messages.
-    let header = match answer {
+    let header = match response {
         CommandOutput::Grant(lease) => lease.header,
         CommandOutput::TimeToLive(lease, _) => lease.header,
         CommandOutput::KeepAlive(lease) => lease.header,
@@ -19,7 +19,7 @@ pub(crate) fn render(answer: &CommandOutput) -> Option<Vec<u8>> {
     if let Some(header) = header {
         return Some(header.encode_to_vec());
     }
-    Some(match answer {
+    Some(match response {
         CommandOutput::Range(range, _) => range.encode_to_vec(),
         CommandOutput::Put(put) => put.encode_to_vec(),
         CommandOutput::Delete(deleted) => deleted.encode_to_vec(),

@@ -11,9 +11,9 @@ use store_proto::range::prefix_end;
 use super::{CommandOutput, Health, quoted};
 
 /// Returns bytes, because keys and values need not be UTF-8.
-pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Vec<u8> {
+pub(crate) fn render(response: &CommandOutput, hex: bool) -> Vec<u8> {
     let mut out = Vec::new();
-    match answer {
+    match response {
         CommandOutput::Range(range, style) => {
             for kv in &range.kvs {
                 pair(&mut out, kv, style.values_only, hex);
@@ -21,11 +21,11 @@ pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Vec<u8> {
         }
         CommandOutput::Put(put) => {
             line(&mut out, "OK");
-            prior(&mut out, put.prev_kv.as_slice(), hex);
+            prev_kvs(&mut out, put.prev_kv.as_slice(), hex);
         }
         CommandOutput::Delete(deleted) => {
             line(&mut out, &deleted.deleted.to_string());
-            prior(&mut out, &deleted.prev_kvs, hex);
+            prev_kvs(&mut out, &deleted.prev_kvs, hex);
         }
         CommandOutput::Txn(txn) => transaction(&mut out, txn, hex),
         CommandOutput::Compaction(_, revision) => {
@@ -79,7 +79,7 @@ pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Vec<u8> {
             }
         }
         CommandOutput::Members(_) | CommandOutput::Status(_) | CommandOutput::Hash(_) => {
-            for row in super::table::rows(answer) {
+            for row in super::table::rows(response) {
                 line(&mut out, &row.join(", "));
             }
         }
@@ -101,8 +101,8 @@ pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Vec<u8> {
         CommandOutput::Watch(watch) => {
             for event in &watch.events {
                 line(&mut out, event.r#type().as_str_name());
-                prior(&mut out, event.prev_kv.as_slice(), hex);
-                prior(&mut out, event.kv.as_slice(), hex);
+                prev_kvs(&mut out, event.prev_kv.as_slice(), hex);
+                prev_kvs(&mut out, event.kv.as_slice(), hex);
             }
         }
         CommandOutput::AuthStatus(status) => {
@@ -125,28 +125,28 @@ pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Vec<u8> {
             out.push(b'\n');
         }
         CommandOutput::Health(all) => {
-            let well = all.iter().filter(|health| health.error.is_none());
-            well.for_each(|health| line(&mut out, &health_text(health)));
+            let healthy = all.iter().filter(|health| health.error.is_none());
+            healthy.for_each(|health| line(&mut out, &health_text(health)));
         }
     }
     out
 }
 
-fn member_text(id: u64, what: &str, header: Option<ResponseHeader>) -> String {
+fn member_text(id: u64, action: &str, header: Option<ResponseHeader>) -> String {
     let cluster = header.unwrap_or_default().cluster_id;
-    format!("Member {id:16x} {what} cluster {cluster:16x}")
+    format!("Member {id:16x} {action} cluster {cluster:16x}")
 }
 
 /// Prints the confirmation and the variables needed to start the new member.
 fn member_added(out: &mut Vec<u8>, added: &MemberAddResponse, name: &str, urls: &str) {
     let id = added.member.as_ref().map_or(0, |member| member.id);
-    let learner = added.member.as_ref().is_some_and(|one| one.is_learner);
-    let what = if learner {
+    let learner = added.member.as_ref().is_some_and(|info| info.is_learner);
+    let action = if learner {
         "added as learner to"
     } else {
         "added to"
     };
-    line(out, &member_text(id, what, added.header));
+    line(out, &member_text(id, action, added.header));
     let entries = added.members.iter().flat_map(|member| {
         let name = if member.id == id { name } else { &member.name };
         let urls = member.peer_ur_ls.iter();
@@ -177,14 +177,14 @@ fn permissions(out: &mut Vec<u8>, role: &str, permissions: &[Permission]) {
         line(out, head);
         for permission in permissions {
             if [kind, Type::Readwrite].contains(&permission.perm_type()) {
-                out.extend(reach(&permission.key, &permission.range_end));
+                out.extend(range_text(&permission.key, &permission.range_end));
                 out.push(b'\n');
             }
         }
     }
 }
 
-fn reach(key: &[u8], end: &[u8]) -> Vec<u8> {
+fn range_text(key: &[u8], end: &[u8]) -> Vec<u8> {
     let mut line = match end {
         b"" => return [b"\t", key].concat(),
         b"\0" => [b"\t[", key, b", <open ended>"].concat(),
@@ -217,7 +217,7 @@ fn transaction(out: &mut Vec<u8>, txn: &TxnResponse, hex: bool) {
     line(out, if txn.succeeded { "SUCCESS" } else { "FAILURE" });
     for ResponseOp { response } in &txn.responses {
         line(out, "");
-        let answer = match response {
+        let reply = match response {
             Some(Response::ResponseRange(range)) => {
                 CommandOutput::Range(range.clone(), super::RangeStyle::default())
             }
@@ -226,11 +226,11 @@ fn transaction(out: &mut Vec<u8>, txn: &TxnResponse, hex: bool) {
             Some(Response::ResponseTxn(txn)) => CommandOutput::Txn(txn.clone()),
             None => continue,
         };
-        out.extend(render(&answer, hex));
+        out.extend(render(&reply, hex));
     }
 }
 
-fn prior(out: &mut Vec<u8>, kvs: &[KeyValue], hex: bool) {
+fn prev_kvs(out: &mut Vec<u8>, kvs: &[KeyValue], hex: bool) {
     for kv in kvs {
         pair(out, kv, false, hex);
     }

@@ -6,8 +6,8 @@ use store_utl::{render_table, size};
 use super::CommandOutput;
 
 /// Returns `None` for results that have no rows.
-pub(crate) fn render(answer: &CommandOutput) -> Option<String> {
-    let head: &[&str] = match answer {
+pub(crate) fn render(response: &CommandOutput) -> Option<String> {
+    let head: &[&str] = match response {
         CommandOutput::Members(_) => &[
             "ID",
             "STATUS",
@@ -38,12 +38,12 @@ pub(crate) fn render(answer: &CommandOutput) -> Option<String> {
         CommandOutput::Hash(_) => &["ENDPOINT", "HASH", "HASH REVISION"],
         _ => return None,
     };
-    Some(render_table(head, &rows(answer)))
+    Some(render_table(head, &rows(response)))
 }
 
 /// The rows, which the simple format prints too.
-pub(crate) fn rows(answer: &CommandOutput) -> Vec<Vec<String>> {
-    match answer {
+pub(crate) fn rows(response: &CommandOutput) -> Vec<Vec<String>> {
+    match response {
         CommandOutput::Members(list) => list
             .members
             .iter()

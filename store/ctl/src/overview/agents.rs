@@ -19,7 +19,7 @@ pub(super) struct Row {
     agent: Agent,
 }
 
-fn up(since: &str, now: i64) -> Cell {
+fn uptime(since: &str, now: i64) -> Cell {
     age(since, now)
         .map_or_else(String::new, format_seconds)
         .into()
@@ -37,22 +37,22 @@ fn plural(count: usize, one: &str) -> String {
 }
 
 fn registrator(agent: &Registrator, now: i64) -> Vec<Cell> {
-    let mut does = format!(
+    let mut summary = format!(
         "{}, {}, {}",
         plural(agent.containers, "container"),
         plural(agent.services, "service"),
         plural(agent.instances, "instance")
     );
     if agent.pending > 0 {
-        does.push_str(&format!(", {} pending", agent.pending));
+        summary.push_str(&format!(", {} pending", agent.pending));
     }
     vec![
         agent.node.as_str().into(),
         "registrator".into(),
         agent.program.as_str().into(),
-        up(&agent.since, now),
+        uptime(&agent.since, now),
         agent.revision.to_string().into(),
-        does.into(),
+        summary.into(),
         error_cell(agent.error.as_ref()),
     ]
 }
@@ -61,7 +61,7 @@ fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
     let all = agent.resources.len() + agent.left_out;
     let stale = agent.resources.iter();
     let stale = stale.filter(|resource| resource.failure.is_some()).count();
-    let does = match stale {
+    let summary = match stale {
         0 => Cell::from(plural(all, "file")),
         stale => Cell::new(
             &format!("{}, {stale} failing", plural(all, "file")),
@@ -72,9 +72,9 @@ fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
         agent.node.as_str().into(),
         "confd".into(),
         agent.program.as_str().into(),
-        up(&agent.since, now),
+        uptime(&agent.since, now),
         agent.revision.to_string().into(),
-        does,
+        summary,
         error_cell(agent.error.as_ref()),
     ]
 }
@@ -130,8 +130,8 @@ impl View for Agents {
             key: key.to_owned(),
             agent: Agent::from_json(value)?,
         };
-        let wanted = self.nodes.is_empty() || self.nodes.iter().any(|node| node == row.node());
-        wanted.then_some(row)
+        let selected = self.nodes.is_empty() || self.nodes.iter().any(|node| node == row.node());
+        selected.then_some(row)
     }
 
     fn page(&self, rows: &Rows<Row>, now: i64, style: Style) -> String {
@@ -178,9 +178,9 @@ impl View for Agents {
             Agent::Registrator(agent) => registrator(agent, now),
             Agent::Confd(agent) => confd(agent, now),
         };
-        let mut words: Vec<String> = cells.into_iter().map(|cell| cell.text).collect();
-        words.retain(|word| !word.is_empty());
-        let mut line = words.join(" ");
+        let mut texts: Vec<String> = cells.into_iter().map(|cell| cell.text).collect();
+        texts.retain(|text| !text.is_empty());
+        let mut line = texts.join(" ");
         if let Agent::Confd(agent) = &row.agent {
             for resource in &agent.resources {
                 let Some(failure) = &resource.failure else {

@@ -39,14 +39,14 @@ pub(super) async fn once<V: View>(
     mut screen: Screen,
 ) -> Result<(), Failure> {
     let connection = connect(globals).await?;
-    let prefixes = readable(view, &connection, globals).await;
+    let prefixes = readable_prefixes(view, &connection, globals).await;
     let (listed, _) = list(prefixes, &connection, globals).await?;
     let mut rows = Rows::new();
     replace(view, &mut rows, &listed);
     for (key, (value, _)) in listed.iter().filter(|(key, _)| !rows.contains_key(*key)) {
         warn_if_invalid(key, value);
     }
-    screen.all(view, &rows)
+    screen.print_all(view, &rows)
 }
 
 /// Prints the current rows and then every change, until interrupted.
@@ -91,7 +91,7 @@ async fn session<V: View>(
 ) -> SessionEnd {
     match follow(view, globals, rows, screen, seen).await {
         Ok(never) => never,
-        Err(over) => over,
+        Err(end) => end,
     }
 }
 
@@ -103,28 +103,28 @@ async fn follow<V: View>(
     seen: &mut bool,
 ) -> Result<SessionEnd, SessionEnd> {
     let connection = connect(globals).await?;
-    let prefixes = readable(view, &connection, globals).await;
+    let prefixes = readable_prefixes(view, &connection, globals).await;
     let (listed, revision) = list(prefixes.clone(), &connection, globals).await?;
     let changes = replace(view, rows, &listed);
     drop(listed);
     *seen = true;
     screen
-        .changes(view, rows, &changes)
+        .print_changes(view, rows, &changes)
         .map_err(SessionEnd::Printing)?;
-    let (_requests, mut answers) = watch(prefixes, connection, revision + 1).await?;
+    let (_requests, mut responses) = watch(prefixes, connection, revision + 1).await?;
     let mut changes: Vec<Change<V::Row>> = Vec::new();
-    let mut drawing = tokio::time::interval(REDRAW_INTERVAL);
+    let mut redraw_timer = tokio::time::interval(REDRAW_INTERVAL);
     loop {
-        let gathered = !changes.is_empty();
+        let has_changes = !changes.is_empty();
         tokio::select! {
             // Safe to cancel: a partial message stays in the stream.
-            answer = answers.message() => {
-                let answer = answer.map_err(|status| SessionEnd::Store(status.into()))?;
-                let Some(answer) = answer.filter(|answer| !answer.canceled) else {
-                    let over = Failure::interrupted("watch is canceled by the server");
-                    return Ok(SessionEnd::Store(over));
+            response = responses.message() => {
+                let response = response.map_err(|status| SessionEnd::Store(status.into()))?;
+                let Some(response) = response.filter(|response| !response.canceled) else {
+                    let end = Failure::interrupted("watch is canceled by the server");
+                    return Ok(SessionEnd::Store(end));
                 };
-                for event in &answer.events {
+                for event in &response.events {
                     let Some(pair) = &event.kv else { continue };
                     let value = (event.r#type() == EventType::Put)
                         .then_some((pair.value.as_ref(), pair.create_revision));
@@ -132,17 +132,17 @@ async fn follow<V: View>(
                 }
             }
             // Both only wait.
-            () = tokio::time::sleep(BATCH_DELAY), if gathered => {
-                let told = std::mem::take(&mut changes);
-                screen.changes(view, rows, &told).map_err(SessionEnd::Printing)?;
+            () = tokio::time::sleep(BATCH_DELAY), if has_changes => {
+                let batch = std::mem::take(&mut changes);
+                screen.print_changes(view, rows, &batch).map_err(SessionEnd::Printing)?;
             }
-            _ = drawing.tick() => screen.redraw(view, rows).map_err(SessionEnd::Printing)?,
+            _ = redraw_timer.tick() => screen.redraw(view, rows).map_err(SessionEnd::Printing)?,
         }
     }
 }
 
 /// The view's prefixes, without the optional ones that this user may not read.
-async fn readable<V: View>(view: &V, connection: &Connection, globals: &Globals) -> Vec<String> {
+async fn readable_prefixes<V: View>(view: &V, connection: &Connection, globals: &Globals) -> Vec<String> {
     let mut prefixes = view.prefixes();
     for prefix in view.optional_prefixes() {
         let request = RangeRequest {

@@ -27,7 +27,7 @@ pub(super) enum Row {
 }
 
 impl Routes {
-    fn asks_for(&self, route: &str, service: &str) -> bool {
+    fn is_selected(&self, route: &str, service: &str) -> bool {
         let mut texts = self.texts.iter();
         self.texts.is_empty() || texts.any(|text| route.contains(text) || service.contains(text))
     }
@@ -51,7 +51,7 @@ fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
 }
 
 /// `n1/proxy, n2/proxy (stale: check fails)`.
-fn named<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> String {
+fn front_ends_text<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> String {
     let names = front_ends.map(|one| match &one.failure {
         Some(failure) => format!("{} (stale: {} fails)", one.name, failure.step),
         None => one.name.clone(),
@@ -59,12 +59,12 @@ fn named<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-fn listed<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> Value {
+fn front_ends_json<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> Value {
     front_ends.map(|one| json!({"name": one.name, "http": one.proxy.http, "https": one.proxy.https, "failure": one.failure})).collect()
 }
 
 /// `2 up, 1 draining`.
-fn counted(instances: &[&Record]) -> String {
+fn state_counts(instances: &[&Record]) -> String {
     let mut counts: BTreeMap<State, usize> = BTreeMap::new();
     for record in instances {
         *counts.entry(record.state).or_default() += 1;
@@ -99,7 +99,7 @@ impl View for Routes {
 
     fn page(&self, rows: &Rows<Row>, _: i64, style: Style) -> String {
         let table = table(rows);
-        let (serving, serving_tone) = match named(front_ends(rows)) {
+        let (serving, serving_tone) = match front_ends_text(front_ends(rows)) {
             names if names.is_empty() => ("none known".to_owned(), Tone::Warn),
             names if front_ends(rows).any(|one| one.failure.is_some()) => (names, Tone::Bad),
             names => (names, Tone::Good),
@@ -107,7 +107,7 @@ impl View for Routes {
         let served = table.routes.iter().map(|served| {
             let is_up = served.instances.iter().any(|one| one.state == State::Up);
             let instances = Cell::new(
-                &counted(&served.instances),
+                &state_counts(&served.instances),
                 if is_up { Tone::Good } else { Tone::Bad },
             );
             (
@@ -117,17 +117,17 @@ impl View for Routes {
             )
         });
         let refused = table.refused.iter().map(|refused| {
-            let why = Cell::new(&format!("does not count: {}", refused.why), Tone::Warn);
+            let reason = Cell::new(&format!("does not count: {}", refused.why), Tone::Warn);
             (
                 refused.route.to_string(),
                 refused.record.name.as_str(),
-                [counted(&[refused.record]).into(), why],
+                [state_counts(&[refused.record]).into(), reason],
             )
         });
-        let asked = served
+        let selected = served
             .chain(refused)
-            .filter(|(route, service, _)| self.asks_for(route, service));
-        let cells: Vec<Vec<Cell>> = asked
+            .filter(|(route, service, _)| self.is_selected(route, service));
+        let cells: Vec<Vec<Cell>> = selected
             .map(|(route, service, [instances, serving])| {
                 vec![route.into(), service.into(), instances, serving]
             })
@@ -148,7 +148,7 @@ impl View for Routes {
     fn line(&self, row: &Row, _: i64) -> String {
         let record = match row {
             Row::Claim(record, _) => record,
-            Row::FrontEnds(all) => return format!("front end {}", named(all.iter())),
+            Row::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
         };
         let routes = record.routes.iter().map(ToString::to_string);
         let routes = routes.collect::<Vec<_>>().join(", ");
@@ -161,7 +161,7 @@ impl View for Routes {
     fn json(&self, row: &Row, _: i64) -> Value {
         let record = match row {
             Row::Claim(record, _) => record,
-            Row::FrontEnds(all) => return json!({"front_ends": listed(all.iter())}),
+            Row::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
         };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
     }
@@ -174,7 +174,7 @@ impl View for Routes {
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
                 "service": served.service, "counts": true, "auth": served.route.options.auth.is_some(),
-                "priority": served.route.options.priority, "front_ends": listed(front_ends(rows))});
+                "priority": served.route.options.priority, "front_ends": front_ends_json(front_ends(rows))});
             value["instances"] = instances.collect();
             (served.route.to_string(), served.service, value)
         });
@@ -184,10 +184,10 @@ impl View for Routes {
                 "instances": [{"instance": refused.record.instance, "state": refused.record.state}]});
             (refused.route.to_string(), refused.record.name.as_str(), value)
         });
-        let asked = served
+        let selected = served
             .chain(refused)
-            .filter(|(route, service, _)| self.asks_for(route, service));
-        asked.map(|(.., value)| value).collect()
+            .filter(|(route, service, _)| self.is_selected(route, service));
+        selected.map(|(.., value)| value).collect()
     }
 }
 

@@ -24,7 +24,7 @@ enum OutputMode {
 /// Standard output.
 #[derive(Debug)]
 pub(super) struct Screen {
-    form: OutputMode,
+    mode: OutputMode,
     /// The current store error, shown below the page.
     store_error: Option<String>,
 }
@@ -32,22 +32,22 @@ pub(super) struct Screen {
 impl Screen {
     pub(super) fn new(json: bool, live: bool) -> Self {
         let terminal = std::io::stdout().is_terminal();
-        let style = Style::of(terminal, |name| std::env::var(name).ok());
-        let form = match (json, live && terminal) {
+        let style = Style::detect(terminal, |name| std::env::var(name).ok());
+        let mode = match (json, live && terminal) {
             (true, _) => OutputMode::Json,
             (false, true) => OutputMode::Live(style),
             (false, false) => OutputMode::Text(style),
         };
         Self {
-            form,
+            mode,
             store_error: None,
         }
     }
 
     /// Prints all rows once.
-    pub(super) fn all<V: View>(&mut self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
+    pub(super) fn print_all<V: View>(&mut self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         let now = now();
-        match self.form {
+        match self.mode {
             OutputMode::Json => write(&format!("{}\n", view.list(rows, now))),
             OutputMode::Live(style) | OutputMode::Text(style) => {
                 write(&view.page(rows, now, style))
@@ -56,7 +56,7 @@ impl Screen {
     }
 
     /// Prints the changes, or redraws the live page.
-    pub(super) fn changes<V: View>(
+    pub(super) fn print_changes<V: View>(
         &mut self,
         view: &V,
         rows: &Rows<V::Row>,
@@ -64,7 +64,7 @@ impl Screen {
     ) -> Result<(), Failure> {
         self.store_error = None;
         let now = now();
-        let lines: String = match self.form {
+        let lines: String = match self.mode {
             OutputMode::Live(_) => return self.redraw(view, rows),
             OutputMode::Text(_) => {
                 let lines = changes.iter().map(|change| change.line(view, now));
@@ -80,7 +80,7 @@ impl Screen {
 
     /// Redraws the live page, which updates the ages. Does nothing in other modes.
     pub(super) fn redraw<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
-        match self.form {
+        match self.mode {
             OutputMode::Live(style) => self.draw(&view.page(rows, now(), style)),
             OutputMode::Text(_) | OutputMode::Json => Ok(()),
         }
@@ -91,23 +91,23 @@ impl Screen {
         &mut self,
         view: &V,
         rows: &Rows<V::Row>,
-        why: &str,
+        reason: &str,
     ) -> Result<(), Failure> {
-        let why = Cell::from(why).text;
-        if let OutputMode::Live(_) = self.form {
-            self.store_error = Some(why);
+        let reason = Cell::from(reason).text;
+        if let OutputMode::Live(_) = self.mode {
+            self.store_error = Some(reason);
             return self.redraw(view, rows);
         }
-        if self.store_error.as_ref() != Some(&why) {
-            eprintln!("{why}: trying again");
-            self.store_error = Some(why);
+        if self.store_error.as_ref() != Some(&reason) {
+            eprintln!("{reason}: trying again");
+            self.store_error = Some(reason);
         }
         Ok(())
     }
 
     /// Redraws or prints a page that the caller renders.
     pub(super) fn page(&self, text: impl FnOnce(Style) -> String) -> Result<(), Failure> {
-        match self.form {
+        match self.mode {
             OutputMode::Live(style) => self.draw(&text(style)),
             OutputMode::Text(style) => write(&text(style)),
             OutputMode::Json => Ok(()),
@@ -115,11 +115,11 @@ impl Screen {
     }
 
     pub(super) fn is_live(&self) -> bool {
-        matches!(self.form, OutputMode::Live(_))
+        matches!(self.mode, OutputMode::Live(_))
     }
 
     pub(super) fn is_json(&self) -> bool {
-        self.form == OutputMode::Json
+        self.mode == OutputMode::Json
     }
 
     fn draw(&self, page: &str) -> Result<(), Failure> {
@@ -128,7 +128,7 @@ impl Screen {
             .map(|size| usize::from(size.ws_row))
             .filter(|lines| *lines > 0);
         let store_error = self.store_error.as_deref();
-        write(&fitted(page, store_error, lines.unwrap_or(LINES)))
+        write(&fit_to_screen(page, store_error, lines.unwrap_or(LINES)))
     }
 }
 
@@ -147,12 +147,12 @@ pub(super) fn now() -> i64 {
 }
 
 /// Returns terminal output that replaces the screen with `page`, truncated to `lines`.
-fn fitted(page: &str, store_error: Option<&str>, lines: usize) -> String {
+fn fit_to_screen(page: &str, store_error: Option<&str>, lines: usize) -> String {
     // Move the cursor home, then erase the rest of each line and of the screen (ECMA-48: CUP, EL, ED).
     let mut text = "\x1b[H".to_owned();
-    let room = lines.saturating_sub(2);
+    let available = lines.saturating_sub(2);
     let mut all = page.lines();
-    for line in all.by_ref().take(room) {
+    for line in all.by_ref().take(available) {
         text.push_str(line);
         text.push_str("\x1b[K\r\n");
     }
@@ -173,11 +173,11 @@ mod tests {
     #[test]
     fn pages_are_cut_to_the_terminal() {
         assert_eq!(
-            fitted("a\nb\nc\nd\n", None, 4),
+            fit_to_screen("a\nb\nc\nd\n", None, 4),
             "\x1b[Ha\x1b[K\r\nb\x1b[K\r\nand 2 more lines\x1b[K\x1b[J"
         );
         assert_eq!(
-            fitted("a\n", Some("gone"), 24),
+            fit_to_screen("a\n", Some("gone"), 24),
             "\x1b[Ha\x1b[K\r\n  store: gone: trying again\x1b[K\x1b[J"
         );
     }

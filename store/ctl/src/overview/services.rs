@@ -97,8 +97,8 @@ impl View for Services {
             .layouts
             .iter()
             .find_map(|layout| layout.read(key, value).ok())?;
-        let wanted = self.names.is_empty() || self.names.contains(&found.name);
-        wanted.then(|| Row {
+        let selected = self.names.is_empty() || self.names.contains(&found.name);
+        selected.then(|| Row {
             key: key.to_owned(),
             service: found.name,
             id: found.id,

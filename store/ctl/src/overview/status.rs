@@ -52,9 +52,9 @@ pub(crate) struct MemberStatus {
 pub(super) struct Leases {
     pub(super) count: usize,
     /// Number of leases whose TTL was queried.
-    pub(super) looked_at: usize,
+    pub(super) queried: usize,
     /// Leases with less than half of their TTL left. A live client renews after one third.
-    pub(super) ending: Vec<Lease>,
+    pub(super) expiring: Vec<Lease>,
 }
 
 /// A lease that is about to expire.
@@ -69,7 +69,7 @@ pub(super) struct Lease {
 }
 
 impl Member {
-    fn shown(&self) -> String {
+    fn display_name(&self) -> String {
         match self.name.as_str() {
             "" => format!("{:x}", self.id),
             name => name.to_owned(),
@@ -90,20 +90,20 @@ impl Member {
 impl ClusterStatus {
     /// Whether there is a leader, every member responds, and no alarm is active.
     pub(super) fn is_healthy(&self) -> bool {
-        let answer = |member: &Member| {
+        let response = |member: &Member| {
             member
                 .reported
                 .as_ref()
                 .is_ok_and(|reported| reported.errors.is_empty())
         };
         self.leader != 0
-            && self.members.iter().all(answer)
+            && self.members.iter().all(response)
             && self.alarms.as_ref().is_ok_and(Vec::is_empty)
     }
 
     fn name(&self, id: u64) -> String {
         let member = self.members.iter().find(|member| member.id == id);
-        member.map_or_else(|| format!("{id:x}"), Member::shown)
+        member.map_or_else(|| format!("{id:x}"), Member::display_name)
     }
 
     fn fullest(&self) -> Option<&MemberStatus> {
@@ -116,19 +116,19 @@ impl ClusterStatus {
 
     fn alarms_text(&self) -> Result<String, String> {
         let alarms = self.alarms.as_ref().map_err(Clone::clone)?;
-        let words = alarms
+        let labels = alarms
             .iter()
             .map(|(kind, member)| format!("{kind} on {}", self.name(*member)));
-        let words: Vec<String> = words.collect();
-        Ok(words.join(", "))
+        let labels: Vec<String> = labels.collect();
+        Ok(labels.join(", "))
     }
 
     pub(super) fn page(&self, style: Style) -> String {
         let mut lines: Vec<Vec<Cell>> = Vec::new();
-        let mut line = |what: &str, text: String, tone| {
-            lines.push(vec![what.into(), Cell::new(&text, tone)]);
+        let mut line = |label: &str, text: String, tone| {
+            lines.push(vec![label.into(), Cell::new(&text, tone)]);
         };
-        let answering = self
+        let responding = self
             .members
             .iter()
             .filter(|member| member.reported.is_ok())
@@ -138,7 +138,7 @@ impl ClusterStatus {
             id => (format!("leader {}", self.name(id)), Tone::Plain),
         };
         let cluster = format!(
-            "{:x}, {answering} of {} members answer, {leader}, term {}",
+            "{:x}, {responding} of {} members answer, {leader}, term {}",
             self.cluster,
             self.members.len(),
             self.term
@@ -155,9 +155,9 @@ impl ClusterStatus {
                 ),
                 Tone::Plain,
             ),
-            Err(why) => line(
+            Err(reason) => line(
                 "history",
-                format!("revision {}, kept since: {why}", self.revision),
+                format!("revision {}, kept since: {reason}", self.revision),
                 Tone::Plain,
             ),
         }
@@ -183,26 +183,26 @@ impl ClusterStatus {
             line("size", text, tone);
         }
         match self.alarms_text() {
-            Ok(words) if words.is_empty() => line("alarms", "none".to_owned(), Tone::Plain),
-            Ok(words) => line("alarms", words, Tone::Bad),
-            Err(why) => line("alarms", format!("not known: {why}"), Tone::Warn),
+            Ok(labels) if labels.is_empty() => line("alarms", "none".to_owned(), Tone::Plain),
+            Ok(labels) => line("alarms", labels, Tone::Bad),
+            Err(reason) => line("alarms", format!("not known: {reason}"), Tone::Warn),
         }
         match &self.leases {
             Ok(leases) => {
-                let mut text = format!("{}, {} near their end", leases.count, leases.ending.len());
-                if leases.looked_at < leases.count {
-                    text = format!("{text} (of {} checked)", leases.looked_at);
+                let mut text = format!("{}, {} near their end", leases.count, leases.expiring.len());
+                if leases.queried < leases.count {
+                    text = format!("{text} (of {} checked)", leases.queried);
                 }
                 line("leases", text, Tone::Plain);
             }
-            Err(why) => line("leases", format!("not known: {why}"), Tone::Warn),
+            Err(reason) => line("leases", format!("not known: {reason}"), Tone::Warn),
         }
         // Drop the empty header line.
         let mut text = render_table(&["", ""], &lines, style).split_off(1);
         text.push('\n');
         text.push_str(&self.members_table(style));
         if let Ok(leases) = &self.leases
-            && !leases.ending.is_empty()
+            && !leases.expiring.is_empty()
         {
             text.push('\n');
             text.push_str(&leases.table(style));
@@ -222,7 +222,7 @@ impl ClusterStatus {
             .map(|member| {
                 let (role, tone) = member.role(self.leader);
                 let mut row = vec![
-                    member.shown().into(),
+                    member.display_name().into(),
                     format!("{:x}", member.id).into(),
                     Cell::new(role, tone),
                 ];
@@ -235,13 +235,13 @@ impl ClusterStatus {
                         member.endpoint.as_str().into(),
                         Cell::new(&reported.errors.join(", "), Tone::Bad),
                     ]),
-                    Err(why) => row.extend([
+                    Err(reason) => row.extend([
                         Cell::default(),
                         Cell::default(),
                         Cell::default(),
                         Cell::default(),
                         member.endpoint.as_str().into(),
-                        Cell::new(why, Tone::Bad),
+                        Cell::new(reason, Tone::Bad),
                     ]),
                 }
                 row
@@ -272,7 +272,7 @@ impl ClusterStatus {
                         "applied_index": reported.applied,
                         "errors": reported.errors,
                     }),
-                    Err(why) => json!({ "error": why }),
+                    Err(reason) => json!({ "error": reason }),
                 };
                 if let (Some(value), Value::Object(more)) = (value.as_object_mut(), more) {
                     value.extend(more);
@@ -281,11 +281,11 @@ impl ClusterStatus {
             })
             .collect();
         let alarms = self.alarms.as_ref().map(|alarms| {
-            let one = |(kind, member): &(String, u64)| json!({ "alarm": kind, "member": self.name(*member) });
-            alarms.iter().map(one).collect::<Vec<_>>()
+            let alarm_json = |(kind, member): &(String, u64)| json!({ "alarm": kind, "member": self.name(*member) });
+            alarms.iter().map(alarm_json).collect::<Vec<_>>()
         });
         let leases = self.leases.as_ref().map(|leases| {
-            let ending = leases.ending.iter().map(|lease| {
+            let expiring = leases.expiring.iter().map(|lease| {
                 json!({
                     "id": format!("{:x}", lease.id),
                     "left_seconds": lease.left,
@@ -296,8 +296,8 @@ impl ClusterStatus {
             });
             json!({
                 "count": leases.count,
-                "looked_at": leases.looked_at,
-                "ending": ending.collect::<Vec<_>>(),
+                "looked_at": leases.queried,
+                "ending": expiring.collect::<Vec<_>>(),
             })
         });
         json!({
@@ -318,11 +318,11 @@ impl ClusterStatus {
         let mut facts = BTreeMap::new();
         for member in &self.members {
             let role = member.role(self.leader).0;
-            let word = match &member.reported {
+            let summary = match &member.reported {
                 Ok(reported) => format!("{role} {}", reported.version),
                 Err(_) => role.to_owned(),
             };
-            facts.insert(format!("member {}", member.shown()), word);
+            facts.insert(format!("member {}", member.display_name()), summary);
         }
         let alarms = self.alarms_text().unwrap_or_default();
         if !alarms.is_empty() {
@@ -331,9 +331,9 @@ impl ClusterStatus {
         if self.leader == 0 {
             facts.insert("leader".to_owned(), "none".to_owned());
         }
-        for lease in self.leases.iter().flat_map(|leases| &leases.ending) {
-            let word = format!("near its end ({})", lease.key);
-            facts.insert(format!("lease {:x}", lease.id), word);
+        for lease in self.leases.iter().flat_map(|leases| &leases.expiring) {
+            let summary = format!("near its end ({})", lease.key);
+            facts.insert(format!("lease {:x}", lease.id), summary);
         }
         facts
     }
@@ -350,7 +350,7 @@ impl Leases {
                 lease.key.as_str().into(),
             ]
         };
-        let rows: Vec<Vec<Cell>> = self.ending.iter().map(row).collect();
+        let rows: Vec<Vec<Cell>> = self.expiring.iter().map(row).collect();
         render_table(&["LEASE", "LEFT", "OF", "KEYS", "FIRST KEY"], &rows, style)
     }
 }
@@ -360,16 +360,16 @@ pub(super) type FactChange = (String, Option<String>, Option<String>);
 
 /// Compares two results of [`ClusterStatus::facts`].
 pub(super) fn changed_facts(
-    was: &BTreeMap<String, String>,
-    is: &BTreeMap<String, String>,
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
 ) -> Vec<FactChange> {
-    let mut names: Vec<&String> = was.keys().chain(is.keys()).collect();
+    let mut names: Vec<&String> = old.keys().chain(new.keys()).collect();
     names.sort_unstable();
     names.dedup();
     names
         .into_iter()
-        .filter(|name| was.get(*name) != is.get(*name))
-        .map(|name| (name.clone(), was.get(name).cloned(), is.get(name).cloned()))
+        .filter(|name| old.get(*name) != new.get(*name))
+        .map(|name| (name.clone(), old.get(name).cloned(), new.get(name).cloned()))
         .collect()
 }
 

@@ -31,8 +31,8 @@ fn cluster_status() -> ClusterStatus {
         alarms: Ok(vec![]),
         leases: Ok(Leases {
             count: 12,
-            looked_at: 12,
-            ending: vec![Lease {
+            queried: 12,
+            expiring: vec![Lease {
                 id: 0x70,
                 left: 4,
                 granted: 30,

@@ -22,7 +22,7 @@ use tokio_stream::StreamExt as _;
 use super::status::{ClusterStatus, Lease, Leases, Member, MemberStatus};
 use crate::command::with_timeout;
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
-use crate::doctor::members::reach;
+use crate::doctor::members::find_endpoint;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
@@ -64,7 +64,7 @@ pub(super) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
         revision: header.revision,
         term: freshest.map_or(0, |status| status.raft_term),
         leader,
-        compacted: compacted(&connection, globals).await,
+        compacted: compacted_revision(&connection, globals).await,
         members,
         alarms: alarms(&connection, globals)
             .await
@@ -83,18 +83,18 @@ pub(crate) async fn members(
     list: Vec<Listed>,
     globals: &Globals,
 ) -> (Vec<Member>, Vec<StatusResponse>) {
-    let mut asked = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for member in list {
         let mut globals = globals.clone();
         globals.command_timeout = globals.command_timeout.min(MEMBER_TIMEOUT);
-        asked.spawn(async move {
-            let reported = reported(&member, &globals).await;
+        tasks.spawn(async move {
+            let reported = member_status(&member, &globals).await;
             (member, reported)
         });
     }
     let mut members = Vec::new();
     let mut statuses = Vec::new();
-    for (member, reported) in asked.join_all().await {
+    for (member, reported) in tasks.join_all().await {
         if let Ok(status) = &reported {
             statuses.push(status.clone());
         }
@@ -118,8 +118,8 @@ pub(crate) async fn members(
     (members, statuses)
 }
 
-async fn reported(member: &Listed, globals: &Globals) -> Result<StatusResponse, String> {
-    let reached = reach(&member.client_ur_ls, member.id, globals).await;
+async fn member_status(member: &Listed, globals: &Globals) -> Result<StatusResponse, String> {
+    let reached = find_endpoint(&member.client_ur_ls, member.id, globals).await;
     let (_, status) = reached.map_err(|failure| failure.one_line())?;
     Ok(status)
 }
@@ -130,9 +130,9 @@ async fn alarms(connection: &Connection, globals: &Globals) -> Result<Vec<(Strin
         action: AlarmAction::Get.into(),
         ..AlarmRequest::default()
     };
-    let answer = with_timeout(globals, client.alarm(request)).await?;
+    let response = with_timeout(globals, client.alarm(request)).await?;
     let name = |kind| AlarmType::try_from(kind).map_or("UNKNOWN", |kind| kind.as_str_name());
-    let alarms = answer.alarms.iter();
+    let alarms = response.alarms.iter();
     Ok(alarms
         .map(|alarm| (name(alarm.alarm).to_owned(), alarm.member_id))
         .collect())
@@ -150,28 +150,28 @@ async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Fa
         .take(LEASES_MAX);
     let mut found = Leases {
         count,
-        looked_at: count.min(LEASES_MAX),
-        ending: Vec::new(),
+        queried: count.min(LEASES_MAX),
+        expiring: Vec::new(),
     };
-    let mut asked = JoinSet::new();
+    let mut tasks = JoinSet::new();
     loop {
-        while asked.len() < CONCURRENT_REQUESTS
+        while tasks.len() < CONCURRENT_REQUESTS
             && let Some(id) = ids.next()
         {
             let (mut client, globals) = (client.clone(), globals.clone());
-            asked.spawn(async move {
+            tasks.spawn(async move {
                 let request = LeaseTimeToLiveRequest { id, keys: true };
                 with_timeout(&globals, client.lease_time_to_live(request)).await
             });
         }
-        let Some(answer) = asked.join_next().await else {
+        let Some(response) = tasks.join_next().await else {
             break;
         };
-        let lease = answer.map_err(|cause| Failure::error(cause.to_string()))??;
+        let lease = response.map_err(|cause| Failure::error(cause.to_string()))??;
         // A lease that has expired since the listing has a TTL of -1.
         if lease.ttl >= 0 && lease.ttl < lease.granted_ttl / 2 {
             let key = lease.keys.first();
-            found.ending.push(Lease {
+            found.expiring.push(Lease {
                 id: lease.id,
                 left: lease.ttl,
                 granted: lease.granted_ttl,
@@ -180,13 +180,13 @@ async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Fa
             });
         }
     }
-    found.ending.sort_by_key(|lease| (lease.left, lease.id));
+    found.expiring.sort_by_key(|lease| (lease.left, lease.id));
     Ok(found)
 }
 
 /// Returns the last revision removed by compaction. No RPC reports it, but a watch from a compacted revision is
 /// cancelled with the compact revision.
-async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, String> {
+async fn compacted_revision(connection: &Connection, globals: &Globals) -> Result<i64, String> {
     let read = RangeRequest {
         key: PROBE_KEY,
         revision: 1,
@@ -210,13 +210,13 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
     };
     // Keep the request stream open: closing it would end the watch.
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-    let asked = async {
+    let call = async {
         let mut client = WatchClient::new(connection.clone());
-        let mut answers = client.watch(requests).await?.into_inner();
-        while let Some(answer) = answers.message().await? {
-            if answer.canceled {
-                return match answer.compact_revision {
-                    0 => Err(Failure::error(answer.cancel_reason)),
+        let mut responses = client.watch(requests).await?.into_inner();
+        while let Some(response) = responses.message().await? {
+            if response.canceled {
+                return match response.compact_revision {
+                    0 => Err(Failure::error(response.cancel_reason)),
                     revision => Ok(revision - 1),
                 };
             }
@@ -224,8 +224,8 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
         Err(Failure::error("the store closed the watch stream"))
     };
     // Safe to cancel: it only reads.
-    match tokio::time::timeout(globals.command_timeout.min(MEMBER_TIMEOUT), asked).await {
-        Ok(answer) => answer.map_err(|failure| failure.to_string()),
+    match tokio::time::timeout(globals.command_timeout.min(MEMBER_TIMEOUT), call).await {
+        Ok(response) => response.map_err(|failure| failure.to_string()),
         Err(_) => Err("request timed out".to_owned()),
     }
 }

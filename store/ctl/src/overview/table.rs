@@ -10,7 +10,7 @@ pub(super) struct Style {
 
 impl Style {
     /// Enables colours on a terminal, unless `NO_COLOR` is non-empty (no-color.org) or `TERM=dumb`.
-    pub(super) fn of(terminal: bool, variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub(super) fn detect(terminal: bool, variable: impl Fn(&str) -> Option<String>) -> Self {
         let refused = variable("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = variable("TERM").is_some_and(|term| term == "dumb");
         Self {
@@ -38,9 +38,9 @@ pub(super) struct Cell {
 impl Cell {
     /// Replaces control characters with `?`, so that stored data cannot inject terminal escapes.
     pub(super) fn new(text: &str, tone: Tone) -> Self {
-        let shown = |char: char| if char.is_control() { '?' } else { char };
+        let printable = |char: char| if char.is_control() { '?' } else { char };
         Self {
-            text: text.chars().map(shown).collect(),
+            text: text.chars().map(printable).collect(),
             tone,
         }
     }
@@ -165,7 +165,7 @@ mod tests {
             (true, "NO_COLOR", "", true),
         ] {
             assert_eq!(
-                Style::of(terminal, with(name, value)).colours,
+                Style::detect(terminal, with(name, value)).colours,
                 colours,
                 "{terminal} {name}={value}"
             );

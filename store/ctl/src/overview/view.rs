@@ -56,12 +56,12 @@ impl<R> Change<R> {
     }
 
     pub(super) fn json<V: View<Row = R>>(&self, view: &V, now: i64) -> Value {
-        let (word, row) = match self {
+        let (label, row) = match self {
             Self::Added(row) => ("added", row),
             Self::Changed(row) => ("changed", row),
             Self::Removed(row) => ("removed", row),
         };
-        let mut object = json!({ "change": word });
+        let mut object = json!({ "change": label });
         if let (Some(object), Value::Object(row)) = (object.as_object_mut(), view.json(row, now)) {
             object.extend(row);
         }
@@ -93,15 +93,15 @@ pub(super) fn replace<V: View>(
     rows: &mut Rows<V::Row>,
     listed: &Listed,
 ) -> Vec<Change<V::Row>> {
-    let gone: Vec<Vec<u8>> = rows
+    let removed: Vec<Vec<u8>> = rows
         .keys()
         .filter(|key| !listed.contains_key(*key))
         .cloned()
         .collect();
-    let gone = gone.into_iter().map(|key| (key, None));
-    let there = listed.iter();
-    let there = there.map(|(key, (value, created))| (key.clone(), Some((&value[..], *created))));
-    gone.chain(there)
+    let removed = removed.into_iter().map(|key| (key, None));
+    let present = listed.iter();
+    let present = present.map(|(key, (value, created))| (key.clone(), Some((&value[..], *created))));
+    removed.chain(present)
         .filter_map(|(key, value)| apply(view, rows, &key, value))
         .collect()
 }

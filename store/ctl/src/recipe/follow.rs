@@ -70,7 +70,7 @@ impl Drop for Follow {
 }
 
 /// Waits until the key does not exist.
-pub(crate) async fn gone(link: &Link, key: &[u8]) -> Result<(), Failure> {
+pub(crate) async fn wait_absent(link: &Link, key: &[u8]) -> Result<(), Failure> {
     let mut follow = Follow::new(link, KeyRange::key(key));
     loop {
         let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
@@ -82,7 +82,7 @@ pub(crate) async fn gone(link: &Link, key: &[u8]) -> Result<(), Failure> {
 }
 
 /// Waits until the key created at revision `created` is deleted, even if it is then recreated.
-pub(crate) async fn ended(link: &Link, key: &[u8], created: i64) -> Result<(), Failure> {
+pub(crate) async fn wait_deleted(link: &Link, key: &[u8], created: i64) -> Result<(), Failure> {
     let mut follow = Follow::new(link, KeyRange::key(key));
     loop {
         let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
@@ -123,7 +123,7 @@ struct Runner {
 /// Both halves of a watch stream. Dropping `requests` closes it.
 struct Stream {
     requests: mpsc::UnboundedSender<WatchRequest>,
-    answers: Streaming<WatchResponse>,
+    responses: Streaming<WatchResponse>,
 }
 
 impl Runner {
@@ -178,13 +178,13 @@ impl Runner {
             let due = self.mirror.next_deadline().map(|due| self.started + due);
             let input = tokio::select! {
                 // Safe to cancel: a half-read message stays in the stream.
-                message = stream.answers.message() => match message {
-                    Ok(Some(message)) => translated(message),
+                message = stream.responses.message() => match message {
+                    Ok(Some(message)) => translate(message),
                     Ok(None) => return StreamEnd::Transient,
                     Err(status) => return status.into(),
                 },
                 // These hold no state.
-                () = at(due) => Ok(Some(Input::Tick)),
+                () = wait_until(due) => Ok(Some(Input::Tick)),
                 () = self.sender.closed() => return StreamEnd::ReceiverDropped,
             };
             effects = match input {
@@ -208,8 +208,8 @@ impl Runner {
                 request.limit = limit;
                 let mut client =
                     KvClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-                let answer = timeout(self.request_timeout(), client.range(request)).await;
-                match answer.map_err(|_| StreamEnd::Transient)? {
+                let response = timeout(self.request_timeout(), client.range(request)).await;
+                match response.map_err(|_| StreamEnd::Transient)? {
                     Ok(page) => {
                         let page = page.into_inner();
                         Ok(Some(Input::Page {
@@ -275,14 +275,14 @@ impl Runner {
         });
         let mut request = Request::new(UnboundedReceiverStream::new(receiver));
         // Require a leader, so that a partitioned member fails the watch instead of staying silent.
-        let yes = MetadataValue::from_static("true");
-        request.metadata_mut().insert("hasleader", yes);
+        let enabled = MetadataValue::from_static("true");
+        request.metadata_mut().insert("hasleader", enabled);
         let mut client =
             WatchClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         // Safe to cancel: a stream that is not open yet is dropped.
-        let answers = timeout(self.request_timeout(), client.watch(request)).await;
-        let answers = answers.map_err(|_| StreamEnd::Transient)??.into_inner();
-        Ok(Stream { requests, answers })
+        let responses = timeout(self.request_timeout(), client.watch(request)).await;
+        let responses = responses.map_err(|_| StreamEnd::Transient)??.into_inner();
+        Ok(Stream { requests, responses })
     }
 
     fn request_timeout(&self) -> Duration {
@@ -300,7 +300,7 @@ fn send(stream: &Stream, request: RequestUnion) -> Result<(), StreamEnd> {
         .map_err(|_| StreamEnd::Transient)
 }
 
-async fn at(due: Option<Instant>) {
+async fn wait_until(due: Option<Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due).await,
         None => std::future::pending().await,
@@ -325,7 +325,7 @@ fn entry(kv: KeyValue) -> (Bytes, KeyState) {
 }
 
 /// Converts a watch response into a mirror input, if it needs one.
-fn translated(message: WatchResponse) -> Result<Option<Input>, StreamEnd> {
+fn translate(message: WatchResponse) -> Result<Option<Input>, StreamEnd> {
     let revision = message.header.unwrap_or_default().revision;
     if message.canceled {
         return match message.compact_revision {

@@ -23,12 +23,12 @@ impl Registry {
 
     /// Returns the key and value for a record. Fails if its name is not valid in a key.
     pub(crate) fn entry(&self, record: &Record) -> Result<(String, String), Failure> {
-        let wrong = |why: String| Failure::bad_arguments(why);
+        let invalid = |reason: String| Failure::bad_arguments(reason);
         let entries = self.layout.entries(record);
-        let entries = entries.map_err(|why| wrong(why.to_string()))?;
+        let entries = entries.map_err(|reason| invalid(reason.to_string()))?;
         let entry = entries.into_iter().next();
         let entry =
-            entry.ok_or_else(|| wrong("the layout produced no key for the record".into()))?;
+            entry.ok_or_else(|| invalid("the layout produced no key for the record".into()))?;
         Ok((entry.key, entry.value))
     }
 
@@ -82,7 +82,7 @@ pub(crate) fn warn_if_invalid(key: &[u8], value: &[u8]) {
 }
 
 /// Formats an instance's `address:port`.
-pub(crate) fn place(record: &Record) -> String {
+pub(crate) fn host_port(record: &Record) -> String {
     std::net::SocketAddr::new(record.address, record.port).to_string()
 }
 

@@ -64,21 +64,21 @@ impl Link {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let begun = Instant::now();
+        let started = Instant::now();
         let limit = self.globals.command_timeout;
         let mut backoff = backoff();
         loop {
             let (connection, number) = self.connection();
             // The connection has already made the retries that are safe for any request.
             let status = match call(connection).await {
-                Ok(answer) => return Ok(answer.into_inner()),
+                Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };
             let is_transient = FailureKind::from_status(&status).may_resume();
             match retry {
                 Retry::Once => return Err(status.into()),
                 _ if !is_transient => return Err(status.into()),
-                Retry::Short if begun.elapsed() >= limit => return Err(status.into()),
+                Retry::Short if started.elapsed() >= limit => return Err(status.into()),
                 Retry::Short | Retry::Endless => {}
             }
             sleep(backoff.delay()).await;

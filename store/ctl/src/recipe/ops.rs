@@ -17,11 +17,11 @@ pub(crate) type Operation = RequestOp;
 
 /// The key does not exist.
 pub(crate) fn absent(key: impl AsRef<[u8]>) -> Comparison {
-    created(key, 0)
+    created_at(key, 0)
 }
 
 /// The key was created at that revision and not deleted since.
-pub(crate) fn created(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
+pub(crate) fn created_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
     compare(
         &KeyRange::key(key.as_ref()),
         CompareTarget::Create,
@@ -30,7 +30,7 @@ pub(crate) fn created(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
 }
 
 /// The key was last changed at `revision`; 0 means that it does not exist.
-pub(crate) fn changed(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
+pub(crate) fn modified_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
     compare(
         &KeyRange::key(key.as_ref()),
         CompareTarget::Mod,
@@ -43,20 +43,20 @@ pub(crate) fn empty(range: &KeyRange) -> Comparison {
     compare(range, CompareTarget::Create, TargetUnion::CreateRevision(0))
 }
 
-fn compare(range: &KeyRange, target: CompareTarget, than: TargetUnion) -> Comparison {
+fn compare(range: &KeyRange, target: CompareTarget, operand: TargetUnion) -> Comparison {
     let (key, range_end) = range.to_wire();
     Compare {
         result: CompareResult::Equal.into(),
         target: target.into(),
         key: key.into(),
         range_end: range_end.into(),
-        target_union: Some(than),
+        target_union: Some(operand),
     }
 }
 
 /// A `lease` of 0 means no lease.
 pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) -> Operation {
-    done(Request::RequestPut(PutRequest {
+    operation(Request::RequestPut(PutRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
         value: value.into(),
         lease,
@@ -65,19 +65,19 @@ pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) ->
 }
 
 pub(crate) fn delete(key: impl AsRef<[u8]>) -> Operation {
-    done(Request::RequestDeleteRange(DeleteRangeRequest {
+    operation(Request::RequestDeleteRange(DeleteRangeRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
         ..DeleteRangeRequest::default()
     }))
 }
 
 pub(crate) fn get(range: &KeyRange) -> Operation {
-    done(Request::RequestRange(read(range)))
+    operation(Request::RequestRange(read(range)))
 }
 
 /// Reads up to `limit` keys without their values; 0 means no limit.
 pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Operation {
-    done(Request::RequestRange(RangeRequest {
+    operation(Request::RequestRange(RangeRequest {
         keys_only: true,
         limit,
         ..read(range)
@@ -88,7 +88,7 @@ pub(crate) fn get_key(key: impl AsRef<[u8]>) -> Operation {
     get(&KeyRange::key(key.as_ref()))
 }
 
-const fn done(request: Request) -> Operation {
+const fn operation(request: Request) -> Operation {
     Operation {
         request: Some(request),
     }
@@ -116,23 +116,23 @@ pub(crate) fn txn(
 }
 
 /// The response to operation `at`, if that was a read.
-pub(crate) fn range_of(answer: &TxnResponse, at: usize) -> Option<&RangeResponse> {
-    match answer.responses.get(at)?.response.as_ref()? {
+pub(crate) fn range_of(response: &TxnResponse, at: usize) -> Option<&RangeResponse> {
+    match response.responses.get(at)?.response.as_ref()? {
         Response::ResponseRange(range) => Some(range),
         _ => None,
     }
 }
 
 /// The keys read by operation `at`.
-pub(crate) fn found(answer: &TxnResponse, at: usize) -> &[KeyValue] {
-    range_of(answer, at).map_or(&[], |range| &range.kvs)
+pub(crate) fn kvs_of(response: &TxnResponse, at: usize) -> &[KeyValue] {
+    range_of(response, at).map_or(&[], |range| &range.kvs)
 }
 
 /// The first key read by operation `at`.
-pub(crate) fn key_of(answer: &TxnResponse, at: usize) -> Option<&KeyValue> {
-    range_of(answer, at)?.kvs.first()
+pub(crate) fn key_of(response: &TxnResponse, at: usize) -> Option<&KeyValue> {
+    range_of(response, at)?.kvs.first()
 }
 
-pub(crate) fn revision_of(answer: &TxnResponse) -> i64 {
-    answer.header.unwrap_or_default().revision
+pub(crate) fn revision_of(response: &TxnResponse) -> i64 {
+    response.header.unwrap_or_default().revision
 }

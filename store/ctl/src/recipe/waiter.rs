@@ -1,7 +1,7 @@
 //! The wait queue of locks and elections, compatible with etcd's clients. Each waiter creates a key under the prefix,
 //! named after its lease. The waiter with the oldest key holds the lock or leads.
 
-use crate::coordination::turn::{Turn, turn};
+use crate::coordination::turn::{Position, position};
 use bytes::Bytes;
 use store_client::mirror::KeyRange;
 
@@ -26,7 +26,7 @@ struct Ahead {
 
 impl Waiter {
     /// Joins the end of the queue `name`.
-    pub(crate) async fn take(
+    pub(crate) async fn enqueue(
         link: &Link,
         name: &[u8],
         value: Bytes,
@@ -40,32 +40,32 @@ impl Waiter {
             [ops::put(&key, value, lease), ops::get_key(&key)],
             [ops::get_key(&key), ops::get_key(&key)],
         );
-        let answer = link.txn(Retry::Endless, request).await?;
-        let standing = ops::key_of(&answer, 1).ok_or_else(lost)?;
+        let response = link.txn(Retry::Endless, request).await?;
+        let own_kv = ops::key_of(&response, 1).ok_or_else(lost_error)?;
         Ok(Self {
-            token: standing.create_revision,
+            token: own_kv.create_revision,
             key,
             prefix,
         })
     }
 
     /// Returns the clients ahead of this waiter, if any, and the store revision.
-    async fn turn(&self, link: &Link) -> Result<(Option<Ahead>, i64), Failure> {
+    async fn predecessor(&self, link: &Link) -> Result<(Option<Ahead>, i64), Failure> {
         let range = KeyRange::prefix(&self.prefix);
         let mut request = ops::read(&range);
         request.keys_only = true;
-        let line = link.range(Retry::Endless, request).await?;
-        let standing = line.kvs.iter().map(|kv| (&kv.key[..], kv.create_revision));
-        let revision = line.header.unwrap_or_default().revision;
-        match turn(&self.key, self.token, standing) {
-            Turn::Mine => Ok((None, revision)),
-            Turn::Behind(key) => {
+        let queue = link.range(Retry::Endless, request).await?;
+        let waiters = queue.kvs.iter().map(|kv| (&kv.key[..], kv.create_revision));
+        let revision = queue.header.unwrap_or_default().revision;
+        match position(&self.key, self.token, waiters) {
+            Position::First => Ok((None, revision)),
+            Position::Behind(key) => {
                 let previous = Bytes::copy_from_slice(key);
-                let oldest = line.kvs.iter().min_by_key(|kv| kv.create_revision);
+                let oldest = queue.kvs.iter().min_by_key(|kv| kv.create_revision);
                 let holder = oldest.map_or(&previous, |kv| &kv.key).clone();
                 Ok((Some(Ahead { holder, previous }), revision))
             }
-            Turn::Gone => Err(lost()),
+            Position::Deleted => Err(lost_error()),
         }
     }
 
@@ -73,20 +73,20 @@ impl Waiter {
     /// cancel: the key stays in the queue.
     pub(crate) async fn wait(&self, link: &Link) -> Result<i64, Failure> {
         loop {
-            match self.turn(link).await? {
+            match self.predecessor(link).await? {
                 (None, revision) => return Ok(revision),
-                (Some(ahead), _) => follow::gone(link, &ahead.previous).await?,
+                (Some(ahead), _) => follow::wait_absent(link, &ahead.previous).await?,
             }
         }
     }
 
     /// Returns the store revision if this waiter is first, or else the key of the holder.
     pub(crate) async fn is_first(&self, link: &Link) -> Result<Result<i64, Bytes>, Failure> {
-        let (ahead, revision) = self.turn(link).await?;
+        let (ahead, revision) = self.predecessor(link).await?;
         Ok(ahead.map_or(Ok(revision), |ahead| Err(ahead.holder)))
     }
 }
 
-fn lost() -> Failure {
+fn lost_error() -> Failure {
     Failure::error("session expired")
 }

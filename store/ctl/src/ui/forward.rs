@@ -48,14 +48,14 @@ type ForwardError = (StatusCode, String);
 pub(super) struct Members {
     globals: Globals,
     /// Index of the endpoint that responded last, which is tried first.
-    good: AtomicUsize,
+    preferred: AtomicUsize,
 }
 
 impl Members {
     pub(super) const fn new(globals: Globals) -> Self {
         Self {
             globals,
-            good: AtomicUsize::new(0),
+            preferred: AtomicUsize::new(0),
         }
     }
 
@@ -69,8 +69,8 @@ impl Members {
             let login = json!({ "name": name, "password": password });
             // Ignore a failed login: either authentication is disabled, or the page's first request reports the
             // problem.
-            if let Ok(answer) = self.call_json("/v3/auth/authenticate", &login, None).await
-                && let Some(token) = answer["token"].as_str()
+            if let Ok(response) = self.call_json("/v3/auth/authenticate", &login, None).await
+                && let Some(token) = response["token"].as_str()
             {
                 session["user"] = name.into();
                 session["token"] = token.into();
@@ -80,7 +80,7 @@ impl Members {
     }
 
     /// Forwards a request of the page.
-    pub(super) async fn ask(
+    pub(super) async fn forward(
         &self,
         request: Request<Incoming>,
     ) -> Result<Response<Incoming>, ForwardError> {
@@ -94,22 +94,22 @@ impl Members {
         }
         let token = parts.headers.get(AUTHORIZATION);
         if path == WRITE_PATH && token.is_none() {
-            let why = "Log in to make changes.";
-            return Err((StatusCode::FORBIDDEN, why.into()));
+            let reason = "Log in to make changes.";
+            return Err((StatusCode::FORBIDDEN, reason.into()));
         }
         let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
         let body = body.map_err(|cause| (StatusCode::PAYLOAD_TOO_LARGE, cause.to_string()))?;
         let endpoints = match parts.headers.get(MEMBER) {
-            Some(id) => self.of_member(id, token).await?,
-            None => return self.any(path, &body.to_bytes(), token).await,
+            Some(id) => self.member_urls(id, token).await?,
+            None => return self.send_to_any(path, &body.to_bytes(), token).await,
         };
-        self.first(&endpoints, path, &body.to_bytes(), token)
+        self.try_endpoints(&endpoints, path, &body.to_bytes(), token)
             .await
-            .map(|(_, answer)| answer)
+            .map(|(_, response)| response)
     }
 
     /// Sends a request to any configured endpoint.
-    async fn any(
+    async fn send_to_any(
         &self,
         path: &str,
         body: &Bytes,
@@ -117,22 +117,22 @@ impl Members {
     ) -> Result<Response<Incoming>, ForwardError> {
         let mut endpoints = self.globals.endpoints.clone();
         let count = endpoints.len().max(1);
-        let good = self.good.load(Relaxed) % count;
-        endpoints.rotate_left(good);
-        let (at, answer) = self.first(&endpoints, path, body, token).await?;
-        self.good.store((good + at) % count, Relaxed);
-        Ok(answer)
+        let preferred = self.preferred.load(Relaxed) % count;
+        endpoints.rotate_left(preferred);
+        let (at, response) = self.try_endpoints(&endpoints, path, body, token).await?;
+        self.preferred.store((preferred + at) % count, Relaxed);
+        Ok(response)
     }
 
     /// Returns the index and response of the first reachable endpoint.
-    async fn first(
+    async fn try_endpoints(
         &self,
         endpoints: &[String],
         path: &str,
         body: &Bytes,
         token: Option<&HeaderValue>,
     ) -> Result<(usize, Response<Incoming>), ForwardError> {
-        let mut why = Failure::error("it has never started");
+        let mut last_error = Failure::error("it has never started");
         for (at, endpoint) in endpoints.iter().enumerate() {
             let mut request = Request::new(Full::new(body.clone()));
             *request.method_mut() = Method::POST;
@@ -144,39 +144,39 @@ impl Members {
             if let Some(token) = token {
                 headers.insert(AUTHORIZATION, token.clone());
             }
-            let asked = web::ask(endpoint, request, &self.globals);
+            let call = web::send(endpoint, request, &self.globals);
             // No timeout for writes: a slow write may still be applied, so it must not be resent to another member.
-            let answer = match path {
-                WRITE_PATH => asked.await,
-                _ => tokio::time::timeout(REQUEST_TIMEOUT, asked)
+            let reply = match path {
+                WRITE_PATH => call.await,
+                _ => tokio::time::timeout(REQUEST_TIMEOUT, call)
                     .await
                     .unwrap_or_else(|_| Err(Failure::error(format!("{endpoint} does not answer")))),
             };
-            match answer {
+            match reply {
                 Ok(response) => return Ok((at, response)),
-                Err(failure) => why = failure,
+                Err(failure) => last_error = failure,
             }
         }
-        Err((StatusCode::BAD_GATEWAY, why.one_line()))
+        Err((StatusCode::BAD_GATEWAY, last_error.one_line()))
     }
 
     /// Sends a JSON request and parses the whole response.
     async fn call_json(
         &self,
         path: &str,
-        question: &Value,
+        payload: &Value,
         token: Option<&HeaderValue>,
     ) -> Result<Value, ForwardError> {
-        let body = question.to_string().into();
-        let answer = self.any(path, &body, token).await?;
+        let body = payload.to_string().into();
+        let response = self.send_to_any(path, &body, token).await?;
         let broken = |cause: &dyn std::fmt::Display| (StatusCode::BAD_GATEWAY, cause.to_string());
-        let body = answer.into_body().collect().await;
+        let body = response.into_body().collect().await;
         let body = body.map_err(|cause| broken(&cause))?.to_bytes();
         serde_json::from_slice(&body).map_err(|cause| broken(&cause))
     }
 
     /// Looks up a member's client URLs in the member list, so that the page cannot reach arbitrary hosts.
-    async fn of_member(
+    async fn member_urls(
         &self,
         id: &HeaderValue,
         token: Option<&HeaderValue>,

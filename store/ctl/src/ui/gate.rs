@@ -49,7 +49,7 @@ impl Gate {
     }
 
     /// Authorizes a request. Returns the cookie to set if the key came in the URL.
-    pub(super) fn admits<B>(&self, request: &Request<B>) -> Result<Option<HeaderValue>, Refused> {
+    pub(super) fn authorize<B>(&self, request: &Request<B>) -> Result<Option<HeaderValue>, Refused> {
         let headers = request.headers();
         let host = text(headers, HOST).ok_or(Refused::Host)?;
         if !is_local(host) {
@@ -82,8 +82,8 @@ impl Gate {
     }
 
     /// Compares hashes, so that the timing reveals nothing about the key.
-    fn is_key(&self, shown: &str) -> bool {
-        Sha256::digest(shown) == Sha256::digest(&self.key)
+    fn is_key(&self, presented: &str) -> bool {
+        Sha256::digest(presented) == Sha256::digest(&self.key)
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
             if let Some(cookies) = cookies {
                 request = request.header(COOKIE, cookies);
             }
-            let admitted = gate.admits(&request.body(()).unwrap());
+            let admitted = gate.authorize(&request.body(()).unwrap());
             let admitted = admitted.map(|cookie| cookie.is_some());
             assert_eq!(admitted, wanted, "{path} {host} {origin:?} {cookies:?}");
         }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use syntax::percent;
 
 use super::client::Client;
-use super::refused;
+use super::plain_error;
 use crate::failure::Failure;
 use crate::prompt;
 
@@ -90,81 +90,81 @@ pub(super) struct Permission {
 }
 
 impl Name {
-    fn one(&self, what: &str) -> Result<&str, Failure> {
-        one(&self.args, what)
+    fn single_arg(&self, label: &str) -> Result<&str, Failure> {
+        single_arg(&self.args, label)
     }
 
-    fn none(&self) -> Result<(), Failure> {
+    fn no_args(&self) -> Result<(), Failure> {
         match self.args.is_empty() {
             true => Ok(()),
-            false => Err(refused("No arguments accepted")),
+            false => Err(plain_error("No arguments accepted")),
         }
     }
 }
 
-fn one<'w>(args: &'w [String], what: &str) -> Result<&'w str, Failure> {
+fn single_arg<'w>(args: &'w [String], label: &str) -> Result<&'w str, Failure> {
     match args {
-        [word] => Ok(word),
-        _ => Err(refused(format_args!("Please provide a {what}"))),
+        [arg] => Ok(arg),
+        _ => Err(plain_error(format_args!("Please provide a {label}"))),
     }
 }
 
 /// Sends a request to a path under `/v2/auth/`.
-async fn ask(client: &Client, method: Method, path: &str, body: &str) -> Result<Value, Failure> {
+async fn send(client: &Client, method: Method, path: &str, body: &str) -> Result<Value, Failure> {
     let path = format!("/v2/auth/{path}");
-    let (status, text) = client.plain(method, &path, body).await?;
+    let (status, text) = client.send_raw(method, &path, body).await?;
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     if status == 200 || status == 201 {
         return Ok(value);
     }
-    Err(refused(value["message"].as_str().unwrap_or(text.trim())))
+    Err(plain_error(value["message"].as_str().unwrap_or(text.trim())))
 }
 
-fn at(kind: &str, name: &str) -> String {
+fn resource_path(kind: &str, name: &str) -> String {
     format!("{kind}/{}", percent::component(name))
 }
 
 /// Extracts names from a list of strings, or from `field` in a list of objects.
 fn names<'v>(list: &'v Value, field: &'v str) -> impl Iterator<Item = &'v str> {
     let all = list.as_array().into_iter().flatten();
-    all.filter_map(move |one| one.as_str().or_else(|| one[field].as_str()))
+    all.filter_map(move |item| item.as_str().or_else(|| item[field].as_str()))
 }
 
 impl User {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         match self {
-            Self::Add(name) => add_user(client, name.one("username")?).await,
+            Self::Add(name) => add_user(client, name.single_arg("username")?).await,
             Self::Get(name) => {
-                let path = at("users", name.one("username")?);
-                let user = ask(client, Method::GET, &path, "").await?;
+                let path = resource_path("users", name.single_arg("username")?);
+                let user = send(client, Method::GET, &path, "").await?;
                 let roles: Vec<_> = names(&user["roles"], "role").collect();
                 println!("User: {}", user["user"].as_str().unwrap_or_default());
                 // etcdctl first prints an empty name for each role that the store returns as an object.
                 let list = user["roles"].as_array().into_iter().flatten();
-                let nameless = list.filter(|role| role.is_object()).count();
-                println!("Roles: {}{}", " ".repeat(nameless), roles.join(" "));
+                let unnamed = list.filter(|role| role.is_object()).count();
+                println!("Roles: {}{}", " ".repeat(unnamed), roles.join(" "));
                 Ok(())
             }
             Self::List(name) => {
-                name.none()?;
-                let list = ask(client, Method::GET, "users", "").await?;
+                name.no_args()?;
+                let list = send(client, Method::GET, "users", "").await?;
                 names(&list["users"], "user").for_each(|user| println!("{user}"));
                 Ok(())
             }
             Self::Remove(name) => {
-                let name = name.one("username")?;
-                ask(client, Method::DELETE, &at("users", name), "").await?;
+                let name = name.single_arg("username")?;
+                send(client, Method::DELETE, &resource_path("users", name), "").await?;
                 println!("User {name} removed");
                 Ok(())
             }
             Self::Grant(roles) => roles.change(client, "grant").await,
             Self::Revoke(roles) => roles.change(client, "revoke").await,
             Self::Passwd(name) => {
-                let name = name.one("username")?;
-                let path = at("users", name);
-                let password = prompt::hidden("New password: ")?;
+                let name = name.single_arg("username")?;
+                let path = resource_path("users", name);
+                let password = prompt::read_hidden("New password: ")?;
                 let body = json!({ "user": name, "password": password, "roles": null });
-                ask(client, Method::PUT, &path, &body.to_string()).await?;
+                send(client, Method::PUT, &path, &body.to_string()).await?;
                 println!("Password updated");
                 Ok(())
             }
@@ -172,32 +172,32 @@ impl User {
     }
 }
 
-async fn add_user(client: &Client, word: &str) -> Result<(), Failure> {
-    let (name, password) = match word.split_once(':') {
+async fn add_user(client: &Client, arg: &str) -> Result<(), Failure> {
+    let (name, password) = match arg.split_once(':') {
         Some((name, password)) => (name, Some(password.to_owned())),
-        None => (word, None),
+        None => (arg, None),
     };
-    let path = at("users", name);
+    let path = resource_path("users", name);
     // As with etcdctl, adding an existing user changes the password.
     let password = match password {
         Some(password) => password,
-        None => prompt::hidden("New password: ")?,
+        None => prompt::read_hidden("New password: ")?,
     };
     let body = json!({ "user": name, "password": password, "roles": null });
-    ask(client, Method::PUT, &path, &body.to_string()).await?;
+    send(client, Method::PUT, &path, &body.to_string()).await?;
     println!("User {name} created");
     Ok(())
 }
 
 impl Roles {
-    async fn change(self, client: &Client, how: &str) -> Result<(), Failure> {
+    async fn change(self, client: &Client, action: &str) -> Result<(), Failure> {
         if self.roles.is_empty() {
-            return Err(refused("No roles specified; please use `--roles`"));
+            return Err(plain_error("No roles specified; please use `--roles`"));
         }
-        let name = one(&self.args, "username")?;
-        let path = at("users", name);
-        let body = json!({ "user": name, "roles": null, how: self.roles });
-        ask(client, Method::PUT, &path, &body.to_string()).await?;
+        let name = single_arg(&self.args, "username")?;
+        let path = resource_path("users", name);
+        let body = json!({ "user": name, "roles": null, action: self.roles });
+        send(client, Method::PUT, &path, &body.to_string()).await?;
         println!("User {name} updated");
         Ok(())
     }
@@ -207,22 +207,22 @@ impl Role {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         match self {
             Self::Add(name) => {
-                let name = name.one("role name")?;
-                let path = at("roles", name);
+                let name = name.single_arg("role name")?;
+                let path = resource_path("roles", name);
                 // Other errors can be ignored here: the PUT below reports them.
-                let asked = format!("/v2/auth/{path}");
-                if client.plain(Method::GET, &asked, "").await?.0 == 200 {
-                    return Err(refused(format_args!("Role {name} already exists")));
+                let full_path = format!("/v2/auth/{path}");
+                if client.send_raw(Method::GET, &full_path, "").await?.0 == 200 {
+                    return Err(plain_error(format_args!("Role {name} already exists")));
                 }
                 let kv = json!({ "kv": { "read": null, "write": null } });
                 let body = json!({ "role": name, "permissions": kv });
-                ask(client, Method::PUT, &path, &body.to_string()).await?;
+                send(client, Method::PUT, &path, &body.to_string()).await?;
                 println!("Role {name} created");
                 Ok(())
             }
             Self::Get(name) => {
-                let path = at("roles", name.one("role name")?);
-                let role = ask(client, Method::GET, &path, "").await?;
+                let path = resource_path("roles", name.single_arg("role name")?);
+                let role = send(client, Method::GET, &path, "").await?;
                 println!("Role: {}", role["role"].as_str().unwrap_or_default());
                 for (title, kind) in [("KV Read:", "read"), ("KV Write:", "write")] {
                     println!("{title}");
@@ -232,14 +232,14 @@ impl Role {
                 Ok(())
             }
             Self::List(name) => {
-                name.none()?;
-                let list = ask(client, Method::GET, "roles", "").await?;
+                name.no_args()?;
+                let list = send(client, Method::GET, "roles", "").await?;
                 names(&list["roles"], "role").for_each(|role| println!("{role}"));
                 Ok(())
             }
             Self::Remove(name) => {
-                let name = name.one("role name")?;
-                ask(client, Method::DELETE, &at("roles", name), "").await?;
+                let name = name.single_arg("role name")?;
+                send(client, Method::DELETE, &resource_path("roles", name), "").await?;
                 println!("Role {name} removed");
                 Ok(())
             }
@@ -250,13 +250,13 @@ impl Role {
 }
 
 impl Permission {
-    async fn change(self, client: &Client, how: &str) -> Result<(), Failure> {
+    async fn change(self, client: &Client, action: &str) -> Result<(), Failure> {
         if self.path.is_empty() {
-            return Err(refused("No path specified; please use `--path`"));
+            return Err(plain_error("No path specified; please use `--path`"));
         }
         let canonical = canonical(&self.path);
         if canonical != self.path {
-            return Err(refused(format_args!(
+            return Err(plain_error(format_args!(
                 "Not canonical path; please use `--path={canonical}`"
             )));
         }
@@ -265,24 +265,24 @@ impl Permission {
             (false, true, false) => (false, true),
             (false, false, true) => (true, true),
             _ => {
-                return Err(refused(
+                return Err(plain_error(
                     "Please specify exactly one of --read, --write or --readwrite",
                 ));
             }
         };
-        let name = one(&self.args, "role name")?;
-        let path = at("roles", name);
-        let before = ask(client, Method::GET, &path, "").await?;
-        let pattern = |yes: bool| yes.then_some([&self.path]);
+        let name = single_arg(&self.args, "role name")?;
+        let path = resource_path("roles", name);
+        let before = send(client, Method::GET, &path, "").await?;
+        let pattern = |enabled: bool| enabled.then_some([&self.path]);
         let kv = json!({ "kv": { "read": pattern(read), "write": pattern(write) } });
-        let none = json!({ "kv": { "read": null, "write": null } });
-        let body = json!({ "role": name, "permissions": none, how: kv });
-        let after = ask(client, Method::PUT, &path, &body.to_string()).await?;
+        let no_permissions = json!({ "kv": { "read": null, "write": null } });
+        let body = json!({ "role": name, "permissions": no_permissions, action: kv });
+        let after = send(client, Method::PUT, &path, &body.to_string()).await?;
         if after == before {
             // etcdctl prints no newline here.
             print!(
                 "Role unchanged; already {}",
-                match how {
+                match action {
                     "grant" => "granted",
                     _ => "revoked",
                 }
@@ -299,8 +299,8 @@ impl Auth {
             Self::Enable(name) => (name, Method::PUT, "Authentication Enabled"),
             Self::Disable(name) => (name, Method::DELETE, "Authentication Disabled"),
         };
-        name.none()?;
-        ask(client, method, "enable", "").await?;
+        name.no_args()?;
+        send(client, method, "enable", "").await?;
         println!("{reply}");
         Ok(())
     }

@@ -37,7 +37,7 @@ pub(super) struct KeysResponse {
 impl Client {
     /// Fails if the password cannot be read or SRV discovery fails.
     pub(super) async fn new(flags: &Flags) -> Result<Self, Failure> {
-        let mut globals = Globals::unset()?.discovering(
+        let mut globals = Globals::unset()?.with_discovery(
             flags.discovery_srv.clone(),
             flags.discovery_srv_name.clone(),
             flags.insecure_discovery,
@@ -63,8 +63,8 @@ impl Client {
         key: &str,
         fields: &[(&str, String)],
     ) -> Result<KeysResponse, Failure> {
-        let answer = self.with_timeout(self.open(&method, key, fields)).await?;
-        self.with_timeout(parse_response(answer)).await
+        let response = self.with_timeout(self.open(&method, key, fields)).await?;
+        self.with_timeout(parse_response(response)).await
     }
 
     /// Sends a GET without a timeout, for watches.
@@ -94,38 +94,38 @@ impl Client {
             (false, false) => (format!("{path}?{form}"), String::new()),
         };
         let kind = "application/x-www-form-urlencoded";
-        self.any(method, &path, kind, &body).await
+        self.send_to_any(method, &path, kind, &body).await
     }
 
     /// Sends a request outside the keys API. Returns the status and body.
-    pub(super) async fn plain(
+    pub(super) async fn send_raw(
         &self,
         method: Method,
         path: &str,
         body: &str,
     ) -> Result<(u16, String), Failure> {
         self.with_timeout(async {
-            let answer = self.any(&method, path, "application/json", body).await?;
-            let status = answer.status().as_u16();
-            Ok((status, text(answer).await?))
+            let response = self.send_to_any(&method, path, "application/json", body).await?;
+            let status = response.status().as_u16();
+            Ok((status, text(response).await?))
         })
         .await
     }
 
     /// Queries `/health` of one endpoint.
     pub(super) async fn is_healthy(&self, endpoint: &str) -> Result<bool, Failure> {
-        let asked = self.with_timeout(async {
+        let call = self.with_timeout(async {
             let request = self.request(&Method::GET, "/health", "", "")?;
-            let answer = web::ask(endpoint, request, &self.globals).await?;
-            text(answer).await
+            let response = web::send(endpoint, request, &self.globals).await?;
+            text(response).await
         });
-        let value: Value = serde_json::from_str(&asked.await?)
+        let value: Value = serde_json::from_str(&call.await?)
             .map_err(|_| Failure::error(format!("{endpoint}: the response is not valid JSON")))?;
         Ok(value["health"] == "true" || value["health"] == true)
     }
 
     /// Tries the endpoints in order.
-    async fn any(
+    async fn send_to_any(
         &self,
         method: &Method,
         path: &str,
@@ -138,8 +138,8 @@ impl Client {
                 eprintln!("Cluster-Endpoints: {endpoint}\ncurl -X {method} {endpoint}{path}");
             }
             let request = self.request(method, path, kind, body)?;
-            match web::ask(endpoint, request, &self.globals).await {
-                Ok(answer) => return Ok(answer),
+            match web::send(endpoint, request, &self.globals).await {
+                Ok(response) => return Ok(response),
                 Err(failure) => {
                     // Writing to a string does not fail.
                     let _ = write!(reasons, "; error #{number}: {failure}");
@@ -183,14 +183,14 @@ impl Client {
     }
 }
 
-async fn parse_response(answer: Response<Incoming>) -> Result<KeysResponse, Failure> {
-    let index = answer.headers().get("x-etcd-index");
+async fn parse_response(response: Response<Incoming>) -> Result<KeysResponse, Failure> {
+    let index = response.headers().get("x-etcd-index");
     let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-    let well = answer.status().is_success();
-    let text = text(answer).await?;
+    let succeeded = response.status().is_success();
+    let text = text(response).await?;
     let value: Value = serde_json::from_str(&text)
         .map_err(|_| Failure::bad_feature(format!(" the response is not valid JSON: {text:?}")))?;
-    if well {
+    if succeeded {
         let index = index.unwrap_or_default();
         return Ok(KeysResponse { value, index });
     }
@@ -205,8 +205,8 @@ async fn parse_response(answer: Response<Incoming>) -> Result<KeysResponse, Fail
     )))
 }
 
-async fn text(answer: Response<Incoming>) -> Result<String, Failure> {
-    let body = answer.into_body().collect().await;
+async fn text(response: Response<Incoming>) -> Result<String, Failure> {
+    let body = response.into_body().collect().await;
     let body = body
         .map_err(|cause| Failure::bad_feature(format!(" failed to read the response: {cause}")))?;
     Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())

@@ -39,7 +39,7 @@ impl Write {
             fields.push(("prevExist", "false".to_owned()));
             Method::PUT
         };
-        fields.extend(self.time());
+        fields.extend(self.ttl_param());
         output.key(&client.keys(method, &key, &fields).await?);
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Write {
         if self.swap_with_index != 0 {
             fields.push(("prevIndex", self.swap_with_index.to_string()));
         }
-        fields.extend(self.time());
+        fields.extend(self.ttl_param());
         output.key(&client.keys(Method::PUT, &key, &fields).await?);
         Ok(())
     }
@@ -61,22 +61,22 @@ impl Write {
     pub(super) async fn update(self, client: &Client, output: Output) -> Result<(), Failure> {
         let (key, value) = self.pair()?;
         let mut fields = vec![("value", value), ("prevExist", "true".to_owned())];
-        fields.extend(self.time());
+        fields.extend(self.ttl_param());
         output.key(&client.keys(Method::PUT, &key, &fields).await?);
         Ok(())
     }
 
-    /// Writes a directory. `there` is the `prevExist` condition.
+    /// Writes a directory. `prev_exist` is the `prevExist` condition.
     pub(super) async fn dir(
         self,
         client: &Client,
         output: Output,
-        there: Option<bool>,
+        prev_exist: Option<bool>,
     ) -> Result<(), Failure> {
-        let key = first(&self.args)?;
+        let key = first_arg(&self.args)?;
         let mut fields = vec![("dir", "true".to_owned())];
-        fields.extend(there.map(|there| ("prevExist", there.to_string())));
-        fields.extend(self.time());
+        fields.extend(prev_exist.map(|prev_exist| ("prevExist", prev_exist.to_string())));
+        fields.extend(self.ttl_param());
         let reply = client.keys(Method::PUT, key, &fields).await?;
         if output != Output::Simple {
             output.key(&reply);
@@ -84,13 +84,13 @@ impl Write {
         Ok(())
     }
 
-    fn time(&self) -> Option<(&'static str, String)> {
+    fn ttl_param(&self) -> Option<(&'static str, String)> {
         (self.ttl != 0).then(|| ("ttl", self.ttl.to_string()))
     }
 
     /// Returns the key and value. Reads the value from stdin if it is not an argument.
     fn pair(&self) -> Result<(String, String), Failure> {
-        let key = first(&self.args)?.to_owned();
+        let key = first_arg(&self.args)?.to_owned();
         if let Some(value) = self.args.get(1) {
             return Ok((key, value.clone()));
         }
@@ -128,7 +128,7 @@ impl Remove {
         output: Output,
         dir: bool,
     ) -> Result<(), Failure> {
-        let key = first(&self.args)?;
+        let key = first_arg(&self.args)?;
         let mut fields = Vec::new();
         if dir || self.dir {
             fields.push(("dir", "true".to_owned()));
@@ -169,19 +169,19 @@ pub(super) struct Read {
 }
 
 impl Read {
-    async fn ask(&self, client: &Client, key: &str) -> Result<KeysResponse, Failure> {
+    async fn fetch(&self, client: &Client, key: &str) -> Result<KeysResponse, Failure> {
         let fields = [
             ("quorum", self.quorum),
             ("recursive", self.recursive),
             ("sorted", self.sort),
         ];
-        let fields = fields.map(|(name, yes)| (name, yes.to_string()));
+        let fields = fields.map(|(name, enabled)| (name, enabled.to_string()));
         client.keys(Method::GET, key, &fields).await
     }
 
     pub(super) async fn get(self, client: &Client, output: Output) -> Result<(), Failure> {
-        let key = first(&self.args)?;
-        let reply = self.ask(client, key).await?;
+        let key = first_arg(&self.args)?;
+        let reply = self.fetch(client, key).await?;
         if is_dir(&reply) {
             let key = reply.value["node"]["key"].as_str().unwrap_or_default();
             eprintln!("{key}: is a directory");
@@ -193,7 +193,7 @@ impl Read {
 
     pub(super) async fn ls(self, client: &Client, output: Output) -> Result<(), Failure> {
         let key = self.args.first().map_or("/", String::as_str);
-        let reply = self.ask(client, key).await?;
+        let reply = self.fetch(client, key).await?;
         if output != Output::Simple {
             output.key(&reply);
             return Ok(());
@@ -223,7 +223,7 @@ fn is_dir(reply: &KeysResponse) -> bool {
     reply.value["node"]["dir"] == true
 }
 
-fn first(args: &[String]) -> Result<&str, Failure> {
+fn first_arg(args: &[String]) -> Result<&str, Failure> {
     let first = args.first().map(String::as_str);
     first.ok_or_else(|| Failure::error(" key required"))
 }

@@ -14,7 +14,7 @@ pub(super) enum Output {
 }
 
 impl Output {
-    pub(super) fn of(name: &str) -> Result<Self, Failure> {
+    pub(super) fn parse(name: &str) -> Result<Self, Failure> {
         match name {
             "simple" => Ok(Self::Simple),
             "extended" => Ok(Self::Extended),
@@ -60,10 +60,10 @@ impl Output {
                 let prev = if prev.is_null() {
                     Value::Null
                 } else {
-                    of_go(prev)
+                    to_go_json(prev)
                 };
-                let answer = json!({ "action": action, "node": of_go(node), "prevNode": prev });
-                answer
+                let response = json!({ "action": action, "node": to_go_json(node), "prevNode": prev });
+                response
                     .to_string()
                     .replace('<', "\\u003c")
                     .replace('>', "\\u003e")
@@ -74,7 +74,7 @@ impl Output {
 }
 
 /// Encodes a node like Go's client: empty fields are included, except for `dir`, `expiration` and `ttl`.
-fn of_go(node: &Value) -> Value {
+fn to_go_json(node: &Value) -> Value {
     let mut map = Map::new();
     map.insert(
         "key".into(),
@@ -88,7 +88,7 @@ fn of_go(node: &Value) -> Value {
         node["value"].as_str().unwrap_or_default().into(),
     );
     let nodes = node["nodes"].as_array();
-    let nodes = nodes.map(|nodes| nodes.iter().map(of_go).collect::<Value>());
+    let nodes = nodes.map(|nodes| nodes.iter().map(to_go_json).collect::<Value>());
     map.insert("nodes".into(), nodes.unwrap_or_default());
     for name in ["createdIndex", "modifiedIndex"] {
         map.insert(name.into(), node[name].as_i64().unwrap_or_default().into());

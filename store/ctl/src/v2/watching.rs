@@ -75,7 +75,7 @@ impl Watch {
 
     pub(super) async fn exec(mut self, client: &Client) -> Result<(), Failure> {
         // A `--` after the key only separates the command.
-        if self.args.get(1).is_some_and(|word| word == "--") {
+        if self.args.get(1).is_some_and(|arg| arg == "--") {
             self.args.remove(1);
         }
         let [key, program, arguments @ ..] = self.args.as_slice() else {

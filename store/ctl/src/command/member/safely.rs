@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::super::with_timeout;
 use super::client;
-use crate::connect::to;
+use crate::connect::to_endpoints;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
@@ -68,7 +68,7 @@ pub(super) async fn add_learner(
 
 /// Returns a member that has only loopback addresses, unless `urls` are loopback addresses too.
 fn unreachable_from<'a>(urls: &[String], members: &'a [Member]) -> Option<&'a Member> {
-    let local = |url: &String| match Target::parse(url).map(|target| target.place) {
+    let local = |url: &String| match Target::parse(url).map(|target| target.destination) {
         Ok(Destination::Host(host, _)) => {
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
         }
@@ -181,7 +181,7 @@ async fn query_stage(globals: &Globals, id: u64) -> Option<Stage> {
     let mut probe_flags = globals.clone();
     probe_flags.command_timeout = STATUS_TIMEOUT;
     let status = async {
-        let mut client = MaintenanceClient::new(to(&member.client_ur_ls, &probe_flags).await?);
+        let mut client = MaintenanceClient::new(to_endpoints(&member.client_ur_ls, &probe_flags).await?);
         with_timeout(&probe_flags, client.status(StatusRequest {})).await
     };
     Some(Stage::Learning(

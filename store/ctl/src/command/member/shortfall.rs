@@ -22,12 +22,12 @@ pub(super) enum Change {
 
 /// Passes a result through. If too few members are active, adds a hint based on the member list.
 pub(super) async fn with_quorum_hint<T>(
-    asked: Result<T, Failure>,
+    result: Result<T, Failure>,
     globals: &Globals,
     change: Change,
 ) -> Result<T, Failure> {
-    let failure = match asked {
-        Ok(answer) => return Ok(answer),
+    let failure = match result {
+        Ok(response) => return Ok(response),
         Err(failure) => failure,
     };
     if !failure.is(EtcdError::NotEnoughStarted) && !failure.is(EtcdError::Unhealthy) {
@@ -68,11 +68,11 @@ fn hint(members: &[Member], change: Change) -> String {
         .iter()
         .filter(|member| !member.name.is_empty())
         .count();
-    let answering = voters
+    let responding = voters
         .iter()
         .filter(|member| member.reported.is_ok())
         .count();
-    let away: Vec<String> = voters
+    let inactive: Vec<String> = voters
         .iter()
         .filter(|member| member.reported.is_err())
         .map(|member| match member.name.as_str() {
@@ -81,13 +81,13 @@ fn hint(members: &[Member], change: Change) -> String {
         })
         .collect();
     let numbers = format!(
-        "{after} there would be {count} voters, {quorum} of them needed; {started} have started, {answering} answer"
+        "{after} there would be {count} voters, {quorum} of them needed; {started} have started, {responding} answer"
     );
-    match away.as_slice() {
+    match inactive.as_slice() {
         [] => format!(
             "{numbers}; try again once they have been connected for five election timeouts (5 s by default)"
         ),
-        away => format!("{numbers}; start or first remove: {}", away.join(", ")),
+        inactive => format!("{numbers}; start or first remove: {}", inactive.join(", ")),
     }
 }
 

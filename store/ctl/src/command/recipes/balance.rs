@@ -7,11 +7,11 @@ use crate::coordination::table::eligible;
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
 
-use super::service::{PrefixArgs, shown};
+use super::service::{PrefixArgs, print_record};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipe::instances::{Registry, no_instance_error, place};
+use crate::recipe::instances::{Registry, no_instance_error, host_port};
 use crate::recipe::link::{Link, Retry};
 use crate::recipe::{as_json, ops, print_line};
 
@@ -29,7 +29,7 @@ pub enum Balance {
 pub struct Table {
     name: String,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
 }
 
 /// `balance pick NAME`
@@ -37,8 +37,8 @@ pub struct Table {
 pub struct Pick {
     name: String,
     /// Selection strategy
-    #[arg(long, value_enum, default_value_t = By::RoundRobin)]
-    by: By,
+    #[arg(long, value_enum, default_value_t = Strategy::RoundRobin)]
+    by: Strategy,
     /// Number of picks
     #[arg(long, default_value_t = 1)]
     count: u64,
@@ -46,12 +46,12 @@ pub struct Pick {
     #[arg(long, default_value = "/balance")]
     turns: String,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
 }
 
 /// How an instance is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum By {
+enum Strategy {
     /// Round-robin, using a counter in the store that all clients share
     RoundRobin,
     /// Round-robin in proportion to the weights
@@ -81,13 +81,13 @@ async fn table(name: &str, at: &PrefixArgs, link: &Link) -> Result<Vec<Record>, 
 impl Table {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let link = Link::open(globals).await?;
-        let eligible = table(&self.name, &self.place, &link).await?;
+        let eligible = table(&self.name, &self.prefix_args, &link).await?;
         let sum: f64 = eligible.iter().map(|record| f64::from(record.weight)).sum();
         let share = |record: &Record| f64::from(record.weight) / sum;
         if json {
             let rows = eligible.iter().map(|record| {
                 serde_json::json!({
-                    "instance": record.instance, "address": place(record),
+                    "instance": record.instance, "address": host_port(record),
                     "weight": record.weight, "share": share(record),
                 })
             });
@@ -97,7 +97,7 @@ impl Table {
             print_line(format_args!(
                 "{}\t{}\t{}\t{:.1}%",
                 record.instance,
-                place(record),
+                host_port(record),
                 record.weight,
                 share(record) * 100.0
             ))
@@ -107,23 +107,23 @@ impl Table {
 
 impl Pick {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let wrong =
-            |why: crate::coordination::name::NameError| Failure::bad_arguments(why.to_string());
-        let name: Name = self.name.replace('/', "-").parse().map_err(wrong)?;
+        let invalid =
+            |error: crate::coordination::name::NameError| Failure::bad_arguments(error.to_string());
+        let name: Name = self.name.replace('/', "-").parse().map_err(invalid)?;
         let key = format!("{}/{name}", self.turns.trim_end_matches('/'));
         let link = Link::open(globals).await?;
-        let eligible = table(&self.name, &self.place, &link).await?;
+        let eligible = table(&self.name, &self.prefix_args, &link).await?;
         let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         for _ in 0..self.count {
             let chosen = match self.by {
-                By::Weighted => choice::weighted(rand::random(), &weights),
-                By::RoundRobin => choice::round_robin(turn(&key, &link).await?, eligible.len()),
-                By::WeightedRoundRobin => {
-                    choice::weighted_round_robin(turn(&key, &link).await?, &weights)
+                Strategy::Weighted => choice::weighted(rand::random(), &weights),
+                Strategy::RoundRobin => choice::round_robin(next_counter(&key, &link).await?, eligible.len()),
+                Strategy::WeightedRoundRobin => {
+                    choice::weighted_round_robin(next_counter(&key, &link).await?, &weights)
                 }
             };
             let chosen = chosen.and_then(|at| eligible.get(at));
-            shown(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)?;
+            print_record(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)?;
         }
         Ok(())
     }
@@ -131,20 +131,20 @@ impl Pick {
 
 /// Increments the shared counter and returns its previous value, starting at 0. No two callers get the same value. A
 /// value is skipped if its response is lost.
-async fn turn(key: &str, link: &Link) -> Result<u64, Failure> {
-    let mut known = (0, 0);
+async fn next_counter(key: &str, link: &Link) -> Result<u64, Failure> {
+    let mut last_seen = (0, 0);
     loop {
-        let (turn, changed): (u64, i64) = known;
+        let (turn, changed): (u64, i64) = last_seen;
         let request = ops::txn(
-            [ops::changed(key, changed)],
+            [ops::modified_at(key, changed)],
             [ops::put(key, turn.wrapping_add(1).to_string(), 0)],
             [ops::get_key(key)],
         );
-        let answer = link.txn(Retry::Short, request).await?;
-        if answer.succeeded {
+        let response = link.txn(Retry::Short, request).await?;
+        if response.succeeded {
             return Ok(turn);
         }
-        known = match ops::key_of(&answer, 0) {
+        last_seen = match ops::key_of(&response, 0) {
             None => (0, 0),
             Some(kv) => {
                 let text = std::str::from_utf8(&kv.value).unwrap_or_default();

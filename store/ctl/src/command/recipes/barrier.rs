@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, expired, lost, run_while_held, take_key, under_lease};
+use crate::command::lock::{HeldKey, expired_error, wait_lost, run_while_held, acquire_key, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
@@ -58,7 +58,7 @@ struct LeaseArgs {
 #[derive(Debug, Args)]
 pub struct Hold {
     #[command(flatten)]
-    which: BarrierArgs,
+    target: BarrierArgs,
     #[command(flatten)]
     lease_args: LeaseArgs,
     /// Command to run while the barrier is held
@@ -70,7 +70,7 @@ pub struct Hold {
 #[derive(Debug, Args)]
 pub struct Enter {
     #[command(flatten)]
-    which: BarrierArgs,
+    target: BarrierArgs,
     /// Number of participants
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
@@ -86,9 +86,9 @@ impl Barrier {
         as_json(printer)?;
         match self {
             Self::Hold(hold) => hold.run(globals).await,
-            Self::Set(which) => set(&which, globals).await,
-            Self::Release(which) => release(&which, globals).await,
-            Self::Wait(which) => wait(&which, globals).await,
+            Self::Set(target) => set(&target, globals).await,
+            Self::Release(target) => release(&target, globals).await,
+            Self::Wait(target) => wait(&target, globals).await,
             Self::Enter(enter) => enter.run(globals).await,
         }
     }
@@ -100,12 +100,12 @@ impl BarrierArgs {
     }
 }
 
-async fn set(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
-    let (link, key) = (Link::open(globals).await?, which.key());
+async fn set(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
+    let (link, key) = (Link::open(globals).await?, target.key());
     let put = [ops::put(&key, client_id(), 0)];
     let request = ops::txn([ops::absent(&key)], put, [ops::get_key(&key)]);
-    let answer = link.txn(Retry::Short, request).await?;
-    match ops::key_of(&answer, 0) {
+    let response = link.txn(Retry::Short, request).await?;
+    match ops::key_of(&response, 0) {
         None => print_line(key),
         // A retried transaction finds the key that its first attempt created.
         Some(kv) if kv.lease == 0 => print_line(key),
@@ -115,17 +115,17 @@ async fn set(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     }
 }
 
-async fn release(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
+async fn release(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     let link = Link::open(globals).await?;
-    let request = ops::txn([], [ops::delete(which.key())], []);
+    let request = ops::txn([], [ops::delete(target.key())], []);
     link.txn(Retry::Short, request).await.map(|_| ())
 }
 
-async fn wait(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
-    let (link, key) = (Link::open(globals).await?, which.key());
+async fn wait(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
+    let (link, key) = (Link::open(globals).await?, target.key());
     // Safe to cancel: it only waits.
     tokio::select! {
-        gone = follow::gone(&link, key.as_bytes()) => gone,
+        deleted = follow::wait_absent(&link, key.as_bytes()) => deleted,
         () = child::interrupted() => Err(Failure::error("context canceled")),
     }
 }
@@ -133,35 +133,35 @@ async fn wait(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
 impl Hold {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         validate_ttl(self.lease_args.ttl)?;
-        under_lease(
+        with_lease(
             self.lease_args.ttl,
             self.lease_args.grace,
             globals,
-            async |link, session, grace| self.held(link, session, grace).await,
+            async |link, session, grace| self.hold(link, session, grace).await,
         )
         .await
     }
 
-    async fn held(
+    async fn hold(
         &self,
         link: &Link,
         session: &mut Session,
         grace: Duration,
     ) -> Result<(), Failure> {
-        let (key, lease) = (self.which.key(), session.lease());
-        let held = take_key(link, &key, lease, true).await;
-        let held = held.map_err(|why| why.hint("wait for it, or release it"))?;
+        let (key, lease) = (self.target.key(), session.lease());
+        let held = acquire_key(link, &key, lease, true).await;
+        let held = held.map_err(|error| error.hint("wait for it, or release it"))?;
         print_line(format_args!("{key}\n{}", held.token))?;
         if self.command.is_empty() {
             return tokio::select! {
-                () = lost(session, link, &held) => Err(expired()),
+                () = wait_lost(session, link, &held) => Err(expired_error()),
                 () = child::interrupted() => Ok(()),
             };
         }
         let job = Job {
             args: &self.command,
             variables: vec![
-                ("MUSTER_BARRIER", self.which.barrier.to_string()),
+                ("MUSTER_BARRIER", self.target.barrier.to_string()),
                 (TOKEN, held.token.to_string()),
             ],
             grace,
@@ -174,24 +174,24 @@ impl Hold {
 impl Enter {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         validate_ttl(self.lease_args.ttl)?;
-        under_lease(
+        with_lease(
             self.lease_args.ttl,
             self.lease_args.grace,
             globals,
-            async |link, session, grace| self.passed(link, session, grace).await,
+            async |link, session, grace| self.pass_barrier(link, session, grace).await,
         )
         .await
     }
 
     fn participants(&self) -> String {
-        format!("{}/participants/", self.which.key())
+        format!("{}/participants/", self.target.key())
     }
 
     fn ready(&self) -> String {
-        format!("{}/ready", self.which.key())
+        format!("{}/ready", self.target.key())
     }
 
-    async fn passed(
+    async fn pass_barrier(
         &self,
         link: &Link,
         session: &mut Session,
@@ -199,21 +199,21 @@ impl Enter {
     ) -> Result<(), Failure> {
         let lease = session.lease();
         let own = format!("{}{lease:x}", self.participants());
-        let entering = async {
-            let held = take_key(link, &own, lease, true).await?;
-            self.entered(link, &held).await?;
+        let enter = async {
+            let held = acquire_key(link, &own, lease, true).await?;
+            self.wait_all_entered(link, &held).await?;
             Ok::<_, Failure>(held)
         };
         // Each is safe to cancel: the participant's key is attached to the lease, which is revoked next.
         let held = tokio::select! {
-            held = entering => held?,
-            () = session.lost() => return Err(expired()),
+            held = enter => held?,
+            () = session.lost() => return Err(expired_error()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
         let job = Job {
             args: &self.command,
             variables: vec![
-                ("MUSTER_BARRIER", self.which.barrier.to_string()),
+                ("MUSTER_BARRIER", self.target.barrier.to_string()),
                 (TOKEN, held.token.to_string()),
             ],
             grace,
@@ -222,9 +222,9 @@ impl Enter {
         let done = run_while_held(session, link, &held, job).await;
         // Leave even if the command failed, so that the others stop waiting for this participant.
         let left = async {
-            let request = ops::txn([ops::created(&own, held.token)], [ops::delete(&own)], []);
+            let request = ops::txn([ops::created_at(&own, held.token)], [ops::delete(&own)], []);
             link.txn(Retry::Endless, request).await?;
-            self.left(link).await
+            self.wait_all_left(link).await
         };
         // Safe to cancel: it only waits.
         tokio::select! {
@@ -234,17 +234,17 @@ impl Enter {
     }
 
     /// Waits until all participants have entered.
-    async fn entered(&self, link: &Link, held: &HeldKey) -> Result<(), Failure> {
-        let root = format!("{}/", self.which.key());
-        let wanted = usize::try_from(self.count).unwrap_or(usize::MAX);
+    async fn wait_all_entered(&self, link: &Link, held: &HeldKey) -> Result<(), Failure> {
+        let root = format!("{}/", self.target.key());
+        let required = usize::try_from(self.count).unwrap_or(usize::MAX);
         let (participants, ready) = (self.participants(), self.ready());
-        let stands = |snapshot: &Snapshot| {
-            let there: Vec<i64> = snapshot
+        let admission_of = |snapshot: &Snapshot| {
+            let revisions: Vec<i64> = snapshot
                 .prefix(participants.as_bytes())
                 .map(|(_, entry)| entry.create_revision)
                 .collect();
             let is_ready = snapshot.get(ready.as_bytes()).is_some();
-            admission(&there, held.token, is_ready, wanted)
+            admission(&revisions, held.token, is_ready, required)
         };
         let mut follow = Follow::new(link, KeyRange::prefix(root.as_bytes()));
         loop {
@@ -254,7 +254,7 @@ impl Enter {
             if snapshot.revision() < held.token {
                 continue;
             }
-            match stands(&snapshot) {
+            match admission_of(&snapshot) {
                 Admission::Open => return Ok(()),
                 Admission::Wait { .. } => {}
                 Admission::Complete => {
@@ -264,18 +264,18 @@ impl Enter {
                 }
                 Admission::Full => {
                     let line = format!(
-                        "barrier {} already has {wanted} participants",
-                        self.which.barrier
+                        "barrier {} already has {required} participants",
+                        self.target.barrier
                     );
                     return Err(Failure::error(line).hint("try again when they have finished"));
                 }
-                Admission::Gone => return Err(expired()),
+                Admission::Deleted => return Err(expired_error()),
             }
         }
     }
 
     /// Waits until all participants have left, then deletes the `ready` key.
-    async fn left(&self, link: &Link) -> Result<(), Failure> {
+    async fn wait_all_left(&self, link: &Link) -> Result<(), Failure> {
         let (participants, ready) = (self.participants(), self.ready());
         let range = KeyRange::prefix(participants.as_bytes());
         let mut follow = Follow::new(link, range.clone());

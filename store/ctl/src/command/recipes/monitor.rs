@@ -10,7 +10,7 @@ use store_client::mirror::{Change, Event, KeyRange};
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, lost, run_while_held, take_key, under_lease};
+use crate::command::lock::{HeldKey, wait_lost, run_while_held, acquire_key, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
@@ -44,7 +44,7 @@ pub struct GroupArgs {
 #[derive(Debug, Args)]
 pub struct Join {
     #[command(flatten)]
-    which: GroupArgs,
+    target: GroupArgs,
     /// Name of this member; if it is taken, wait until it is free
     id: Name,
     /// Fail immediately if the name is taken
@@ -65,7 +65,7 @@ pub struct Join {
 #[derive(Debug, Args)]
 pub struct Watch {
     #[command(flatten)]
-    which: GroupArgs,
+    target: GroupArgs,
     /// Report only joins or only leaves
     #[arg(long, value_enum)]
     only: Option<Only>,
@@ -86,7 +86,7 @@ impl Monitor {
         let json = as_json(printer)?;
         match self {
             Self::Join(join) => join.run(globals).await,
-            Self::List(which) => list(&which, globals, json).await,
+            Self::List(target) => list(&target, globals, json).await,
             Self::Watch(watch) => watch.run(globals, json).await,
         }
     }
@@ -101,42 +101,42 @@ impl GroupArgs {
 impl Join {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
-        under_lease(
+        with_lease(
             self.ttl,
             self.grace,
             globals,
-            async |link, session, grace| self.joined(link, session, grace).await,
+            async |link, session, grace| self.join(link, session, grace).await,
         )
         .await
     }
 
-    async fn joined(
+    async fn join(
         &self,
         link: &Link,
         session: &mut Session,
         grace: Duration,
     ) -> Result<(), Failure> {
-        let gone =
+        let lost_error =
             || Failure::error("the heartbeat was lost: this member is no longer in the group");
-        let key = format!("{}{}", self.which.root(), self.id);
+        let key = format!("{}{}", self.target.root(), self.id);
         let lease = session.lease();
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: HeldKey = tokio::select! {
-            held = take_key(link, &key, lease, self.at_once) => held?,
-            () = session.lost() => return Err(gone()),
+            held = acquire_key(link, &key, lease, self.at_once) => held?,
+            () = session.lost() => return Err(lost_error()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
         print_line(format_args!("{key}\n{}", held.token))?;
         if self.command.is_empty() {
             return tokio::select! {
-                () = lost(session, link, &held) => Err(gone()),
+                () = wait_lost(session, link, &held) => Err(lost_error()),
                 () = child::interrupted() => Ok(()),
             };
         }
         let job = Job {
             args: &self.command,
             variables: vec![
-                ("MUSTER_GROUP", self.which.group.to_string()),
+                ("MUSTER_GROUP", self.target.group.to_string()),
                 ("MUSTER_ID", self.id.to_string()),
                 (TOKEN, held.token.to_string()),
             ],
@@ -147,8 +147,8 @@ impl Join {
     }
 }
 
-async fn list(which: &GroupArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
-    let root = which.root();
+async fn list(target: &GroupArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
+    let root = target.root();
     let link = Link::open(globals).await?;
     let request = ops::read(&KeyRange::prefix(root.as_bytes()));
     let range = link.range(Retry::Short, request).await?;
@@ -173,7 +173,7 @@ async fn list(which: &GroupArgs, globals: &Globals, json: bool) -> Result<(), Fa
 
 impl Watch {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let root = self.which.root();
+        let root = self.target.root();
         let link = Link::open(globals).await?;
         let mut follow = Follow::new(&link, KeyRange::prefix(root.as_bytes()));
         let hooks = Hooks::default();
@@ -181,7 +181,7 @@ impl Watch {
             loop {
                 let (Event::Listed { changes, .. } | Event::Advanced { changes, .. }) =
                     follow.next().await?;
-                for change in changes.iter().filter(|one| one.key.len() > root.len()) {
+                for change in changes.iter().filter(|entry| entry.key.len() > root.len()) {
                     self.emit(&hooks, &root, change, json).await?;
                 }
             }
@@ -196,33 +196,33 @@ impl Watch {
         change: &Change,
         json: bool,
     ) -> Result<(), Failure> {
-        let life = |entry: &Option<store_client::mirror::KeyState>| {
+        let create_revision = |entry: &Option<store_client::mirror::KeyState>| {
             entry.as_ref().map(|entry| entry.create_revision)
         };
         let id = String::from_utf8_lossy(&change.key[root.len()..]).into_owned();
-        for happening in membership_events(life(&change.before), life(&change.after)) {
-            let (entry, only) = match happening {
+        for event in membership_events(create_revision(&change.before), create_revision(&change.after)) {
+            let (entry, only) = match event {
                 MembershipEvent::Joined => (&change.after, Only::Joined),
                 MembershipEvent::Left => (&change.before, Only::Left),
             };
-            if self.only.is_some_and(|wanted| wanted != only) {
+            if self.only.is_some_and(|requested| requested != only) {
                 continue;
             }
-            let word = happening.word();
+            let label = event.as_str();
             let value = entry.as_ref().map(|entry| entry.value.clone());
             let value = String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
             if json {
                 print_line(serde_json::json!({
-                    "event": word, "id": id, "value": value, "token": life(entry),
+                    "event": label, "id": id, "value": value, "token": create_revision(entry),
                 }))?;
             } else {
-                print_line(format_args!("{word}\t{id}\t{value}"))?;
+                print_line(format_args!("{label}\t{id}\t{value}"))?;
             }
             let job = Job {
                 args: &self.command,
                 variables: vec![
-                    ("MUSTER_EVENT", word.to_owned()),
-                    ("MUSTER_GROUP", self.which.group.to_string()),
+                    ("MUSTER_EVENT", label.to_owned()),
+                    ("MUSTER_GROUP", self.target.group.to_string()),
                     ("MUSTER_ID", id.clone()),
                     ("MUSTER_VALUE", value.replace('\0', "")),
                 ],

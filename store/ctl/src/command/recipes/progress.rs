@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, expired, run_while_held, take_key, under_lease};
+use crate::command::lock::{HeldKey, expired_error, run_while_held, acquire_key, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
@@ -48,7 +48,7 @@ pub struct Run {
     /// Name of the task
     task: Name,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
     /// Fail immediately if another worker holds the task
     #[arg(long = "try")]
     at_once: bool,
@@ -74,7 +74,7 @@ pub struct ReportArgs {
     #[arg(long, env = TOKEN, value_name = "REVISION")]
     token: i64,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
 }
 
 /// `progress show [TASK]`
@@ -83,7 +83,7 @@ pub struct Show {
     /// Name of the task
     task: Option<Name>,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
 }
 
 /// `progress watch [TASK] [-- COMMAND]`
@@ -92,7 +92,7 @@ pub struct Watch {
     /// Name of the task
     task: Option<Name>,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
     /// Command to run for each change, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -103,7 +103,7 @@ impl Progress {
         let json = as_json(printer)?;
         match self {
             Self::Run(run) => run.run(globals).await,
-            Self::Report(tell) => tell.run(globals).await,
+            Self::Report(report) => report.run(globals).await,
             Self::Show(show) => show.run(globals, json).await,
             Self::Watch(watch) => watch.run(globals, json).await,
         }
@@ -134,9 +134,9 @@ impl PrefixArgs {
     /// Writes a report if its worker still holds the task.
     async fn put(&self, task: &Name, report: &Report, link: &Link) -> Result<(), Failure> {
         let put = [ops::put(self.report(task), report.to_json(), 0)];
-        let mine = [ops::created(self.worker(task), report.token)];
-        let answer = link.txn(Retry::Short, ops::txn(mine, put, [])).await?;
-        if answer.succeeded {
+        let is_owner = [ops::created_at(self.worker(task), report.token)];
+        let response = link.txn(Retry::Short, ops::txn(is_owner, put, [])).await?;
+        if response.succeeded {
             Ok(())
         } else {
             let line = format!("this worker no longer holds {task}");
@@ -149,26 +149,26 @@ impl PrefixArgs {
 impl Run {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
-        under_lease(
+        with_lease(
             self.ttl,
             self.grace,
             globals,
-            async |link, session, grace| self.worked(link, session, grace).await,
+            async |link, session, grace| self.run_task(link, session, grace).await,
         )
         .await
     }
 
-    async fn worked(
+    async fn run_task(
         &self,
         link: &Link,
         session: &mut Session,
         grace: Duration,
     ) -> Result<(), Failure> {
-        let (key, lease) = (self.place.worker(&self.task), session.lease());
+        let (key, lease) = (self.prefix_args.worker(&self.task), session.lease());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: HeldKey = tokio::select! {
-            held = take_key(link, &key, lease, self.at_once) => held?,
-            () = session.lost() => return Err(expired()),
+            held = acquire_key(link, &key, lease, self.at_once) => held?,
+            () = session.lost() => return Err(expired_error()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
         let mut report = Report {
@@ -177,8 +177,8 @@ impl Run {
             worker: client_id(),
             token: held.token,
         };
-        self.place.put(&self.task, &report, link).await?;
-        let (tell, mut lines) = mpsc::unbounded_channel();
+        self.prefix_args.put(&self.task, &report, link).await?;
+        let (sender, mut lines) = mpsc::unbounded_channel();
         let job = Job {
             args: &self.command,
             variables: vec![
@@ -186,7 +186,7 @@ impl Run {
                 ("ETCDCTL_ENDPOINTS", link.globals().endpoints.join(",")),
                 (TOKEN, held.token.to_string()),
             ],
-            lines: Some(tell),
+            lines: Some(sender),
             grace,
             ..Job::default()
         };
@@ -206,7 +206,7 @@ impl Run {
                     progress: last.clone(),
                     ..report.clone()
                 };
-                if let Err(failure) = self.place.put(&self.task, &report, link).await {
+                if let Err(failure) = self.prefix_args.put(&self.task, &report, link).await {
                     eprintln!("progress: {}", failure.one_line());
                 }
             }
@@ -223,12 +223,12 @@ impl Run {
             true => self.last_progress(link).await?,
             false => last,
         };
-        let written = self.place.put(&self.task, &report, link).await;
+        let written = self.prefix_args.put(&self.task, &report, link).await;
         done.and(written)
     }
 
     async fn last_progress(&self, link: &Link) -> Result<String, Failure> {
-        let key = self.place.report(&self.task);
+        let key = self.prefix_args.report(&self.task);
         let request = ops::read(&KeyRange::key(key.as_bytes()));
         let found = link.range(Retry::Short, request).await?;
         let report = found
@@ -248,7 +248,7 @@ impl ReportArgs {
             worker: client_id(),
             token: self.token,
         };
-        self.place.put(&self.task, &report, &link).await
+        self.prefix_args.put(&self.task, &report, &link).await
     }
 }
 
@@ -286,7 +286,7 @@ fn task_status(root: &str, task: &str, snapshot: &Snapshot) -> TaskStatus {
 
 fn print(task: &str, task_status: &TaskStatus, json: bool) -> Result<(), Failure> {
     let (stage, worker, progress) = (
-        task_status.stage.word(),
+        task_status.stage.as_str(),
         &task_status.worker,
         &task_status.progress,
     );
@@ -300,9 +300,9 @@ fn print(task: &str, task_status: &TaskStatus, json: bool) -> Result<(), Failure
 
 impl Show {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let root = self.place.root();
+        let root = self.prefix_args.root();
         let link = Link::open(globals).await?;
-        let request = ops::read(&self.place.range(self.task.as_ref()));
+        let request = ops::read(&self.prefix_args.range(self.task.as_ref()));
         let found = link.range(Retry::Short, request).await?;
         let entry = |kv: store_proto::mvccpb::KeyValue| {
             let entry = store_client::mirror::KeyState {
@@ -313,9 +313,9 @@ impl Show {
             (kv.key, entry)
         };
         let snapshot = Snapshot::from_entries(0, found.kvs.into_iter().map(entry).collect());
-        let mut shown = tasks(&root, &snapshot);
-        shown.extend(self.task.map(|task| task.to_string()));
-        shown
+        let mut statuses = tasks(&root, &snapshot);
+        statuses.extend(self.task.map(|task| task.to_string()));
+        statuses
             .iter()
             .try_for_each(|task| print(task, &task_status(&root, task, &snapshot), json))
     }
@@ -323,18 +323,18 @@ impl Show {
 
 impl Watch {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let root = self.place.root();
+        let root = self.prefix_args.root();
         let link = Link::open(globals).await?;
-        let mut follow = Follow::new(&link, self.place.range(self.task.as_ref()));
+        let mut follow = Follow::new(&link, self.prefix_args.range(self.task.as_ref()));
         let mut before = Snapshot::default();
         let hooks = Hooks::default();
         let followed = async {
             loop {
                 let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
                     follow.next().await?;
-                let mut known = tasks(&root, &before);
-                known.extend(tasks(&root, &snapshot));
-                for task in &known {
+                let mut previous = tasks(&root, &before);
+                previous.extend(tasks(&root, &snapshot));
+                for task in &previous {
                     let now = task_status(&root, task, &snapshot);
                     if now != task_status(&root, task, &before) {
                         print(task, &now, json)?;
@@ -352,7 +352,7 @@ impl Watch {
             args: &self.command,
             variables: vec![
                 ("MUSTER_TASK", task.to_owned()),
-                ("MUSTER_STAGE", task_status.stage.word().to_owned()),
+                ("MUSTER_STAGE", task_status.stage.as_str().to_owned()),
                 ("MUSTER_WORKER", task_status.worker.clone()),
                 ("MUSTER_PROGRESS", task_status.progress.clone()),
             ],

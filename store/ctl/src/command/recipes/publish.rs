@@ -48,25 +48,25 @@ impl Publish {
         let link = Link::open(globals).await?;
         let conditions: Vec<ops::Comparison> = self
             .after
-            .map(|revision| ops::changed(&self.key, revision))
+            .map(|revision| ops::modified_at(&self.key, revision))
             .into_iter()
             .collect();
         // An unconditional put is safe to retry.
-        let patience = if conditions.is_empty() {
+        let retry = if conditions.is_empty() {
             Retry::Short
         } else {
             Retry::Once
         };
         let put = [ops::put(&self.key, value, 0)];
         let request = ops::txn(conditions, put, [ops::get_key(&self.key)]);
-        let answer = link.txn(patience, request).await?;
-        if !answer.succeeded {
-            let at = ops::key_of(&answer, 0).map_or(0, |kv| kv.mod_revision);
+        let response = link.txn(retry, request).await?;
+        if !response.succeeded {
+            let at = ops::key_of(&response, 0).map_or(0, |kv| kv.mod_revision);
             let line = format!("{} was last changed at revision {at}", self.key);
             return Err(Failure::error(line)
                 .hint("check the current value, then pass that revision to --after"));
         }
-        let revision = ops::revision_of(&answer);
+        let revision = ops::revision_of(&response);
         if json {
             print_line(serde_json::json!({"key": self.key, "revision": revision}))
         } else {
@@ -76,8 +76,8 @@ impl Publish {
 }
 
 /// Returns the given value, or reads it from stdin.
-pub(super) fn value(given: Option<std::ffi::OsString>) -> Result<Bytes, Failure> {
-    match given {
+pub(super) fn value(arg: Option<std::ffi::OsString>) -> Result<Bytes, Failure> {
+    match arg {
         Some(value) => Ok(crate::command::bytes(&value)),
         None => {
             let mut value = Vec::new();
@@ -121,7 +121,7 @@ impl Subscribe {
         json: bool,
     ) -> Result<(), Failure> {
         let key = String::from_utf8_lossy(&change.key);
-        let word = match change.kind() {
+        let label = match change.kind() {
             ChangeKind::Deleted => "DELETE",
             _ => "PUT",
         };
@@ -133,18 +133,18 @@ impl Subscribe {
         let text = value.as_deref().map(String::from_utf8_lossy);
         if json {
             print_line(serde_json::json!({
-                "event": word, "key": key, "value": text, "revision": revision,
+                "event": label, "key": key, "value": text, "revision": revision,
             }))?;
         } else {
             match &text {
-                Some(text) => print_line(format_args!("{word}\n{key}\n{text}"))?,
-                None => print_line(format_args!("{word}\n{key}"))?,
+                Some(text) => print_line(format_args!("{label}\n{key}\n{text}"))?,
+                None => print_line(format_args!("{label}\n{key}"))?,
             }
         }
         let job = Job {
             args: &self.command,
             variables: vec![
-                ("MUSTER_EVENT", word.to_owned()),
+                ("MUSTER_EVENT", label.to_owned()),
                 ("MUSTER_KEY", key.into_owned()),
                 ("MUSTER_REVISION", revision.to_string()),
             ],

@@ -52,7 +52,7 @@ pub struct QueueArgs {
 #[derive(Debug, Args)]
 pub struct Push {
     #[command(flatten)]
-    which: QueueArgs,
+    target: QueueArgs,
     value: Option<std::ffi::OsString>,
     /// Name of the item, for the item=NAME condition
     #[arg(long, value_name = "NAME")]
@@ -77,12 +77,12 @@ struct ConsumerArgs {
 #[derive(Debug, Args)]
 pub struct Pop {
     #[command(flatten)]
-    which: QueueArgs,
+    target: QueueArgs,
     /// Fail instead of waiting if no item is available
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    taking: ConsumerArgs,
+    consumer: ConsumerArgs,
     /// Command to run, with the item on stdin
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -92,12 +92,12 @@ pub struct Pop {
 #[derive(Debug, Args)]
 pub struct Work {
     #[command(flatten)]
-    which: QueueArgs,
+    target: QueueArgs,
     /// Exit successfully when no item is available
     #[arg(long)]
     until_empty: bool,
     #[command(flatten)]
-    taking: ConsumerArgs,
+    consumer: ConsumerArgs,
     /// Command to run, with the item on stdin
     #[arg(last = true, required = true)]
     command: Vec<std::ffi::OsString>,
@@ -107,7 +107,7 @@ pub struct Work {
 #[derive(Debug, Args)]
 pub struct SetCondition {
     #[command(flatten)]
-    which: QueueArgs,
+    target: QueueArgs,
     condition: Option<String>,
 }
 
@@ -118,9 +118,9 @@ impl Queue {
             Self::Push(push) => push.run(globals).await,
             Self::Pop(pop) => pop.run(globals).await,
             Self::Work(work) => work.run(globals).await,
-            Self::List(which) => list(&which, globals, json).await,
+            Self::List(target) => list(&target, globals, json).await,
             Self::Condition(set) => set.run(globals).await,
-            Self::Start(which) => start(&which, globals).await,
+            Self::Start(target) => start(&target, globals).await,
         }
     }
 }
@@ -134,14 +134,14 @@ impl QueueArgs {
 impl Push {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         let value = super::publish::value(self.value)?;
-        let keys = self.which.keys();
+        let keys = self.target.keys();
         let link = Link::open(globals).await?;
         // The item's number is the next revision. If an item with that number or higher exists, another client has
         // pushed in between, and we retry.
         let probe = ops::txn([], [ops::get_key(keys.condition())], []);
-        let mut answer = link.txn(Retry::Short, probe).await?;
+        let mut response = link.txn(Retry::Short, probe).await?;
         loop {
-            let number = ops::revision_of(&answer) + 1;
+            let number = ops::revision_of(&response) + 1;
             let key = keys.item(&queue::id(number, self.item.as_ref()));
             let end = KeyRange::prefix(keys.items().as_bytes()).end;
             let behind = KeyRange {
@@ -153,8 +153,8 @@ impl Push {
                 [ops::put(&key, value.clone(), 0)],
                 [ops::get_key(keys.condition())],
             );
-            answer = link.txn(Retry::Once, request).await?;
-            if answer.succeeded {
+            response = link.txn(Retry::Once, request).await?;
+            if response.succeeded {
                 return print_line(key);
             }
         }
@@ -163,14 +163,14 @@ impl Push {
 
 impl Pop {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let mut take = Consumer::open(&self.which, self.taking, globals).await?;
-        let popped = take.one(self.no_wait, &self.command).await;
-        take.close().await;
+        let mut consumer = Consumer::open(&self.target, self.consumer, globals).await?;
+        let popped = consumer.process_one(self.no_wait, &self.command).await;
+        consumer.close().await;
         match popped? {
             true => Ok(()),
             false => Err(Failure::error(format!(
                 "no item is available in queue {}",
-                self.which.queue
+                self.target.queue
             ))),
         }
     }
@@ -178,15 +178,15 @@ impl Pop {
 
 impl Work {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let mut take = Consumer::open(&self.which, self.taking, globals).await?;
-        let worked = take.all(self.until_empty, &self.command).await;
-        take.close().await;
-        worked
+        let mut consumer = Consumer::open(&self.target, self.consumer, globals).await?;
+        let result = consumer.process_all(self.until_empty, &self.command).await;
+        consumer.close().await;
+        result
     }
 }
 
-async fn list(which: &QueueArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
-    let keys = which.keys();
+async fn list(target: &QueueArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
+    let keys = target.keys();
     let link = Link::open(globals).await?;
     let request = ops::txn(
         [],
@@ -196,13 +196,13 @@ async fn list(which: &QueueArgs, globals: &Globals, json: bool) -> Result<(), Fa
         ],
         [],
     );
-    let answer = link.txn(Retry::Short, request).await?;
+    let response = link.txn(Retry::Short, request).await?;
     let items = keys.items();
-    let claims = ops::found(&answer, 1);
+    let claims = ops::kvs_of(&response, 1);
     let claims = claims.iter().map(|kv| (key_suffix(&keys.claims(), kv), kv));
     let claims: BTreeMap<&str, &KeyValue> = claims.collect();
     let mut rows = Vec::new();
-    for item in ops::found(&answer, 0) {
+    for item in ops::kvs_of(&response, 0) {
         let id = key_suffix(&items, item);
         if !queue::is_id(id) {
             continue;
@@ -235,28 +235,28 @@ fn key_suffix<'a>(prefix: &str, kv: &'a KeyValue) -> &'a str {
 
 impl SetCondition {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let keys = self.which.keys();
+        let keys = self.target.keys();
         let (condition, started) = (keys.condition(), keys.started());
         let Some(text) = self.condition else {
             let link = Link::open(globals).await?;
-            let look = [ops::get_key(&condition), ops::get_key(&started)];
-            let answer = link.txn(Retry::Short, ops::txn([], look, [])).await?;
-            let Some(found) = ops::key_of(&answer, 0) else {
+            let reads = [ops::get_key(&condition), ops::get_key(&started)];
+            let response = link.txn(Retry::Short, ops::txn([], reads, [])).await?;
+            let Some(found) = ops::key_of(&response, 0) else {
                 return print_line("none");
             };
-            let stands = ops::key_of(&answer, 1).map_or("waiting", |_| "started");
+            let state = ops::key_of(&response, 1).map_or("waiting", |_| "started");
             return print_line(format_args!(
-                "{}\t{stands}",
+                "{}\t{state}",
                 String::from_utf8_lossy(&found.value)
             ));
         };
         let set = if text == "none" {
             ops::delete(&condition)
         } else {
-            let wanted: Condition = text
+            let requested: Condition = text
                 .parse()
-                .map_err(|why: ConditionError| Failure::bad_arguments(why.to_string()))?;
-            ops::put(&condition, wanted.to_string(), 0)
+                .map_err(|error: ConditionError| Failure::bad_arguments(error.to_string()))?;
+            ops::put(&condition, requested.to_string(), 0)
         };
         let link = Link::open(globals).await?;
         let request = ops::txn([], [set, ops::delete(&started)], []);
@@ -265,8 +265,8 @@ impl SetCondition {
     }
 }
 
-async fn start(which: &QueueArgs, globals: &Globals) -> Result<(), Failure> {
-    let started = which.keys().started();
+async fn start(target: &QueueArgs, globals: &Globals) -> Result<(), Failure> {
+    let started = target.keys().started();
     let link = Link::open(globals).await?;
     let put = [ops::put(&started, "told", 0)];
     let request = ops::txn([ops::absent(&started)], put, []);

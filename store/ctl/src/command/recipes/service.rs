@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipe::follow::Follow;
-use crate::recipe::instances::{Registry, no_instance_error, place};
+use crate::recipe::instances::{Registry, no_instance_error, host_port};
 use crate::recipe::link::Link;
 use crate::recipe::{as_json, print_line};
 
@@ -46,7 +46,7 @@ pub(super) struct PrefixArgs {
 pub struct List {
     name: Option<String>,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
 }
 
 /// `service watch [NAME] [-- COMMAND]`
@@ -54,7 +54,7 @@ pub struct List {
 pub struct Watch {
     name: Option<String>,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
     /// Command to run for each change, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -65,7 +65,7 @@ pub struct Watch {
 pub struct Resolve {
     name: String,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
 }
 
 impl Service {
@@ -82,7 +82,7 @@ impl Service {
 
 impl List {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let registry = Registry::new(&self.place.prefix);
+        let registry = Registry::new(&self.prefix_args.prefix);
         let link = Link::open(globals).await?;
         let records = registry.read(&link, self.name.as_deref()).await?;
         if json {
@@ -97,7 +97,7 @@ impl List {
 
 impl Watch {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let registry = Registry::new(&self.place.prefix);
+        let registry = Registry::new(&self.prefix_args.prefix);
         let link = Link::open(globals).await?;
         let mut follow = Follow::new(&link, registry.range(self.name.as_deref()));
         let hooks = Hooks::default();
@@ -120,7 +120,7 @@ impl Watch {
         change: &Change,
         json: bool,
     ) -> Result<(), Failure> {
-        let (word, entry) = match change.kind() {
+        let (label, entry) = match change.kind() {
             ChangeKind::Created => ("joined", &change.after),
             ChangeKind::Modified => ("changed", &change.after),
             ChangeKind::Deleted => ("left", &change.before),
@@ -136,17 +136,17 @@ impl Watch {
         }
         if json {
             let record = record.to_json();
-            print_line(format_args!(r#"{{"event":"{word}","record":{record}}}"#))?;
+            print_line(format_args!(r#"{{"event":"{label}","record":{record}}}"#))?;
         } else {
-            print_line(format_args!("{word}\t{}", line(&record)))?;
+            print_line(format_args!("{label}\t{}", line(&record)))?;
         }
         let job = Job {
             args: &self.command,
             variables: vec![
-                ("MUSTER_EVENT", word.to_owned()),
+                ("MUSTER_EVENT", label.to_owned()),
                 ("MUSTER_SERVICE", record.name.clone()),
                 ("MUSTER_INSTANCE", record.instance.clone()),
-                ("MUSTER_ADDRESS", place(&record)),
+                ("MUSTER_ADDRESS", host_port(&record)),
                 ("MUSTER_STATE", record.state.to_string()),
             ],
             ..Job::default()
@@ -158,25 +158,25 @@ impl Watch {
 
 impl Resolve {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let registry = Registry::new(&self.place.prefix);
+        let registry = Registry::new(&self.prefix_args.prefix);
         let link = Link::open(globals).await?;
         let eligible = eligible(registry.read(&link, Some(&self.name)).await?);
         let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         let chosen = choice::weighted(rand::random(), &weights);
         let chosen = chosen.and_then(|at| eligible.get(at));
-        shown(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)
+        print_record(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)
     }
 }
 
-pub(super) fn shown(record: &Record, json: bool) -> Result<(), Failure> {
+pub(super) fn print_record(record: &Record, json: bool) -> Result<(), Failure> {
     if json {
         print_line(record.to_json())
     } else {
-        print_line(place(record))
+        print_line(host_port(record))
     }
 }
 
 fn line(record: &Record) -> String {
     let (name, instance, state) = (&record.name, &record.instance, record.state);
-    format!("{name}\t{instance}\t{}\t{state}", place(record))
+    format!("{name}\t{instance}\t{}\t{state}", host_port(record))
 }

@@ -42,35 +42,35 @@ pub(super) async fn run(
         let line = line
             .ok_or_else(|| ended("EOF"))?
             .map_err(|cause| ended(&cause.to_string()))?;
-        let shown = String::from_utf8_lossy(&line);
+        let displayed = String::from_utf8_lossy(&line);
         let args = split_args(&line).unwrap_or_default();
         match args.split_first() {
-            None => eprintln!("Invalid command: {shown} (watch and progress supported)"),
-            Some((word, _)) if word == "progress" => {
+            None => eprintln!("Invalid command: {displayed} (watch and progress supported)"),
+            Some((arg, _)) if arg == "progress" => {
                 // Drop watches that have ended.
                 watches.retain(|watch| watch.send(Progress).is_ok());
             }
-            Some((word, rest)) if word == "watch" => {
-                let watch = match asked(&typed, rest) {
+            Some((arg, rest)) if arg == "watch" => {
+                let watch = match parse_line(&typed, rest) {
                     Ok(watch) => watch,
                     Err(reason) => {
-                        eprintln!("Invalid command {shown} ({reason})");
+                        eprintln!("Invalid command {displayed} ({reason})");
                         continue;
                     }
                 };
                 let request = watch.request()?;
                 let (source, printer) = (source.clone(), Arc::clone(&printer));
-                let (questions, asked) = mpsc::unbounded_channel();
-                watches.push(questions);
+                let (progress_tx, progress_rx) = mpsc::unbounded_channel();
+                watches.push(progress_tx);
                 let sender = sender.clone();
                 tokio::spawn(async move {
-                    if let Err(failure) = watch.follow(source, request, asked, &printer).await {
+                    if let Err(failure) = watch.follow(source, request, progress_rx, &printer).await {
                         // The receiver is gone if the command is already exiting.
                         let _ = sender.send(failure);
                     }
                 });
             }
-            Some(_) => eprintln!("Invalid command {shown} (only support watch)"),
+            Some(_) => eprintln!("Invalid command {displayed} (only support watch)"),
         }
     }
 }
@@ -90,7 +90,7 @@ fn lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
 }
 
 /// Parses a watch line. The key defaults to the one from the environment.
-fn asked(typed: &Watch, rest: &[OsString]) -> Result<Watch, String> {
+fn parse_line(typed: &Watch, rest: &[OsString]) -> Result<Watch, String> {
     let line = cmdline::read::<Line>(rest.iter().cloned());
     let mut watch = line
         .map_err(|error| syntax::flags::first_line(&error))?

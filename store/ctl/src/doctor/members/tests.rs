@@ -25,8 +25,8 @@ pub(crate) fn examined(id: u64, version: &str) -> MemberProbe {
         metrics: Some(Page {
             text: "process_open_fds 10\nprocess_max_fds 65536\n".to_owned(),
             date: None,
-            asked: now,
-            answered: now,
+            sent_at: now,
+            received_at: now,
         }),
     }
 }
@@ -37,7 +37,7 @@ fn three() -> Vec<MemberProbe> {
 
 fn state_of(all: &[MemberProbe], what: &str) -> Severity {
     let found = evaluate(all);
-    let found = found.iter().filter(|one| one.what == what);
+    let found = found.iter().filter(|one| one.check == what);
     found.map(|one| one.state).max().unwrap()
 }
 
@@ -45,7 +45,7 @@ fn state_of(all: &[MemberProbe], what: &str) -> Severity {
 fn three_that_agree_are_fine() {
     let found = evaluate(&three());
     assert!(
-        found.iter().all(|one| one.state == Severity::Fine),
+        found.iter().all(|one| one.state == Severity::Ok),
         "{found:?}"
     );
 }
@@ -62,7 +62,7 @@ fn each_trouble_is_named() {
         (
             |all| all[1].status = Err("gone".into()),
             "member",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| all[1].status = Err("gone".into()),
@@ -72,12 +72,12 @@ fn each_trouble_is_named() {
         (
             |all| all[1].read = Err("no leader".into()),
             "member",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| status(&mut all[1]).errors = vec!["alarm".into()],
             "member",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| status(&mut all[1]).raft_applied_index = 3999,
@@ -98,7 +98,7 @@ fn each_trouble_is_named() {
         (
             |all| all.iter_mut().for_each(|one| status(one).leader = 0),
             "quorum",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| status(&mut all[2]).version = "3.6.0".into(),
@@ -108,12 +108,12 @@ fn each_trouble_is_named() {
         (
             |all| status(&mut all[2]).version = "3.7.0".into(),
             "version",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| status(&mut all[2]).version = "4.5.0".into(),
             "version",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| status(&mut all[0]).db_size = 80,
@@ -123,7 +123,7 @@ fn each_trouble_is_named() {
         (
             |all| status(&mut all[0]).db_size = 95,
             "quota",
-            Severity::Wrong,
+            Severity::Error,
         ),
         (
             |all| status(&mut all[0]).db_size_quota = 0,
@@ -158,8 +158,8 @@ fn a_learner_is_no_voter_and_answers_no_read() {
     all.push(examined(4, "3.5.1"));
     all[3].learner = true;
     all[3].read = Err("rpc not supported for learner".into());
-    assert_eq!(state_of(&all, "member"), Severity::Fine);
-    assert_eq!(state_of(&all, "quorum"), Severity::Fine);
+    assert_eq!(state_of(&all, "member"), Severity::Ok);
+    assert_eq!(state_of(&all, "quorum"), Severity::Ok);
 }
 
 #[test]
@@ -168,6 +168,6 @@ fn an_etcd_that_tells_its_quota_in_its_metrics_alone_is_understood() {
     one.status.as_mut().unwrap().db_size_quota = 0;
     one.metrics.as_mut().unwrap().text = "etcd_server_quota_backend_bytes 2.147483648e+09\n".into();
     let found = quota(&one).unwrap();
-    assert_eq!(found.state, Severity::Fine);
+    assert_eq!(found.state, Severity::Ok);
     assert!(found.detail.contains("of 2.0 GiB (0 %)"), "{found}");
 }

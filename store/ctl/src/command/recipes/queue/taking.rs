@@ -39,7 +39,7 @@ struct FreeItem {
     created: i64,
 }
 
-struct TakenItem {
+struct ClaimedItem {
     id: String,
     value: Bytes,
     /// `None` in at-most-once mode, where the item is already removed.
@@ -48,20 +48,20 @@ struct TakenItem {
 
 impl Consumer {
     pub(super) async fn open(
-        which: &QueueArgs,
-        taking: ConsumerArgs,
+        target: &QueueArgs,
+        consumer_args: ConsumerArgs,
         globals: &Globals,
     ) -> Result<Self, Failure> {
-        validate_ttl(taking.ttl)?;
+        validate_ttl(consumer_args.ttl)?;
         let link = Link::open(globals).await?;
-        let grace = grace(taking.grace, taking.ttl);
+        let grace = grace(consumer_args.grace, consumer_args.ttl);
         Ok(Self {
-            keys: which.keys(),
-            name: which.queue.to_string(),
-            session: Session::open(&link, taking.ttl, grace).await?,
+            keys: target.keys(),
+            name: target.queue.to_string(),
+            session: Session::open(&link, consumer_args.ttl, grace).await?,
             link,
-            at_most_once: taking.at_most_once,
-            ttl_seconds: taking.ttl,
+            at_most_once: consumer_args.at_most_once,
+            ttl_seconds: consumer_args.ttl,
             grace,
         })
     }
@@ -71,28 +71,28 @@ impl Consumer {
         self.session.close().await;
     }
 
-    /// Processes one item. Returns `false` if `at_once` is set and no item is available.
+    /// Processes one item. Returns `false` if `no_wait` is set and no item is available.
     ///
     /// # Errors
     /// The command failed, or the claim was lost while it ran.
-    pub(super) async fn one(
+    pub(super) async fn process_one(
         &mut self,
-        at_once: bool,
+        no_wait: bool,
         command: &[std::ffi::OsString],
     ) -> Result<bool, Failure> {
         // Safe to cancel: a claim is attached to the lease, which is revoked next.
-        let taken = tokio::select! {
-            taken = self.next(at_once) => taken?,
+        let claimed = tokio::select! {
+            claimed = self.next(no_wait) => claimed?,
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
-        match taken {
+        match claimed {
             None => Ok(false),
-            Some(taken) => self.process(taken, command).await.map(|()| true),
+            Some(claimed) => self.process(claimed, command).await.map(|()| true),
         }
     }
 
     /// Processes items until interrupted or, with `until_empty`, until no item is available.
-    pub(super) async fn all(
+    pub(super) async fn process_all(
         &mut self,
         until_empty: bool,
         command: &[std::ffi::OsString],
@@ -101,34 +101,34 @@ impl Consumer {
         loop {
             // Safe to cancel: a claim is attached to the lease, which is revoked next. The signal is polled first
             // because it may have arrived while the command ran.
-            let taken = tokio::select! {
+            let claimed = tokio::select! {
                 biased;
                 () = &mut stop => return Ok(()),
-                taken = self.next(until_empty) => taken?,
+                claimed = self.next(until_empty) => claimed?,
             };
-            match taken {
+            match claimed {
                 None => return Ok(()),
-                Some(taken) => self.process(taken, command).await?,
+                Some(claimed) => self.process(claimed, command).await?,
             }
         }
     }
 
     /// The next item, claimed or removed.
-    async fn next(&mut self, at_once: bool) -> Result<Option<TakenItem>, Failure> {
+    async fn next(&mut self, no_wait: bool) -> Result<Option<ClaimedItem>, Failure> {
         loop {
-            if let Some(free) = self.free().await? {
-                if let Some(taken) = self.claim(free).await? {
-                    return Ok(Some(taken));
+            if let Some(free) = self.first_free().await? {
+                if let Some(claimed) = self.claim(free).await? {
+                    return Ok(Some(claimed));
                 }
                 // Another consumer took it first.
                 continue;
             }
-            if at_once {
+            if no_wait {
                 return Ok(None);
             }
             // Both are safe to cancel: they only wait.
             tokio::select! {
-                changed = changed(&self.keys, &self.link) => changed?,
+                changed = wait_for_change(&self.keys, &self.link) => changed?,
                 () = self.session.lost() => self.renew().await?,
             }
         }
@@ -141,7 +141,7 @@ impl Consumer {
     }
 
     /// Returns the first free item, provided that the start condition is met.
-    async fn free(&self) -> Result<Option<FreeItem>, Failure> {
+    async fn first_free(&self) -> Result<Option<FreeItem>, Failure> {
         let (items, claims) = (self.keys.items(), self.keys.claims());
         let mut limit = ITEMS_READ;
         loop {
@@ -155,15 +155,15 @@ impl Consumer {
                 ],
                 [],
             );
-            let answer = self.link.txn(Retry::Endless, request).await?;
-            let (found, claimed) = (ops::found(&answer, 0), ops::found(&answer, 1));
-            let more = ops::range_of(&answer, 0).is_some_and(|range| range.more);
+            let response = self.link.txn(Retry::Endless, request).await?;
+            let (found, claimed) = (ops::kvs_of(&response, 0), ops::kvs_of(&response, 1));
+            let more = ops::range_of(&response, 0).is_some_and(|range| range.more);
             let ids = found.iter().map(|kv| key_suffix(&items, kv));
             let ids = ids.filter(|id| queue::is_id(id));
             let claimed = claimed.iter().map(|kv| key_suffix(&claims, kv)).collect();
-            let condition = ops::key_of(&answer, 2);
-            if let (Some(condition), None) = (condition, ops::key_of(&answer, 3)) {
-                if !fulfilled(condition, ids.clone())? {
+            let condition = ops::key_of(&response, 2);
+            if let (Some(condition), None) = (condition, ops::key_of(&response, 3)) {
+                if !is_fulfilled(condition, ids.clone())? {
                     if !more {
                         return Ok(None);
                     }
@@ -190,7 +190,7 @@ impl Consumer {
     async fn start(&self, condition: &KeyValue) -> Result<(), Failure> {
         let (key, started) = (self.keys.condition(), self.keys.started());
         let conditions = [
-            ops::changed(&key, condition.mod_revision),
+            ops::modified_at(&key, condition.mod_revision),
             ops::absent(&started),
         ];
         let put = [ops::put(&started, condition.value.clone(), 0)];
@@ -199,43 +199,43 @@ impl Consumer {
     }
 
     /// Takes a free item. Returns `None` if another consumer took it first.
-    async fn claim(&self, free: FreeItem) -> Result<Option<TakenItem>, Failure> {
+    async fn claim(&self, free: FreeItem) -> Result<Option<ClaimedItem>, Failure> {
         let (item, claim) = (self.keys.item(&free.id), self.keys.claim(&free.id));
-        let is_free = [ops::created(&item, free.created), ops::absent(&claim)];
+        let is_free = [ops::created_at(&item, free.created), ops::absent(&claim)];
         if self.at_most_once {
             let remove = [ops::get_key(&item), ops::delete(&item)];
             let request = ops::txn(is_free, remove, []);
-            let answer = self.link.txn(Retry::Once, request).await?;
-            return Ok(ops::key_of(&answer, 0).map(|kv| TakenItem {
+            let response = self.link.txn(Retry::Once, request).await?;
+            return Ok(ops::key_of(&response, 0).map(|kv| ClaimedItem {
                 id: free.id,
                 value: kv.value.clone(),
                 claim: None,
             }));
         }
         let lease = self.session.lease();
-        let look = || [ops::get_key(&claim), ops::get_key(&item)];
-        let [mine, value] = look();
+        let reads = || [ops::get_key(&claim), ops::get_key(&item)];
+        let [get_claim, value] = reads();
         let request = ops::txn(
             is_free,
-            [ops::put(&claim, client_id(), lease), mine, value],
-            look(),
+            [ops::put(&claim, client_id(), lease), get_claim, value],
+            reads(),
         );
-        let answer = match self.link.txn(Retry::Endless, request).await {
+        let response = match self.link.txn(Retry::Endless, request).await {
             Err(failure) if failure.is(EtcdError::LeaseNotFound) => return Ok(None),
-            answer => answer?,
+            response => response?,
         };
-        let at = usize::from(answer.succeeded);
+        let at = usize::from(response.succeeded);
         // Compare leases: a retried transaction finds the claim that its first attempt created.
-        let claimed = ops::key_of(&answer, at).filter(|kv| kv.lease == lease);
-        let (Some(claimed), Some(found)) = (claimed, ops::key_of(&answer, at + 1)) else {
+        let claimed = ops::key_of(&response, at).filter(|kv| kv.lease == lease);
+        let (Some(claimed), Some(found)) = (claimed, ops::key_of(&response, at + 1)) else {
             return Ok(None);
         };
-        Ok(Some(TakenItem {
+        Ok(Some(ClaimedItem {
             value: found.value.clone(),
             claim: Some(HeldKey {
                 key: claim.into(),
                 token: claimed.create_revision,
-                revision: ops::revision_of(&answer),
+                revision: ops::revision_of(&response),
             }),
             id: free.id,
         }))
@@ -244,46 +244,46 @@ impl Consumer {
     /// Runs the command for an item, then confirms or releases the item.
     async fn process(
         &mut self,
-        taken: TakenItem,
+        claimed: ClaimedItem,
         command: &[std::ffi::OsString],
     ) -> Result<(), Failure> {
         if command.is_empty() {
-            print(&taken.value)?;
+            print(&claimed.value)?;
         }
         let mut variables = vec![
             ("MUSTER_QUEUE", self.name.clone()),
-            ("MUSTER_QUEUE_ITEM", taken.id.clone()),
+            ("MUSTER_QUEUE_ITEM", claimed.id.clone()),
         ];
-        if let Some(claim) = &taken.claim {
+        if let Some(claim) = &claimed.claim {
             variables.push((TOKEN, claim.token.to_string()));
         }
         let job = Job {
             args: command,
             variables,
-            input: Some(taken.value),
+            input: Some(claimed.value),
             grace: self.grace,
             ..Job::default()
         };
-        let Some(claim) = taken.claim else {
+        let Some(claim) = claimed.claim else {
             return job.run(std::future::pending()).await;
         };
         let done = run_while_held(&mut self.session, &self.link, &claim, job).await;
-        let item = self.keys.item(&taken.id);
-        let mine = [ops::created(&claim.key, claim.token)];
+        let item = self.keys.item(&claimed.id);
+        let is_owner = [ops::created_at(&claim.key, claim.token)];
         match done {
             Ok(()) => {
                 let removed = [ops::delete(&item), ops::delete(&claim.key)];
-                let request = ops::txn(mine, removed, [ops::get_key(&item)]);
-                let answer = self.link.txn(Retry::Short, request).await?;
+                let request = ops::txn(is_owner, removed, [ops::get_key(&item)]);
+                let response = self.link.txn(Retry::Short, request).await?;
                 // A retried transaction finds the item already removed.
-                if answer.succeeded || ops::key_of(&answer, 0).is_none() {
+                if response.succeeded || ops::key_of(&response, 0).is_none() {
                     return Ok(());
                 }
-                let line = format!("the claim on {} was lost before it was confirmed", taken.id);
+                let line = format!("the claim on {} was lost before it was confirmed", claimed.id);
                 Err(Failure::error(line).hint("the item will be processed again"))
             }
             Err(failure) => {
-                let request = ops::txn(mine, [ops::delete(&claim.key)], []);
+                let request = ops::txn(is_owner, [ops::delete(&claim.key)], []);
                 // If this fails, the item is released when the lease ends.
                 let _ = self.link.txn(Retry::Short, request).await;
                 Err(failure)
@@ -292,30 +292,30 @@ impl Consumer {
     }
 }
 
-fn fulfilled<'a>(
+fn is_fulfilled<'a>(
     condition: &KeyValue,
     ids: impl Iterator<Item = &'a str>,
 ) -> Result<bool, Failure> {
     let text = String::from_utf8_lossy(&condition.value);
-    let condition: Condition = text.parse().map_err(|why| {
-        Failure::error(format!("{why}")).hint("set a valid condition with `queue condition`")
+    let condition: Condition = text.parse().map_err(|error| {
+        Failure::error(format!("{error}")).hint("set a valid condition with `queue condition`")
     })?;
     Ok(condition.is_fulfilled(ids.map(queue::name)))
 }
 
 /// Waits until an item may be available.
-async fn changed(keys: &Keys, link: &Link) -> Result<(), Failure> {
+async fn wait_for_change(keys: &Keys, link: &Link) -> Result<(), Failure> {
     let mut follow = Follow::new(link, KeyRange::prefix(keys.root().as_bytes()));
     loop {
         let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
             follow.next().await?;
-        if may_take(keys, &snapshot) {
+        if may_claim(keys, &snapshot) {
             return Ok(());
         }
     }
 }
 
-fn may_take(keys: &Keys, snapshot: &Snapshot) -> bool {
+fn may_claim(keys: &Keys, snapshot: &Snapshot) -> bool {
     let (items, claims) = (keys.items(), keys.claims());
     let ids = |prefix: &str| {
         let found = snapshot.prefix(prefix.as_bytes());

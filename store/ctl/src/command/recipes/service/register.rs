@@ -22,7 +22,7 @@ use crate::child::{self, Job};
 use crate::connect::Target;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::recipe::instances::{Registry, place};
+use crate::recipe::instances::{Registry, host_port};
 use crate::recipe::link::{Link, Retry};
 use crate::recipe::{follow, host, ops, print_line, validate_ttl};
 use crate::session::Session;
@@ -70,7 +70,7 @@ pub struct Register {
     #[arg(long, conflicts_with = "udp")]
     ready: bool,
     #[command(flatten)]
-    place: PrefixArgs,
+    prefix_args: PrefixArgs,
     /// Command that provides the service; the instance is deregistered when it exits
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -80,20 +80,20 @@ impl Register {
     pub(super) async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
         let record = self.record(globals).await?;
-        let (key, value) = Registry::new(&self.place.prefix).entry(&record)?;
+        let (key, value) = Registry::new(&self.prefix_args.prefix).entry(&record)?;
         let link = Link::open(globals).await?;
         // Grant the lease first, so that a service that cannot be registered is not started.
         let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
         let announcement = if json {
             record.to_json()
         } else {
-            format!("{key}\n{}", place(&record))
+            format!("{key}\n{}", host_port(&record))
         };
         let registered = async {
             if self.ready {
-                accepting(SocketAddr::new(record.address, record.port)).await;
+                wait_for_port(SocketAddr::new(record.address, record.port)).await;
             }
-            keep((&key, &value), &announcement, &link, self.ttl, &mut session).await
+            keep_registered((&key, &value), &announcement, &link, self.ttl, &mut session).await
         };
         let running = async {
             if self.command.is_empty() {
@@ -105,7 +105,7 @@ impl Register {
                 variables: vec![
                     ("MUSTER_SERVICE", record.name.clone()),
                     ("MUSTER_INSTANCE", record.instance.clone()),
-                    ("MUSTER_ADDRESS", place(&record)),
+                    ("MUSTER_ADDRESS", host_port(&record)),
                 ],
                 ..Job::default()
             };
@@ -176,7 +176,7 @@ impl Register {
     fn routes(&self) -> Result<Vec<Route>, Failure> {
         let routes = self.routes.iter().map(|text| {
             let route = Route::parse(text);
-            route.map_err(|why| Failure::bad_arguments(format!("--route {text:?} {why}")))
+            route.map_err(|reason| Failure::bad_arguments(format!("--route {text:?} {reason}")))
         });
         routes.collect()
     }
@@ -193,7 +193,7 @@ impl Register {
 
 /// Registers the instance, and again whenever the registration is lost. Prints the first registration. Returns only if
 /// writing to stdout fails. Safe to cancel: all state is in the session.
-async fn keep(
+async fn keep_registered(
     (key, value): (&str, &str),
     announcement: &str,
     link: &Link,
@@ -202,8 +202,8 @@ async fn keep(
 ) -> Failure {
     let mut announced = false;
     loop {
-        let held = match session {
-            Some(held) => held,
+        let active = match session {
+            Some(active) => active,
             None => match Session::open(link, ttl_seconds, Duration::ZERO).await {
                 Ok(opened) => session.insert(opened),
                 Err(failure) => {
@@ -217,7 +217,7 @@ async fn keep(
         let request = ops::txn(
             [],
             [
-                ops::put(key, value.to_owned(), held.lease()),
+                ops::put(key, value.to_owned(), active.lease()),
                 ops::get_key(key),
             ],
             [],
@@ -225,13 +225,13 @@ async fn keep(
         let put = tokio::select! {
             // Both are safe to cancel: the record is attached to the lease.
             put = link.txn(Retry::Endless, request) => put,
-            () = held.lost() => {
+            () = active.lost() => {
                 *session = None;
                 continue;
             }
         };
         let created = match &put {
-            Ok(answer) => ops::key_of(answer, 1).map_or(0, |kv| kv.create_revision),
+            Ok(response) => ops::key_of(response, 1).map_or(0, |kv| kv.create_revision),
             Err(failure) => {
                 warn_retry(failure);
                 sleep(RETRY_DELAY).await;
@@ -248,9 +248,9 @@ async fn keep(
         }
         tokio::select! {
             // Both are safe to cancel: they only wait.
-            () = held.lost() => *session = None,
-            gone = follow::ended(link, key.as_bytes(), created) => if gone.is_err() {
-                held.lost().await;
+            () = active.lost() => *session = None,
+            deleted = follow::wait_deleted(link, key.as_bytes(), created) => if deleted.is_err() {
+                active.lost().await;
                 *session = None;
             },
         }
@@ -263,7 +263,7 @@ fn warn_retry(failure: &Failure) {
 }
 
 /// Waits until the address accepts TCP connections.
-async fn accepting(mut at: SocketAddr) {
+async fn wait_for_port(mut at: SocketAddr) {
     if at.ip().is_unspecified() {
         at.set_ip(Ipv4Addr::LOCALHOST.into());
     }
@@ -274,9 +274,9 @@ async fn accepting(mut at: SocketAddr) {
 
 /// Returns the local address on the route to the store. Other clients of the store can most likely reach it.
 async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
-    let unknown = |why: String| Failure::error(why).hint("set --address");
+    let unknown = |reason: String| Failure::error(reason).hint("set --address");
     let endpoint = globals.endpoints.first().map_or("", String::as_str);
-    let Dial::Host(name, port) = Target::parse(endpoint, globals)?.place().clone() else {
+    let Dial::Host(name, port) = Target::parse(endpoint, globals)?.destination().clone() else {
         return Err(unknown(
             "cannot determine this machine's address: the endpoint is a Unix socket".into(),
         ));
@@ -295,9 +295,9 @@ async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
         socket.local_addr()
     };
     let found: std::io::Result<SocketAddr> = found.await;
-    let address = found.map_err(|why| {
+    let address = found.map_err(|reason| {
         unknown(format!(
-            "cannot determine this machine's address on the route to {name}: {why}"
+            "cannot determine this machine's address on the route to {name}: {reason}"
         ))
     })?;
     Ok(address.ip())
