@@ -40,7 +40,7 @@ pub struct BindError {
 /// Names the process that holds the port, if known.
 fn occupant(error: &BindError) -> String {
     let taken = error.source.kind() == ErrorKind::AddrInUse;
-    let found = taken.then(|| store_transport::occupant::find(error.address.port()));
+    let found = taken.then(|| store_transport::port_owner::find(error.address.port()));
     found
         .flatten()
         .map(|program| format!(", by {program}"))

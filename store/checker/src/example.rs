@@ -5,7 +5,7 @@ use bytes::Bytes;
 use store_machine::command::Command;
 use store_machine::request::{DeleteRequest, KeyRange, PutRequest};
 use store_machine::revision::{LeaseId, Revision};
-use store_member::answer::Header;
+use store_member::response::Header;
 
 use crate::model::{Members, Model};
 use crate::promises::Check;

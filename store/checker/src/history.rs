@@ -8,7 +8,7 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::request::{RangeRequest, TxnRequest};
 use store_machine::revision::LeaseId;
-use store_member::answer::Consistency;
+use store_member::response::Consistency;
 use store_member::input::{Input, Read, Token};
 
 /// Microseconds of the clock that all clients share.

@@ -21,7 +21,7 @@ pub use store_machine::request::{
     TxnOp, TxnRequest,
 };
 pub use store_machine::revision::{LeaseId, Revision};
-pub use store_member::answer::{Body, Consistency, Failure, Header};
+pub use store_member::response::{Body, Consistency, Failure, Header};
 pub use store_watch::batch::{Batch, SharedEvent, WatchId};
 pub use store_watch::watcher::WatchSpec;
 

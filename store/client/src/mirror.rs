@@ -14,7 +14,7 @@ mod input;
 mod machine;
 mod ranges;
 mod reason;
-mod rights;
+mod permissions;
 mod snapshot;
 
 pub use effect::{Cause, Change, ChangeKind, Effect, Event};
@@ -23,5 +23,5 @@ pub use input::{Header, Input, KeyEvent};
 pub use machine::{Mirror, Stats};
 pub use ranges::KeyRange;
 pub use reason::Reason;
-pub use rights::may_read;
+pub use permissions::may_read;
 pub use snapshot::{KeyState, Snapshot};

@@ -1,14 +1,14 @@
-//! Decision logic and key layouts of the coordination recipes: lock order (`turn.rs`), queues (`queue.rs`) and their
-//! start conditions (`condition.rs`), barriers (`barrier.rs`), load balancing (`choice.rs`, `table.rs`), group
+//! Decision logic and key layouts of the coordination recipes: lock order (`position.rs`), queues (`queue.rs`) and their
+//! start conditions (`condition.rs`), barriers (`barrier.rs`), load balancing (`strategy.rs`, `table.rs`), group
 //! membership (`membership.rs`) and task progress (`progress.rs`). `docs/recipes.md` documents the layouts. This module
 //! never contacts a store.
 
 pub(crate) mod barrier;
-pub(crate) mod choice;
+pub(crate) mod strategy;
 pub(crate) mod condition;
 pub(crate) mod membership;
 pub(crate) mod name;
 pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod table;
-pub(crate) mod turn;
+pub(crate) mod position;

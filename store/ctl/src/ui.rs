@@ -18,7 +18,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, SET_COOKIE};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use store_transport::occupant;
+use store_transport::port_owner;
 use tokio::net::TcpListener;
 
 use self::forward::Members;
@@ -113,7 +113,7 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     }
     TcpListener::bind(address).await.map_err(|cause| {
         let failure = Failure::error(format!("--listen {address}: {cause}"));
-        match occupant::find(address.port()) {
+        match port_owner::find(address.port()) {
             Some(occupant) => failure.hint(format!(
                 "{occupant} is using the port; port 0 picks a free one"
             )),

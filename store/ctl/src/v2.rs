@@ -1,5 +1,5 @@
 //! The commands for `ETCDCTL_API=2`, with the output and exit statuses of etcdctl 3.4. `client.rs` sends requests and
-//! `output.rs` prints. `keys.rs`, `watching.rs`, `cluster.rs` and `auth.rs` implement the commands for keys, watches,
+//! `output.rs` prints. `keys.rs`, `watch.rs`, `cluster.rs` and `auth.rs` implement the commands for keys, watches,
 //! members, and users and roles.
 
 mod auth;
@@ -7,7 +7,7 @@ mod client;
 mod cluster;
 mod keys;
 mod output;
-mod watching;
+mod watch;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -118,9 +118,9 @@ enum Command {
     /// List a directory
     Ls(keys::Read),
     /// Wait for a change
-    Watch(watching::Watch),
+    Watch(watch::Watch),
     /// Run a command for each change
-    ExecWatch(watching::Watch),
+    ExecWatch(watch::Watch),
     /// Check the health of the cluster
     ClusterHealth(cluster::Health),
     /// Manage cluster members

@@ -22,7 +22,7 @@ pub mod snapshot;
 mod tests;
 mod txn;
 mod varint;
-pub mod weigh;
+pub mod estimate;
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::revision::{Index, LeaseId};
 
-use crate::answer::{Body, Failure};
+use crate::response::{Body, Failure};
 use crate::effects::{Effects, Fatal};
 use crate::member::Member;
 use crate::moment::Moment;

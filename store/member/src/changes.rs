@@ -11,7 +11,7 @@ use store_machine::MemberRecord;
 use store_machine::command::{Command, MemberChange};
 use store_machine::revision::Index;
 
-use crate::answer::{Body, Failure, Forbidden, MemberInfo};
+use crate::response::{Body, Failure, Forbidden, MemberInfo};
 use crate::effects::{Effects, Envelope, Fatal, Notice};
 use crate::election::is_sole_leader;
 use crate::log;

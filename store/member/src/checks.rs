@@ -16,7 +16,7 @@ use store_machine::error::Refusal;
 use store_machine::revision::Revision;
 use store_machine::{Audit, AuditStep};
 
-use crate::answer::Failure;
+use crate::response::Failure;
 use crate::effects::{Effects, Envelope, Notice};
 use crate::input::Read;
 use crate::limits::{AUDIT_BYTES_PER_TURN, AUDIT_RECORDS_PER_TURN, CHECK_CONTENTS_TIMEOUT_MS};
@@ -24,7 +24,7 @@ use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
 use crate::peer::check::{CheckMessage, StateSummary, CheckRequest, Difference};
-use crate::verdict::Aspect;
+use crate::divergence::Aspect;
 
 /// A member's corruption check state.
 #[derive(Debug, Default)]

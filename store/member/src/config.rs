@@ -3,7 +3,7 @@
 
 use store_machine::Limits;
 
-use crate::answer::MemberInfo;
+use crate::response::MemberInfo;
 
 /// Settings that stay fixed while the member runs.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@
 use store_machine::snapshot::SnapshotCursor;
 use store_watch::batch::{Batch, StreamId};
 
-use crate::answer::{Body, Failure, Header};
+use crate::response::{Body, Failure, Header};
 use crate::input::Token;
 pub use crate::peer::PeerMessage;
 use crate::peer::admission::Promise;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::answer::{Body, Failure};
+use crate::response::{Body, Failure};
 use crate::effects::{Effects, Envelope};
 use crate::input::{Read, Token};
 use crate::limits::{FORWARD_WINDOW, READS_MAX, SENDERS_MAX};

@@ -8,7 +8,7 @@ use store_machine::revision::{LeaseId, Revision};
 use store_watch::batch::{StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 
-use crate::answer::Consistency;
+use crate::response::Consistency;
 use crate::peer::PeerMessage;
 
 /// Identifies a pending request. The shell never reuses a token. Each token gets exactly one reply, unless the member

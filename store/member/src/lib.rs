@@ -5,7 +5,7 @@
 //! released before [`Input::Synced`]. Start reading at `member.rs`, then `input.rs` and `effects.rs`.
 
 mod admission;
-pub mod answer;
+pub mod response;
 mod apply;
 mod bootstrap;
 mod changes;
@@ -16,9 +16,9 @@ pub mod effects;
 mod election;
 mod expiry;
 mod forwarding;
-mod handover;
+mod leader_transfer;
 pub mod input;
-mod leaving;
+mod removal;
 pub mod limits;
 mod log;
 pub mod member;
@@ -36,10 +36,10 @@ mod replay;
 mod role;
 mod snapshots;
 mod space;
-mod survivor;
-mod transfer;
-pub mod verdict;
-mod watching;
+mod force_new_cluster;
+mod snapshot_transfer;
+pub mod divergence;
+mod watch;
 
 pub use changes::change_in;
 pub use config::Config;
@@ -50,4 +50,4 @@ pub use moment::Moment;
 pub use peer::PeerMessage;
 pub use proposals::{command_bytes, command_in};
 pub use replay::{ReplayError, replay};
-pub use survivor::force_new_cluster;
+pub use force_new_cluster::force_new_cluster;

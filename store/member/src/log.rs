@@ -180,7 +180,7 @@ impl Storage for Log {
         Ok(self.last().0)
     }
 
-    /// Always reports "temporarily unavailable", because snapshots are sent outside raft (`transfer.rs`). The receiver
+    /// Always reports "temporarily unavailable", because snapshots are sent outside raft (`snapshot_transfer.rs`). The receiver
     /// later acknowledges the snapshot with an ordinary append response.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         self.snapshot_requests.borrow_mut().insert(to);

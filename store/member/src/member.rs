@@ -15,7 +15,7 @@ use store_machine::revision::Index;
 use store_watch::hub::Hub;
 
 use crate::admission::{Admission, DiskContents};
-use crate::answer::{Body, Failure, Header};
+use crate::response::{Body, Failure, Header};
 use crate::bootstrap::BootstrapEntry;
 use crate::checks::Checks;
 use crate::config::Config;
@@ -24,9 +24,9 @@ use crate::effects::{Effects, Envelope, Reply};
 use crate::election::Election;
 use crate::expiry::Expiry;
 use crate::forwarding::{Forwarding, Requester};
-use crate::handover::{AutoTransfer, LeaderTransfer};
+use crate::leader_transfer::{AutoTransfer, LeaderTransfer};
 use crate::input::{Input, Token};
-use crate::leaving::{Leaving, RemovedMembers};
+use crate::removal::{Leaving, RemovedMembers};
 use crate::limits;
 use crate::log::{self, Log};
 use crate::moment::Moment;
@@ -40,7 +40,7 @@ use crate::record::{Mark, Recovered, Voters};
 use crate::role::Role;
 use crate::snapshots::Snapshots;
 use crate::space::Space;
-use crate::transfer::Transfers;
+use crate::snapshot_transfer::Transfers;
 
 /// The complete state of one store member.
 pub struct Member {

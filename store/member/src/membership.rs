@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use store_machine::MemberRecord;
 use store_machine::command::MemberChange;
 
-use crate::answer::Forbidden;
+use crate::response::Forbidden;
 use crate::effects::Shortfall;
 
 /// The leader's view of the cluster.

@@ -17,7 +17,7 @@ pub use decode::PeerDecodeError;
 
 use self::admission::AdmissionMessage;
 use self::check::CheckMessage;
-use crate::answer::{Body, Failure};
+use crate::response::{Body, Failure};
 use crate::input::Read;
 use crate::record::Mark;
 
@@ -93,7 +93,7 @@ pub struct LeaseResponse {
     pub outcome: Result<Body, Failure>,
 }
 
-/// A part of a snapshot; see `transfer.rs`.
+/// A part of a snapshot; see `snapshot_transfer.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPart {
     /// Random id of the transfer.

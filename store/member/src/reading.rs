@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 
-use crate::answer::{Body, Consistency, Failure, LeaseTtl, StatusReport};
+use crate::response::{Body, Consistency, Failure, LeaseTtl, StatusReport};
 use crate::effects::Effects;
 use crate::expiry::{Renewal, ms_to_seconds};
 use crate::forwarding::Requester;

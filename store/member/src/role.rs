@@ -3,7 +3,7 @@
 
 use raft::StateRole;
 
-use crate::answer::Failure;
+use crate::response::Failure;
 use crate::effects::{Effects, Notice};
 use crate::member::Member;
 

@@ -1,7 +1,7 @@
 //! `etcd gateway start`: a TCP proxy that forwards connections to members without inspecting them. It tracks the member
-//! list and SRV records; `choice.rs` picks the endpoint for each connection.
+//! list and SRV records; `balancer.rs` picks the endpoint for each connection.
 
-pub(crate) mod choice;
+pub(crate) mod balancer;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +19,7 @@ use store_transport::dial::Target;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use self::choice::{Candidate, Endpoints};
+use self::balancer::{Candidate, Endpoints};
 use crate::clients::ClientListener;
 use crate::outcome::{StartError, go_duration, shutdown_signal};
 use crate::upstream::{self, UpstreamArgs, UpstreamTls};

@@ -1,5 +1,5 @@
 //! The upstream cluster: its endpoints, from flags or SRV records, and how to connect to them.
-//! `gateway/choice.rs` decides which endpoint to use.
+//! `gateway/balancer.rs` decides which endpoint to use.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use store_transport::{Socket, Stream};
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::gateway::choice::Candidate;
+use crate::gateway::balancer::Candidate;
 
 /// Includes the TLS handshake.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,7 +6,7 @@ pub(crate) mod disk;
 pub(crate) mod driver;
 pub mod handle;
 pub(crate) mod peers;
-pub(crate) mod roster;
+pub(crate) mod member_info;
 pub mod store;
 pub(crate) mod unsynced;
 pub(crate) mod wait;

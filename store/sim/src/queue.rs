@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use store_member::answer::{Body, Failure, Header};
+use store_member::response::{Body, Failure, Header};
 use store_member::effects::PeerMessage;
 use store_member::input::StreamEvent;
 use store_watch::batch::{Batch, StreamId};

@@ -8,7 +8,7 @@ use store_machine::request::{
     TxnOp, TxnRequest,
 };
 use store_machine::revision::{LeaseId, Revision};
-use store_member::answer::Consistency;
+use store_member::response::Consistency;
 
 use crate::chance::Chance;
 use crate::history::{History, OpId, What};

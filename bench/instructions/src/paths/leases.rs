@@ -1,7 +1,7 @@
 //! Leases.
 
 use store_machine::revision::LeaseId;
-use store_member::answer::Consistency;
+use store_member::response::Consistency;
 use store_member::input::{Input, Read};
 
 use super::{Path, TURN};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use store_machine::request::{KeyRange, RangeEnd, RangeRequest};
-use store_member::answer::Consistency;
+use store_member::response::Consistency;
 use store_member::input::{Input, Read};
 
 use super::{KEYS, Path, TURN, key, writes};

@@ -7,7 +7,7 @@
 
 use store_machine::error::Refusal;
 use store_machine::request::RangeRequest;
-use store_member::answer::{Body, Consistency, Failure, Header};
+use store_member::response::{Body, Consistency, Failure, Header};
 
 use crate::history::{Op, OpId, What};
 use crate::model::Model;

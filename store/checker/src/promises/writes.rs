@@ -7,7 +7,7 @@
 
 use store_machine::error::Refusal;
 use store_machine::reply::Reply;
-use store_member::answer::{Body, Failure, Header};
+use store_member::response::{Body, Failure, Header};
 
 use crate::history::{History, Op, OpId, Place, State};
 use crate::promises::{Check, broken};

@@ -10,7 +10,7 @@ use store_machine::command::Command;
 use store_machine::reply::{Event, EventKind, Reply, TxnOpReply};
 use store_machine::request::{RangeRequest, TxnOp, TxnRequest};
 use store_machine::revision::LeaseId;
-use store_member::answer::Body;
+use store_member::response::Body;
 
 use super::{Asked, Moment, Recorded};
 use crate::history::{Place, What};

@@ -1,7 +1,7 @@
-//! Members: `member list`, `add`, `remove`, `update` and `promote`. `add --safe` continues in `safely.rs`.
+//! Members: `member list`, `add`, `remove`, `update` and `promote`. `add --safe` continues in `safe_add.rs`.
 //! `shortfall.rs` explains changes that were refused to protect the quorum.
 
-mod safely;
+mod safe_add;
 mod shortfall;
 
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Member {
                     is_learner: learner || safe,
                 };
                 let result = if safe {
-                    safely::add_learner(globals, request).await
+                    safe_add::add_learner(globals, request).await
                 } else {
                     with_timeout(globals, client(globals).await?.member_add(request)).await
                 };
@@ -99,7 +99,7 @@ impl Member {
                 printer.print(&CommandOutput::MemberAdd(added, name.to_owned(), peer_urls))?;
                 if safe {
                     let promoted =
-                        safely::promote_when_ready(globals, id, name, undo_after).await?;
+                        safe_add::promote_when_ready(globals, id, name, undo_after).await?;
                     printer.print(&CommandOutput::MemberPromote(promoted, id))?;
                 }
                 Ok(())

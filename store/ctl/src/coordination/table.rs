@@ -1,5 +1,5 @@
 //! Selects the instances of a service that are eligible for load balancing.
-//! `choice.rs` picks one of them.
+//! `strategy.rs` picks one of them.
 
 use registrator_catalog::record::{Record, State};
 

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs as _};
 
 use store_proto::etcdserverpb::Member;
-use store_transport::occupant;
+use store_transport::port_owner;
 
 use super::finding::Finding;
 use crate::connect;
@@ -134,7 +134,7 @@ pub(super) fn check_bindable(url: &str) -> Finding {
     let bound = addresses.and_then(|all| TcpListener::bind(&*all.collect::<Vec<_>>()));
     match bound {
         Ok(_) => Finding::ok(CHECK, format!("{url} is free to listen on")),
-        Err(cause) if cause.kind() == ErrorKind::AddrInUse => port_in_use(url, occupant::find(port)),
+        Err(cause) if cause.kind() == ErrorKind::AddrInUse => port_in_use(url, port_owner::find(port)),
         Err(cause) if host(url).contains(':') => Finding::error(
             CHECK,
             format!("cannot listen on {url}: {cause}"),
@@ -149,7 +149,7 @@ pub(super) fn check_bindable(url: &str) -> Finding {
 }
 
 /// A port in use is fine if a store holds it, and an error otherwise.
-fn port_in_use(url: &str, by: Option<occupant::PortOwner>) -> Finding {
+fn port_in_use(url: &str, by: Option<port_owner::PortOwner>) -> Finding {
     let detail = format!("{url} is in use already");
     match by {
         // The process is not visible, for example because another user owns it.
@@ -209,7 +209,7 @@ mod tests {
             (Some("etcd"), Severity::Ok),
             (Some("etcd-proxy"), Severity::Error),
         ] {
-            let by = by.map(|name| occupant::PortOwner {
+            let by = by.map(|name| port_owner::PortOwner {
                 name: name.to_owned(),
                 pid: 7,
             });

@@ -9,7 +9,7 @@ use crate::error::Refusal;
 use crate::reply::{KeyValue, RangeReply};
 use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
-use crate::weigh::SizeCounter;
+use crate::estimate::SizeCounter;
 
 /// The result of scanning a range.
 struct Collected {

@@ -9,7 +9,7 @@ use crate::limits::CHECK_RESPONSE_TIMEOUT_MS;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::check::{CheckMessage, Difference};
-use crate::verdict::{Aspect, first_differing};
+use crate::divergence::{Aspect, first_differing};
 
 impl Member {
     /// Requests the checksum marks that show where `member` diverged from the leader. If the leader itself diverged,

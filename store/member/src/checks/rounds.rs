@@ -14,7 +14,7 @@ use crate::limits::{CHECK_CONTENTS_TIMEOUT_MS, CHECK_RESPONSE_TIMEOUT_MS, CHECK_
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::check::{CheckMessage, StateSummary, CheckRequest, Difference};
-use crate::verdict::{Aspect, find_diverged};
+use crate::divergence::{Aspect, find_diverged};
 
 impl Member {
     /// Starts and finishes rounds. Call once per turn, before the turn's entries are sent to peers.

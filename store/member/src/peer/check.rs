@@ -6,7 +6,7 @@ use store_machine::revision::Revision;
 
 use super::decode::{Decoded, Reader};
 use super::encode::{put_i64, put_len, put_u64};
-use crate::verdict::Aspect;
+use crate::divergence::Aspect;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckMessage {

@@ -11,7 +11,7 @@ use super::admission::AdmissionMessage;
 use super::check::CheckMessage;
 use super::encode::VERSION;
 use super::{LeaseResponse, LeaseQuery, Declined, Forward, Incarnation, PeerMessage, SnapshotAck, SnapshotPart};
-use crate::answer::{Body, Failure, Forbidden, LeaseTtl};
+use crate::response::{Body, Failure, Forbidden, LeaseTtl};
 use crate::input::Read;
 use crate::record::{Mark, Voters};
 

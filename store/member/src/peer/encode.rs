@@ -6,7 +6,7 @@ use store_machine::error::Refusal;
 
 use super::decode::{failure_tag, kind, outcome, read};
 use super::{LeaseResponse, LeaseQuery, Declined, Forward, PeerMessage, SnapshotPart};
-use crate::answer::{Body, Failure, Forbidden};
+use crate::response::{Body, Failure, Forbidden};
 use crate::input::Read;
 
 /// The first byte; increment it for any layout change. Members reject messages of another version.

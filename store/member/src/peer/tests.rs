@@ -12,9 +12,9 @@ use store_machine::revision::{LeaseId, Revision};
 use super::admission::{AdmissionState, Promise};
 use super::check::{StateSummary, CheckRequest, Difference};
 use super::*;
-use crate::answer::{Forbidden, LeaseTtl};
+use crate::response::{Forbidden, LeaseTtl};
 use crate::record::Voters;
-use crate::verdict::Aspect;
+use crate::divergence::Aspect;
 
 fn raft_message() -> PeerMessage {
     let entry = Entry {

@@ -1,7 +1,7 @@
 //! The life of a cluster of one.
 
 use store_machine::reply::Reply;
-use store_member::answer::{Body, Consistency, Failure};
+use store_member::response::{Body, Consistency, Failure};
 use store_member::effects::Notice;
 use store_member::input::{Input, Read};
 

@@ -7,7 +7,7 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::revision::Revision;
 use store_member::PeerMessage;
-use store_member::answer::{Body, Consistency, Failure, Forbidden};
+use store_member::response::{Body, Consistency, Failure, Forbidden};
 use store_member::input::{Input, Read};
 
 use crate::world::{World, put, range};

@@ -1,6 +1,6 @@
 //! Linearizable reads: fresh, or not at all.
 
-use store_member::answer::{Consistency, Failure};
+use store_member::response::{Consistency, Failure};
 use store_member::input::{Input, Read};
 
 use crate::world::{World, put, range, value_of};

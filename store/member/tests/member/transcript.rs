@@ -14,7 +14,7 @@ use store_machine::reply::Reply;
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::{LeaseId, Revision};
 use store_member::Effects;
-use store_member::answer::{Body, Consistency};
+use store_member::response::{Body, Consistency};
 use store_member::input::{Input, Read, StreamEvent};
 use store_member::record::EntryKind;
 use store_watch::batch::{Batch, StreamId};

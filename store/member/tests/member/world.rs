@@ -8,7 +8,7 @@ use store_machine::request::{KeyRange, PutRequest, RangeEnd, RangeRequest};
 use store_machine::revision::LeaseId;
 use store_machine::snapshot::Restore;
 use store_machine::{Limits, Machine, MemberRecord};
-use store_member::answer::{Body, Consistency, Failure, MemberInfo};
+use store_member::response::{Body, Consistency, Failure, MemberInfo};
 use store_member::effects::{Append, Effects, Envelope, Fatal, Notice, Reply};
 use store_member::input::{Input, Read, Token};
 use store_member::record::{Entry, Mark, Recovered, Vote};

@@ -19,7 +19,7 @@ use store_transport::tls::rustls::ClientConfig;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::gateway::choice::{Candidate, Endpoints};
+use crate::gateway::balancer::{Candidate, Endpoints};
 use crate::upstream::{self, UpstreamError, UpstreamTls};
 
 /// The same as in the store: large enough for a request of the default maximum size.

@@ -493,7 +493,7 @@ fn collect_txn_writes(txn: TxnRequest, all: &mut Vec<(Bytes, Bytes)>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::choice::Candidate;
+    use crate::gateway::balancer::Candidate;
     use crate::upstream::UpstreamTls;
 
     #[tokio::test]

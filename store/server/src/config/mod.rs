@@ -13,7 +13,7 @@ pub(crate) mod file;
 mod gates;
 pub(crate) mod help;
 pub mod ignored_flags;
-pub mod line;
+pub mod sources;
 mod listen;
 pub mod logging;
 pub mod security;

@@ -10,7 +10,7 @@ use diagnostics::{chain, systemd};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::args::Args;
-use crate::config::line::{ArgsError, ParsedSettings};
+use crate::config::sources::{ArgsError, ParsedSettings};
 use crate::config::{Config, help};
 use crate::lifecycle::discovery;
 use crate::lifecycle::server::Server;

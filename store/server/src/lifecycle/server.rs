@@ -418,7 +418,7 @@ fn listen_error(flag: &'static str, address: &Address, source: io::Error) -> Sta
     let address = address.clone();
     if source.kind() == io::ErrorKind::AddrInUse && address.file().is_none() {
         let owner =
-            store_transport::occupant::find(address.port).map(|found| found.to_string());
+            store_transport::port_owner::find(address.port).map(|found| found.to_string());
         return StartError::PortInUse {
             flag,
             address,

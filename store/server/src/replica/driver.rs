@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::channel::mpsc;
 use store_machine::auth::Auth;
-use store_member::answer::{Failure, Header};
+use store_member::response::{Failure, Header};
 use store_member::effects::{Effects, Fatal};
 use store_member::input::{Input, StreamEvent, Token};
 use store_member::{Member, Moment};

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use store_machine::Limits;
 use store_machine::snapshot::RestoreError;
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_member::{Config, Member};
 use store_wal::{Disk, RealDisk, Wal, WalConfig};
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use store_machine::reply::Reply;
 use store_machine::request::{DeleteRequest, KeyRange, PutRequest, TxnOp, TxnRequest};
 use store_machine::revision::LeaseId;
-use store_member::answer::{Body, Failure};
+use store_member::response::{Body, Failure};
 
 use super::Happening;
 use super::desk::{Caller, Desk, Wish};

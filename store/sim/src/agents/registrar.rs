@@ -11,7 +11,7 @@ use registrator_catalog::layout::{Kind, Layout};
 use store_client::backoff::Backoff;
 use store_client::lease::lease_id;
 use store_member::Moment;
-use store_member::answer::{Body, Failure};
+use store_member::response::{Body, Failure};
 
 use super::Happening;
 use super::desk::Desk;

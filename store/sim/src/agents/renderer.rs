@@ -20,7 +20,7 @@ use confd::render::engine::Globals;
 use confd::render::hash::ContentHash;
 use confd::settings::confdir::CompiledResource;
 use store_client::mirror::Snapshot;
-use store_member::answer::{Body, Failure};
+use store_member::response::{Body, Failure};
 use store_watch::batch::{Batch, StreamId};
 
 use super::Happening;

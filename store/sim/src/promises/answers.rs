@@ -1,7 +1,7 @@
 //! Every request is answered exactly once, unless its member is gone before (`store_member::input::Token`),
 //! and what a member says of itself does not go back: the revision and the term in its headers.
 
-use store_member::answer::Header;
+use store_member::response::Header;
 
 use crate::history::{History, Op, OpId};
 use crate::promises::{Check, broken};

@@ -1,6 +1,6 @@
 //! What passes between the agents and the members.
 
-use store_member::answer::{Body, Failure, Header};
+use store_member::response::{Body, Failure, Header};
 use store_member::input::Token;
 
 use crate::agents::{Agents, Happening, ask_of};

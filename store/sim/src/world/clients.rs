@@ -1,7 +1,7 @@
 //! What clients and watchers do, and what they are told.
 
 use store_member::Member;
-use store_member::answer::{Body, Consistency, Failure};
+use store_member::response::{Body, Consistency, Failure};
 use store_member::input::StreamEvent;
 use store_watch::batch::{Batch, StreamId};
 

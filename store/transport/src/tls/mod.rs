@@ -1,7 +1,7 @@
 //! Builds rustls server and client configurations from certificate files.
 //!
 //! `settings.rs` names the files, `material.rs` loads them and `reloader.rs` reloads them. `trust.rs`, `allow.rs` and
-//! `address.rs` verify the remote certificate. `policy.rs` selects versions and ciphers, and `own.rs` generates
+//! `address.rs` verify the remote certificate. `policy.rs` selects versions and ciphers, and `self_signed.rs` generates
 //! self-signed certificates.
 
 mod address;
@@ -9,7 +9,7 @@ mod allow;
 pub mod certificate;
 mod error;
 mod material;
-mod own;
+mod self_signed;
 mod pem;
 mod policy;
 mod reloader;
@@ -20,7 +20,7 @@ pub use self::address::{AddressMismatch, check_address};
 pub use self::allow::Allowed;
 pub use self::error::TlsError;
 pub use self::material::{Expiry, FileKind, Material, for_http2};
-pub use self::own::{SelfSigned, SelfSignedPaths};
+pub use self::self_signed::{SelfSigned, SelfSignedPaths};
 pub use self::policy::{Policy, PolicyError};
 pub use self::reloader::TlsReloader;
 pub use self::settings::{CertificateFiles, Settings};

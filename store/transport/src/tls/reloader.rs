@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::TlsError;
 use super::material::{Expiry, Material};
-use super::own::SelfSigned;
+use super::self_signed::SelfSigned;
 use super::settings::Settings;
 
 /// Delay after an event, because a certificate and its key are replaced one after the other.

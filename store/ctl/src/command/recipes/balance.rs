@@ -1,7 +1,7 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
 //! The selection algorithms are in `crate::coordination::choice`.
 
-use crate::coordination::choice;
+use crate::coordination::strategy;
 use crate::coordination::name::Name;
 use crate::coordination::table::eligible;
 use clap::{Args, Subcommand, ValueEnum};
@@ -116,10 +116,10 @@ impl Pick {
         let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         for _ in 0..self.count {
             let chosen = match self.by {
-                Strategy::Weighted => choice::weighted(rand::random(), &weights),
-                Strategy::RoundRobin => choice::round_robin(next_counter(&key, &link).await?, eligible.len()),
+                Strategy::Weighted => strategy::weighted(rand::random(), &weights),
+                Strategy::RoundRobin => strategy::round_robin(next_counter(&key, &link).await?, eligible.len()),
                 Strategy::WeightedRoundRobin => {
-                    choice::weighted_round_robin(next_counter(&key, &link).await?, &weights)
+                    strategy::weighted_round_robin(next_counter(&key, &link).await?, &weights)
                 }
             };
             let chosen = chosen.and_then(|at| eligible.get(at));

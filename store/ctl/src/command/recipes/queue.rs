@@ -2,7 +2,7 @@
 //! and removes it after its command succeeds (at least once), or removes it first (at most once). An optional condition
 //! key delays the start of consumption.
 
-mod taking;
+mod consumer;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use store_client::mirror::KeyRange;
 use store_proto::mvccpb::KeyValue;
 
-use self::taking::Consumer;
+use self::consumer::Consumer;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;

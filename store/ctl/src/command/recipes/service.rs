@@ -3,7 +3,7 @@
 
 mod register;
 
-use crate::coordination::choice;
+use crate::coordination::strategy;
 use crate::coordination::table::eligible;
 use clap::{Args, Subcommand};
 use registrator_catalog::record::Record;
@@ -162,7 +162,7 @@ impl Resolve {
         let link = Link::open(globals).await?;
         let eligible = eligible(registry.read(&link, Some(&self.name)).await?);
         let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
-        let chosen = choice::weighted(rand::random(), &weights);
+        let chosen = strategy::weighted(rand::random(), &weights);
         let chosen = chosen.and_then(|at| eligible.get(at));
         print_record(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)
     }

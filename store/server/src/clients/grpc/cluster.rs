@@ -17,7 +17,7 @@ use crate::clients::api::Api;
 use crate::config::address::Address;
 use crate::process::identity;
 use crate::replica::handle::{Consistency, Header, MemberInfo};
-use crate::replica::roster;
+use crate::replica::member_info;
 
 pub(crate) async fn list(
     api: Arc<Api>,
@@ -27,7 +27,7 @@ pub(crate) async fn list(
     let response = api.handle.members(consistency).await.map_err(status)?;
     Ok(pb::MemberListResponse {
         header: header(response.header),
-        members: response.body.into_iter().map(roster::entry).collect(),
+        members: response.body.into_iter().map(member_info::entry).collect(),
     })
 }
 
@@ -101,7 +101,7 @@ async fn change(
     match response.body {
         Reply::Members(members) => Ok((
             header(response.header),
-            members.into_iter().map(roster::entry).collect(),
+            members.into_iter().map(member_info::entry).collect(),
         )),
         other => Err(kv::mismatch("member change", &other)),
     }

@@ -4,7 +4,7 @@
 //! this file. Details that only an operator needs go to the log.
 
 use store_machine::error::Refusal;
-use store_member::answer::Forbidden;
+use store_member::response::Forbidden;
 use tonic::{Code, Status};
 
 use crate::replica::handle::Failure;

@@ -323,7 +323,7 @@ fn estimate(request: &RangeRequest, first: &RangeReply) -> u64 {
 mod tests {
     use store_machine::request::SortOrder;
     use store_machine::revision::Revision;
-    use store_machine::weigh::PAIR_BYTES;
+    use store_machine::estimate::PAIR_BYTES;
 
     use super::*;
 

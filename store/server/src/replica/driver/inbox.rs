@@ -12,7 +12,7 @@ use futures::channel::mpsc;
 use store_machine::auth::Actor;
 use store_machine::command::Command;
 use store_machine::revision::LeaseId;
-use store_member::answer::{Body, Consistency, Failure, Header};
+use store_member::response::{Body, Consistency, Failure, Header};
 use store_member::input::{Read, StreamEvent};
 use store_member::peer::PeerMessage;
 use store_watch::batch::{Batch, StreamId};

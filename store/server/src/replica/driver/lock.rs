@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use futures::future::{BoxFuture, Either, Ready, ready};
-use store_member::answer::Failure;
+use store_member::response::Failure;
 use tokio::sync::oneshot;
 
 use crate::process::fatal::ExitOnPanic;

@@ -3,7 +3,7 @@
 
 use store_member::effects::{Notice, Shortfall, TransferReason};
 use store_member::peer::check::Difference;
-use store_member::verdict::Aspect;
+use store_member::divergence::Aspect;
 
 pub(super) fn log(notice: Notice) {
     match notice {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_member::effects::Envelope;
 
 use crate::replica::driver::inbox::{DriverMessage, Inbox};

@@ -60,7 +60,7 @@ fn deliver(deliveries: impl IntoIterator<Item = Delivery>) {
 
 #[cfg(test)]
 mod tests {
-    use store_member::answer::{Failure, Header};
+    use store_member::response::{Failure, Header};
     use tokio::runtime::Runtime;
 
     use super::*;

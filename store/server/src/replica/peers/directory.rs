@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use tokio::sync::watch;
 
 use super::Peer;

@@ -10,7 +10,7 @@
 use std::io;
 
 use prost::Message as _;
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_proto::etcdserverpb as pb;
 use store_wal::Identity;
 use thiserror::Error;
@@ -21,7 +21,7 @@ use super::dialer::Dialer;
 use super::hello::{HandshakeError, Hello, HelloReply, REPLY_BYTES};
 use super::link::CONNECT_TIMEOUT;
 use crate::config::address::Address;
-use crate::replica::roster;
+use crate::replica::member_info;
 
 /// Enough for about ten thousand members.
 const LIST_BYTES_MAX: usize = 1 << 20;
@@ -83,7 +83,7 @@ pub(super) fn encode_response(responder: Identity, members: Vec<MemberInfo>) -> 
             member_id: responder.member,
             ..pb::ResponseHeader::default()
         }),
-        members: members.into_iter().map(roster::entry).collect(),
+        members: members.into_iter().map(member_info::entry).collect(),
     };
     let list = list.encode_to_vec();
     let mut out = HelloReply::member_list(responder).encode().to_vec();
@@ -109,7 +109,7 @@ async fn read(
     }
     let list = pb::MemberListResponse::decode(&list[..]).ok();
     Ok(list.map(|list| {
-        let members = list.members.into_iter().map(roster::info);
+        let members = list.members.into_iter().map(member_info::info);
         (members.collect(), list.header.is_some())
     }))
 }

@@ -3,7 +3,7 @@
 
 use protobuf::Message as _;
 use raft::eraftpb::MessageType;
-use store_member::answer::Body;
+use store_member::response::Body;
 use store_member::command_bytes;
 use store_member::peer::PeerMessage;
 

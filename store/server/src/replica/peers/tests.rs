@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use end_to_end::authority::{Authority, Holder, Pair};
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_member::effects::Envelope;
 use store_member::peer::PeerMessage;
 

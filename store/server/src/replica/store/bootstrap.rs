@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use store_machine::MemberRecord;
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_wal::Identity;
 use thiserror::Error;
 

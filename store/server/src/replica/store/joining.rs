@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use diagnostics::chain;
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_wal::Identity;
 use thiserror::Error;
 

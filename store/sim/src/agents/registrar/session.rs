@@ -15,7 +15,7 @@ use store_machine::request::{
     TxnRequest,
 };
 use store_machine::revision::LeaseId;
-use store_member::answer::{Body, Failure};
+use store_member::response::{Body, Failure};
 use store_member::input::Read;
 
 use super::{Fact, Registrar, micros};

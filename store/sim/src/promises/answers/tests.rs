@@ -1,7 +1,7 @@
 //! Histories of one process: each request is answered once, and its revision and term only rise.
 
 use store_machine::request::RangeRequest;
-use store_member::answer::Consistency;
+use store_member::response::Consistency;
 
 use super::*;
 use crate::history::What;

@@ -1,7 +1,7 @@
 //! Histories of changes: one at a time, as they were told, and only who was removed ends.
 
 use store_machine::MemberRecord;
-use store_member::answer::Forbidden;
+use store_member::response::Forbidden;
 use store_member::record::Voters;
 
 use super::*;

@@ -113,7 +113,7 @@ async fn members(
         change(api, method, member, peer_ur_ls).await
     };
     match changed {
-        Ok((status, Some(member))) => value(status, &entry(&crate::replica::roster::info(member))),
+        Ok((status, Some(member))) => value(status, &entry(&crate::replica::member_info::info(member))),
         Ok((status, None)) => {
             let mut empty = Response::new(Body::Empty);
             *empty.status_mut() = status;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use store_member::answer::Consistency;
+use store_member::response::Consistency;
 
 use super::*;
 

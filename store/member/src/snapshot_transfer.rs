@@ -13,9 +13,9 @@ use raft::eraftpb::{Message, MessageType, Snapshot as RaftSnapshot};
 use store_machine::snapshot::{Restore, SnapshotCursor};
 use store_machine::{Limits, Machine};
 
-use crate::answer::Failure;
+use crate::response::Failure;
 use crate::effects::{Effects, Envelope, Snapshot};
-use crate::leaving::RemovedMembers;
+use crate::removal::RemovedMembers;
 use crate::limits::{SNAPSHOT_HOLD_BYTES_MAX, SNAPSHOT_PARTS_IN_FLIGHT, SNAPSHOTS_OUT_MAX};
 use crate::log;
 use crate::member::Member;

@@ -1,7 +1,7 @@
 //! Converts between `MemberInfo` and the wire message `Member`.
 //! Used for both clients and joining members.
 
-use store_member::answer::MemberInfo;
+use store_member::response::MemberInfo;
 use store_proto::etcdserverpb as pb;
 
 pub(crate) fn entry(info: impl Into<MemberInfo>) -> pb::Member {

@@ -7,7 +7,7 @@
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 
-use crate::answer::{Body, Failure, Forbidden};
+use crate::response::{Body, Failure, Forbidden};
 use crate::effects::{Effects, Notice, TransferReason};
 use crate::input::Token;
 use crate::limits::SLOW_DISK_TRANSFER_INTERVAL_MS;
