@@ -274,10 +274,10 @@ fn who_may_write_can_and_others_read() {
     browser.wait("main .value", "one");
     browser.run("location.hash = '#/services'");
     browser.wait(
-        "#trouble",
+        "#banner",
         "guest cannot read this: permission denied. Readable keys begin with /config/app",
     );
-    browser.click("#trouble a");
+    browser.click("#banner a");
     browser.wait("main .value", "one");
     // Whoever comes without an address begins with what he may see.
     browser.open(&format!("{}/ui/", store.endpoint()));
@@ -296,7 +296,7 @@ fn who_may_write_can_and_others_read() {
     // With a byte order mark, which is part of the text.
     let _ = root(&["put", "/config/app", "\u{feff}two"]);
     browser.click("main button[type=submit]");
-    browser.wait("main form .trouble", "the key changed after you opened it");
+    browser.wait("main form .error", "the key changed after you opened it");
     browser.click("main button[data-do=leave]");
     browser.wait("main .value", "two");
 
@@ -312,18 +312,18 @@ fn who_may_write_can_and_others_read() {
     browser.wait("main form", "as writer");
     let _ = root(&["user", "delete", "writer"]);
     let _ = root(&["put", "/config/app", "y"]);
-    browser.wait("#login-why", "session of writer is no longer valid");
+    browser.wait("#login-reason", "session of writer is no longer valid");
     log_in("reader", "secret");
     browser.wait("main .value", "y");
     assert_eq!(browser.text("main form"), "");
 
     store.kill();
     browser.wait("#link", "not connected");
-    browser.wait("#trouble", "The store is not responding");
+    browser.wait("#banner", "The store is not responding");
     store.restart();
     // Its logins outlive it.
     browser.wait("#link", "live");
-    assert_eq!(browser.text("#trouble"), "");
+    assert_eq!(browser.text("#banner"), "");
     assert_eq!(browser.complaints(), Vec::<String>::new());
 }
 
@@ -341,7 +341,7 @@ fn forms_keep_what_is_written_and_can_be_left(
     // A login that ends takes nothing with it that was written.
     let _ = root(&["user", "delete", "writer"]);
     let _ = root(&["put", "/config/other", "x"]);
-    browser.wait("#login-why", "session of writer is no longer valid");
+    browser.wait("#login-reason", "session of writer is no longer valid");
     let _ = root(&["user", "add", "writer:secret"]);
     let _ = root(&["user", "grant-role", "writer", "reads"]);
     let _ = root(&["user", "grant-role", "writer", "writes"]);
@@ -389,10 +389,10 @@ fn a_member_without_a_leader_says_so() {
     browser.wait("#link", "live");
     cluster.kill(1);
     browser.wait("#link", "no leader");
-    browser.wait("#trouble", "The data shown may be out of date.");
+    browser.wait("#banner", "The data shown may be out of date.");
     cluster.restart(1);
     browser.wait("#link", "live");
-    assert_eq!(browser.text("#trouble"), "");
+    assert_eq!(browser.text("#banner"), "");
 }
 
 #[test]

@@ -64,8 +64,8 @@ export const loadPermissions = async () => {
 const permissionsOf = async (name) => {
   const { roles = [] } = await call("auth/user/get", { name });
   if (roles.includes("root")) return [{ permType: "READWRITE", range: ["", LAST] }];
-  const answers = await Promise.all(roles.map((role) => call("auth/role/get", { role })));
-  const all = answers.flatMap(({ perm = [] }) => perm);
+  const replies = await Promise.all(roles.map((role) => call("auth/role/get", { role })));
+  const all = replies.flatMap(({ perm = [] }) => perm);
   return all.map(({ permType, key = "", range_end: end = "" }) => ({ permType, range: rangeOf(atob(key), atob(end)) }));
 };
 

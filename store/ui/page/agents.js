@@ -68,7 +68,7 @@ const head = (agent, ...facts) =>
     facts.map((fact) => fact && h("span", fact)),
   );
 
-const errorLine = ({ error }) => error && h("p.trouble", error);
+const errorLine = ({ error }) => error && h("p.error", error);
 
 const registrator = (agent) =>
   h(
@@ -81,7 +81,7 @@ const registrator = (agent) =>
       plural(agent.instances, "instance"),
       `last change at revision ${number(agent.revision)}`,
     ),
-    agent.pending > 0 && h("p.trouble", `${plural(agent.pending, "container")} waiting to be synced`),
+    agent.pending > 0 && h("p.error", `${plural(agent.pending, "container")} waiting to be synced`),
     errorLine(agent),
   );
 
@@ -108,7 +108,7 @@ const file = ({ name, dest, state, revision, content, succeeded, failure }) => [
   ),
   failure &&
     h(
-      "tr.why",
+      "tr.reason",
       { "data-key": `${name}\0why` },
       h("td"),
       h(

@@ -5,17 +5,17 @@ import { shown, toPath } from "./bytes.js";
 import { h, show } from "./dom.js";
 import { number } from "./format.js";
 
-const [sign, banner] = ["link", "trouble"].map((id) => document.getElementById(id));
+const [sign, banner] = ["link", "banner"].map((id) => document.getElementById(id));
 // Screen readers announce every change to the alert, so the countdown is a separate element.
 const [alert, more] = banner.children;
 
 /** Displays a Link state. Called every second during a retry countdown. */
-export const showConnection = ({ state, revision, why, until }) => {
+export const showConnection = ({ state, revision, cause, until }) => {
   const at = ` · revision ${number(revision ?? 0)}`;
   const labels = {
-    asking: "connecting…",
+    connecting: "connecting…",
     live: `live${at}`,
-    alone: `no leader${at}`,
+    leaderless: `no leader${at}`,
     lost: "not connected",
     refused: "refused",
   };
@@ -23,17 +23,17 @@ export const showConnection = ({ state, revision, why, until }) => {
   show(sign, labels[state]);
   const seconds = Math.max(0, Math.ceil((until - Date.now()) / 1000));
   const message = {
-    alone: () => ["This member has no leader. The data shown may be out of date."],
+    leaderless: () => ["This member has no leader. The data shown may be out of date."],
     lost: () => ["The store is not responding. The data shown may be out of date."],
-    refused: () => (why.needsLogin ? ["This store requires a login."] : refusal(why)),
+    refused: () => (cause.needsLogin ? ["This store requires a login."] : refusal(cause)),
   }[state];
   banner.hidden = !message;
   if (message) show(alert, message());
-  show(more, state === "lost" ? `${why.message}; ${seconds > 0 ? `retrying in ${seconds} s` : "retrying…"}` : "");
+  show(more, state === "lost" ? `${cause.message}; ${seconds > 0 ? `retrying in ${seconds} s` : "retrying…"}` : "");
 };
 
-const refusal = (why) => [
-  `${account.name} cannot read this: ${why.message}.`,
+const refusal = (cause) => [
+  `${account.name} cannot read this: ${cause.message}.`,
   account.readable.length > 0 && " Readable keys begin with",
   account.readable.map((range) => [" ", h("a.mono", { href: toRange(range) }, shown(range[0]) || "anything")]),
 ];

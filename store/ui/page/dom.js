@@ -34,12 +34,12 @@ export const show = (element, ...children) => {
 const keyOf = (node) => node.dataset?.key;
 
 const changeChildren = (element, next) => {
-  const wanted = new Set(Array.from(next.childNodes, keyOf));
+  const nextKeys = new Set(Array.from(next.childNodes, keyOf));
   const keyed = new Map();
   for (const child of [...element.childNodes]) {
     if (!keyOf(child)) continue;
     // Remove obsolete nodes first so that their siblings need not move: a moved node loses focus.
-    if (wanted.has(keyOf(child))) keyed.set(keyOf(child), child);
+    if (nextKeys.has(keyOf(child))) keyed.set(keyOf(child), child);
     else child.remove();
   }
   let at = element.firstChild;
@@ -55,9 +55,9 @@ const changeChildren = (element, next) => {
     change(known, child);
   }
   while (at) {
-    const gone = at;
+    const stale = at;
     at = at.nextSibling;
-    gone.remove();
+    stale.remove();
   }
 };
 

@@ -5,13 +5,13 @@ import { bytesOf, shown } from "./bytes.js";
 import { h } from "./dom.js";
 import { call } from "./gateway.js";
 
-let begun = 0;
+let lastId = 0;
 
 export class Draft {
   /** `pair` is the key when editing began, or null for a new key in `folder`. */
   constructor({ pair = null, folder = "", text = "", isDelete = false }) {
-    begun += 1;
-    Object.assign(this, { id: begun, pair, folder, text, isDelete, problem: null, isSaving: false });
+    lastId += 1;
+    Object.assign(this, { id: lastId, pair, folder, text, isDelete, problem: null, isSaving: false });
   }
 
   /** Saves the form unless the key has changed since editing began. Returns the key, or null on failure. */
@@ -64,7 +64,7 @@ export class Draft {
       isDelete
         ? h("p", "Delete this key?")
         : h("label", "Value", h("textarea.mono", { name: "value", rows: 12, spellcheck: "false", readonly }, text)),
-      problem && h("p.trouble", { role: "alert" }, problem),
+      problem && h("p.error", { role: "alert" }, problem),
       h(
         "p.buttons",
         h("button.main", { type: "submit" }, isDelete ? "Delete" : "Save"),

@@ -26,11 +26,11 @@ export const holds = (text, query) => {
 
 /** Seconds in one unit: 90s, 15m, 30h, 5d. */
 export const duration = (seconds) => {
-  const whole = Math.max(0, Math.floor(seconds));
-  if (whole < 120) return `${whole}s`;
-  if (whole < 7200) return `${Math.floor(whole / 60)}m`;
-  if (whole < 172800) return `${Math.floor(whole / 3600)}h`;
-  return `${Math.floor(whole / 86400)}d`;
+  const total = Math.max(0, Math.floor(seconds));
+  if (total < 120) return `${total}s`;
+  if (total < 7200) return `${Math.floor(total / 60)}m`;
+  if (total < 172800) return `${Math.floor(total / 3600)}h`;
+  return `${Math.floor(total / 86400)}d`;
 };
 
 /** Time since an RFC 3339 timestamp; "" if it is invalid. */

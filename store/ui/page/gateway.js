@@ -102,12 +102,12 @@ export const pairOf = (kv) => ({
 export const range = async (key, end, options = {}) => {
   const request = { key: btoa(key || "\0"), ...options };
   if (end) request.range_end = btoa(end);
-  const answer = await call("kv/range", request);
+  const reply = await call("kv/range", request);
   return {
-    revision: Number(answer.header?.revision ?? 0),
-    cluster: answer.header?.cluster_id,
-    pairs: (answer.kvs ?? []).map(pairOf),
-    more: answer.more ?? false,
-    count: Number(answer.count ?? 0),
+    revision: Number(reply.header?.revision ?? 0),
+    cluster: reply.header?.cluster_id,
+    pairs: (reply.kvs ?? []).map(pairOf),
+    more: reply.more ?? false,
+    count: Number(reply.count ?? 0),
   };
 };

@@ -10,7 +10,7 @@ import { number, plural, size } from "./format.js";
 const STEPS = 10;
 // Searching 10,000 revisions for deletions costs the store a few megabytes. 100 deletions are kept, with their values.
 const PAST = 10_000;
-const ENDS_MAX = 100;
+const DELETIONS_MAX = 100;
 // 1 s: etcd replays history in about 0.1 s but does not signal the end of the replay.
 const PAST_MS = 1_000;
 // 1,000 diff lines render in a few milliseconds.
@@ -19,23 +19,23 @@ const LINES_MAX = 1_000;
 export class History {
   constructor(key) {
     /** `steps` has pairs (see gateway.js) and deletions { revision, isEnd, last }; `last` is the deleted pair. */
-    Object.assign(this, { key, steps: [], ends: [], wanted: STEPS, isMore: false, isCompacted: false });
-    /** The key's create revision when `ends` was loaded; 0 if the key did not exist. */
-    this.life = null;
+    Object.assign(this, { key, steps: [], deletions: [], maxItems: STEPS, isMore: false, isCompacted: false });
+    /** The key's create revision when `deletions` was loaded; 0 if the key did not exist. */
+    this.createRevision = null;
   }
 
   /** Loads the history. `pair` is the key at revision `now`, or null if deleted. Calls `changed` as data arrives. */
   async read(pair, now, signal, changed) {
-    const life = pair?.created ?? 0;
+    const createRevision = pair?.created ?? 0;
     // The key may have been deleted and recreated since the last read.
-    if (life !== this.life) this.ends = [];
+    if (createRevision !== this.createRevision) this.deletions = [];
     if (pair) await this.trace(pair);
     changed();
-    if (life === this.life || (pair && (this.isMore || this.isCompacted))) return;
-    const ends = await endsOf(this.key, Math.max(1, now - PAST), signal);
+    if (createRevision === this.createRevision || (pair && (this.isMore || this.isCompacted))) return;
+    const deletions = await deletionsOf(this.key, Math.max(1, now - PAST), signal);
     if (signal.aborted) return;
-    Object.assign(this, { ends, life });
-    if (!pair || ends.length > 0) await this.trace(pair ?? ends[0]);
+    Object.assign(this, { deletions, createRevision });
+    if (!pair || deletions.length > 0) await this.trace(pair ?? deletions[0]);
     changed();
   }
 
@@ -44,7 +44,7 @@ export class History {
     const steps = [];
     let isCompacted = false;
     let next = newest;
-    while (next && steps.length < this.wanted) {
+    while (next && steps.length < this.maxItems) {
       // An existing step has its diff cached.
       const step = this.steps.find(({ revision }) => revision === next.revision) ?? next;
       steps.push(step);
@@ -59,9 +59,9 @@ export class History {
     Object.assign(this, { steps, isCompacted, isMore: !isCompacted && Boolean(next) });
   }
 
-  async before({ isEnd, last, revision, created, version }) {
-    if (isEnd) return last;
-    if (version === 1) return this.ends.find((end) => end.revision < revision);
+  async before({ isDeletion, last, revision, created, version }) {
+    if (isDeletion) return last;
+    if (version === 1) return this.deletions.find((end) => end.revision < revision);
     const known = this.steps.find((step) => step.created === created && step.version === version - 1);
     return known ?? (await range(this.key, "", { revision: revision - 1 })).pairs[0];
   }
@@ -69,12 +69,12 @@ export class History {
   /** `unfolded` is the revision whose diff is shown; `value(id, bytes)` draws a value. */
   draw(unfolded, value) {
     const rows = this.steps.map((step, at) => {
-      const { revision, isEnd } = step;
+      const { revision, isDeletion } = step;
       const before = this.steps[at + 1];
       const isOpen = unfolded === revision;
-      if (isEnd) return h("li.change-of", { "data-key": revision }, revisionLabel(revision), h("small.bad", "deleted"));
+      if (isDeletion) return h("li.change-of", { "data-key": revision }, revisionLabel(revision), h("small.bad", "deleted"));
       // The predecessor of the oldest loaded step may be unknown.
-      if (before && !before.isEnd) step.lines ??= changes(before.value, step.value) ?? [];
+      if (before && !before.isDeletion) step.lines ??= changes(before.value, step.value) ?? [];
       const { lines } = step;
       return h(
         "li",
@@ -132,23 +132,23 @@ const difference = (lines) => {
 };
 
 /** Returns the key's deletions from revision `since`, newest first, each with the deleted pair. */
-const endsOf = async (key, since, signal) => {
-  const ends = [];
-  const enough = AbortSignal.any([signal, AbortSignal.timeout(PAST_MS)]);
+const deletionsOf = async (key, since, signal) => {
+  const deletions = [];
+  const deadline = AbortSignal.any([signal, AbortSignal.timeout(PAST_MS)]);
   const create = { key: btoa(key), start_revision: since, filters: ["NOPUT"], prev_kv: true };
   // Newer stores answer the progress request after the replay, which marks its end.
   const requests = [{ create_request: create }, { progress_request: {} }];
   try {
-    for await (const answer of stream("watch", requests, enough)) {
-      const kept = Number(answer.compact_revision ?? 0);
-      if (kept > since) return await endsOf(key, kept, signal);
-      for (const { kv, prev_kv: last } of answer.events ?? [])
-        ends.unshift({ revision: Number(kv.mod_revision), isEnd: true, last: last && pairOf(last) });
-      ends.length = Math.min(ends.length, ENDS_MAX);
-      if (answer.canceled || (ends.length > 0 && !answer.events && !answer.created)) break;
+    for await (const reply of stream("watch", requests, deadline)) {
+      const kept = Number(reply.compact_revision ?? 0);
+      if (kept > since) return await deletionsOf(key, kept, signal);
+      for (const { kv, prev_kv: last } of reply.events ?? [])
+        deletions.unshift({ revision: Number(kv.mod_revision), isDeletion: true, last: last && pairOf(last) });
+      deletions.length = Math.min(deletions.length, DELETIONS_MAX);
+      if (reply.canceled || (deletions.length > 0 && !reply.events && !reply.created)) break;
     }
   } catch (error) {
-    if (!enough.aborted) throw error;
+    if (!deadline.aborted) throw error;
   }
-  return ends;
+  return deletions;
 };

@@ -13,22 +13,22 @@ export class Journal {
   }
 
   /** Records a Mirror event. `observed.at` is its time, or an upper bound if `observed.isLatest` is set. */
-  note({ pair, gone }, before, observed) {
+  note({ pair, isDeleted }, before, observed) {
     const was = before && instanceOf(this.prefix, before);
-    const is = gone ? null : instanceOf(this.prefix, pair);
+    const is = isDeleted ? null : instanceOf(this.prefix, pair);
     const instance = is ?? was;
     if (!instance) return;
-    let what;
-    if (!is) what = ["gone"];
-    else if (!was) what = is.state === "up" ? ["new"] : ["new", is.state];
-    else what = differences(was, is);
-    if (what.length === 0) return;
+    let labels;
+    if (!is) labels = ["gone"];
+    else if (!was) labels = is.state === "up" ? ["new"] : ["new", is.state];
+    else labels = differences(was, is);
+    if (labels.length === 0) return;
     const id = `${pair.revision} ${pair.key}`;
     if (this.entries.some((entry) => entry.id === id)) return;
     // Only records have a timestamp; deletions do not.
     const recorded = Date.parse(is?.record?.updated_at ?? "");
     const time = Number.isNaN(recorded) ? observed : { at: new Date(recorded) };
-    this.entries.unshift({ id, instance, what, revision: pair.revision, tone: is ? TONES[is.state] : "bad", ...time });
+    this.entries.unshift({ id, instance, labels, revision: pair.revision, tone: is ? TONES[is.state] : "bad", ...time });
     this.entries.length = Math.min(this.entries.length, CHANGES_MAX);
   }
 
@@ -40,7 +40,7 @@ export class Journal {
     if (found.length === 0) return h("p.empty", "No recent changes.");
     return h(
       "ol.journal",
-      found.map(({ id, instance, what, at, isLatest, revision, tone }) =>
+      found.map(({ id, instance, labels, at, isLatest, revision, tone }) =>
         h(
           "li",
           { "data-key": id },
@@ -50,7 +50,7 @@ export class Journal {
             at ? `${isLatest ? "before " : ""}${clock(at)}` : `revision ${revision}`,
           ),
           h("span.what", h("b", instance.service), " ", h("span.mono", instance.address)),
-          h(`span.change.${tone ?? "warn"}`, what.join(", ")),
+          h(`span.change.${tone ?? "warn"}`, labels.join(", ")),
         ),
       ),
     );

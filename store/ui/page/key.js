@@ -16,28 +16,28 @@ export class Key {
   /** For a new key, `key` is "" and `draft` holds the form. */
   constructor(key, changed, draft = null) {
     Object.assign(this, { key, changed, draft, history: new History(key) });
-    /** The current pair; null if the key does not exist; undefined while loading or denied (`why` has the error). */
+    /** The current pair; null if the key does not exist; undefined while loading or denied (`cause` has the error). */
     this.pair = key ? undefined : null;
-    this.why = null;
+    this.cause = null;
     /** Revision whose diff is expanded. */
     this.unfolded = null;
     /** Ids of long values that are shown in full. */
-    this.whole = new Set();
+    this.expanded = new Set();
     /** Selector to focus after the next draw; null keeps the focus. */
     this.focus = draft && "input";
   }
 
   /** Reads the key. Returns the read revision, or undefined for a new or forbidden key. */
-  async look() {
+  async fetchPair() {
     if (!this.key) return undefined;
     try {
       const { pairs, revision } = await range(this.key, "");
-      Object.assign(this, { pair: pairs[0] ?? null, why: null });
+      Object.assign(this, { pair: pairs[0] ?? null, cause: null });
       return revision;
-    } catch (why) {
+    } catch (cause) {
       // A 403 must not fail the view: the user may be allowed to read the other keys.
-      if (why.status !== 403) throw why;
-      Object.assign(this, { pair: undefined, why });
+      if (cause.status !== 403) throw cause;
+      Object.assign(this, { pair: undefined, cause });
       this.forget();
       this.changed();
       return undefined;
@@ -52,21 +52,21 @@ export class Key {
   /** Loads the key's history. */
   async loadHistory(revision, signal) {
     await this.history.read(this.pair, revision, signal, () => {
-      this.unfolded ??= this.history.steps.find(({ isEnd }) => !isEnd)?.revision ?? null;
+      this.unfolded ??= this.history.steps.find(({ isDeletion }) => !isDeletion)?.revision ?? null;
       this.changed();
     });
   }
 
   /** Handles a button. Returns true if data must be fetched again. */
-  do(what, name) {
+  do(action, name) {
     const { pair } = this;
-    if (what === "version") this.unfolded = this.unfolded === Number(name) ? -1 : Number(name);
-    else if (what === "all") this.whole.add(name);
-    else if (what === "older") this.history.wanted += 10;
-    else if (what === "edit") this.write(new Draft({ pair, text: textOf(pair.value) }), "textarea");
-    else if (what === "delete") this.write(new Draft({ pair, isDelete: true }), "[data-do=leave]");
-    else if (what === "leave") this.write(null, "[data-do=edit], [data-do=delete]");
-    return what === "older";
+    if (action === "version") this.unfolded = this.unfolded === Number(name) ? -1 : Number(name);
+    else if (action === "all") this.expanded.add(name);
+    else if (action === "older") this.history.maxItems += 10;
+    else if (action === "edit") this.write(new Draft({ pair, text: textOf(pair.value) }), "textarea");
+    else if (action === "delete") this.write(new Draft({ pair, isDelete: true }), "[data-do=leave]");
+    else if (action === "leave") this.write(null, "[data-do=edit], [data-do=delete]");
+    return action === "older";
   }
 
   write(draft, focus) {
@@ -92,13 +92,13 @@ export class Key {
 
   /** `folder` is the target of the back link. Skips drawing if nothing has changed. */
   draw(element, folder) {
-    const { pair, draft, history, unfolded, whole } = this;
-    const { steps, life, isMore, isCompacted } = history;
+    const { pair, draft, history, unfolded, expanded } = this;
+    const { steps, createRevision, isMore, isCompacted } = history;
     const revisions = steps.map(({ revision }) => revision);
-    const rights = [account.name, mayWrite(this.key)];
-    const past = [life, isMore, isCompacted, unfolded, whole.size, revisions];
+    const access = [account.name, mayWrite(this.key)];
+    const past = [createRevision, isMore, isCompacted, unfolded, expanded.size, revisions];
     const form = draft && [draft.id, draft.problem, draft.isSaving];
-    const state = JSON.stringify([folder, `${pair?.revision ?? pair}`, past, rights, form]);
+    const state = JSON.stringify([folder, `${pair?.revision ?? pair}`, past, access, form]);
     if (this.drawn === state) return;
     this.drawn = state;
     if (this.key) show(element, this.parts(folder));
@@ -112,14 +112,14 @@ export class Key {
   }
 
   parts(folder) {
-    const { pair, draft, history, why } = this;
-    const last = pair ?? history.steps.find(({ isEnd }) => !isEnd);
+    const { pair, draft, history, cause } = this;
+    const last = pair ?? history.steps.find(({ isDeletion }) => !isDeletion);
     let missing = last ? `This key was deleted.${draft ? "" : " Its last value:"}` : "There is no such key.";
-    if (pair === undefined) missing = why ? `${account.name} cannot read this: ${why.message}.` : "loading…";
+    if (pair === undefined) missing = cause ? `${account.name} cannot read this: ${cause.message}.` : "loading…";
     return [
       h("p.back", { "data-key": "back" }, h("a", { href: `#/keys/${toPath(folder)}` }, "‹ keys")),
       h("h2.mono", { "data-key": "name" }, shown(this.key)),
-      pair ? this.facts() : h(pair === null || why ? "p.trouble" : "p.muted", { "data-key": "facts" }, missing),
+      pair ? this.facts() : h(pair === null || cause ? "p.error" : "p.muted", { "data-key": "facts" }, missing),
       draft ? draft.draw() : last && this.value("now", last.value),
       history.steps.length > 0 && history.draw(this.unfolded, (id, value) => this.value(id, value)),
     ];
@@ -148,15 +148,15 @@ export class Key {
 
   /** Draws a formatted value, truncated if it is long. */
   value(id, value) {
-    const isWhole = this.whole.has(id) || value.length <= SHOWN_BYTES;
-    const kept = isWhole ? value : value.slice(0, SHOWN_BYTES);
+    const isExpanded = this.expanded.has(id) || value.length <= SHOWN_BYTES;
+    const kept = isExpanded ? value : value.slice(0, SHOWN_BYTES);
     const { text, kind } = readable(value, kept);
     return h(
       "div.value",
       { "data-key": `value ${id}` },
       h("pre", { tabindex: 0, "aria-label": "Value" }, text || h("i", "empty")),
       kind && h("p.muted", kind),
-      !isWhole && h("button.row.plain", { "data-do": "all", "data-name": id }, `show all ${size(value.length)}`),
+      !isExpanded && h("button.row.plain", { "data-do": "all", "data-name": id }, `show all ${size(value.length)}`),
     );
   }
 }

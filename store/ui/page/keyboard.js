@@ -19,22 +19,22 @@ export const listen = (leave) => {
     if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
     const isTyping = event.target.matches("input, textarea");
     const isArrow = event.key.startsWith("Arrow");
-    const act = {
+    const handler = {
       "/": () => search.focus(),
       "?": () => at("keyboard").showModal(),
       ArrowDown: () => step(1),
       ArrowUp: () => step(-1),
       Escape: leave,
     }[event.key];
-    const place = document.querySelectorAll("header nav a")[Number(event.key) - 1];
-    const isOurs = !isTyping || event.key === "Escape" || (event.target === search && isArrow);
+    const tab = document.querySelectorAll("header nav a")[Number(event.key) - 1];
+    const isShortcut = !isTyping || event.key === "Escape" || (event.target === search && isArrow);
     // Arrow keys scroll a focused value.
-    if (!isOurs || (event.target.matches("pre") && isArrow)) return;
+    if (!isShortcut || (event.target.matches("pre") && isArrow)) return;
     // They scroll the page if there is no row to move to.
-    if (act) {
-      if (act() !== false) event.preventDefault();
-    } else if (place) {
-      place.click();
+    if (handler) {
+      if (handler() !== false) event.preventDefault();
+    } else if (tab) {
+      tab.click();
     }
   });
   at("help").addEventListener("click", () => at("keyboard").showModal());

@@ -17,34 +17,34 @@ const REFRESH_MS = 500;
 export class Keys {
   static hint = "Go to keys that begin with…";
 
-  constructor({ root, place, path, linked, changed }) {
+  constructor({ root, section, path, linked, changed }) {
     Object.assign(this, { changed, open: null, scroll: 0 });
     root.classList.add("with-list");
     this.list = root.appendChild(h("section.list", { "aria-label": "Keys" }));
     this.detail = root.appendChild(h("section.detail", { "aria-label": "Key" }));
-    this.go(place, path);
+    this.go(section, path);
     this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.probe(signal)]), linked);
   }
 
   /** Navigates to a folder (`keys`), a key (`key`) or the form for a new key (`new`). */
-  go(place, path) {
+  go(section, path) {
     const bytes = fromPath(path);
-    if (place === "key") {
+    if (section === "key") {
       // Keep the list while the user steps through its keys.
       if (this.folder === undefined || !bytes.startsWith(this.prefix)) this.enter(above(bytes));
       if (this.open?.key !== bytes) this.open = new Key(bytes, this.changed);
     } else {
       if (this.folder !== bytes) this.enter(bytes);
-      const isNew = place === "new" && account.writable.length > 0;
+      const isNew = section === "new" && account.writable.length > 0;
       this.open = isNew ? new Key("", this.changed, new Draft({ folder: bytes })) : null;
     }
     this.turn();
     this.link?.run();
     // True if the search text still applies to the list.
-    return this.beginning !== null;
+    return this.searchPrefix !== null;
   }
   enter(folder) {
-    Object.assign(this, { folder, beginning: null, entries: null, isMore: false, wanted: ENTRIES });
+    Object.assign(this, { folder, searchPrefix: null, entries: null, isMore: false, maxItems: ENTRIES });
   }
 
   /** Switches between the list and a key, restoring the position in the list. */
@@ -62,14 +62,14 @@ export class Keys {
   /** Filters by key prefix: absolute if it starts with "/", otherwise relative to the folder. */
   search(text) {
     const bytes = text && fromPath(text);
-    const beginning = !bytes || bytes.startsWith("/") ? bytes : this.folder + bytes;
-    if (beginning === (this.beginning ?? "")) return;
-    Object.assign(this, { beginning: beginning || null, wanted: ENTRIES });
+    const searchPrefix = !bytes || bytes.startsWith("/") ? bytes : this.folder + bytes;
+    if (searchPrefix === (this.searchPrefix ?? "")) return;
+    Object.assign(this, { searchPrefix: searchPrefix || null, maxItems: ENTRIES });
     this.link.run();
   }
 
   get prefix() {
-    return this.beginning ?? this.folder;
+    return this.searchPrefix ?? this.folder;
   }
 
   /** Whether a form with unsaved input is open. */
@@ -77,11 +77,11 @@ export class Keys {
     return Boolean(this.open?.draft);
   }
 
-  do(what, name) {
-    if (what === "new") location.hash = `#/new/${toPath(this.folder)}`;
-    else if (what === "leave") this.leave();
-    else if (what === "entries") this.wanted += ENTRIES;
-    else if (!this.open.do(what, name)) return;
+  do(action, name) {
+    if (action === "new") location.hash = `#/new/${toPath(this.folder)}`;
+    else if (action === "leave") this.leave();
+    else if (action === "entries") this.maxItems += ENTRIES;
+    else if (!this.open.do(action, name)) return;
     this.link.run();
   }
 
@@ -100,7 +100,7 @@ export class Keys {
   async follow(signal, link) {
     while (!signal.aborted) {
       const [prefix, open] = [this.prefix, this.open];
-      const [level, revision] = await Promise.all([levelOf(prefix, this.wanted), open?.look()]);
+      const [level, revision] = await Promise.all([levelOf(prefix, this.maxItems), open?.fetchPair()]);
       if (signal.aborted) return;
       // A lower revision means that the store was recreated, so the loaded history is invalid.
       if (level.revision < this.revision) open?.forget();

@@ -8,12 +8,12 @@ import { range, stream } from "./gateway.js";
 const PAGE = 200;
 
 /** Lists the keys and folders directly under `prefix`. Large folders are counted without reading their keys. */
-export const levelOf = async (prefix, wanted) => {
+export const levelOf = async (prefix, maxItems) => {
   const entries = [];
   let revision = 0;
   for (const [begin, end] of readableBelow(prefix)) {
     let from = begin;
-    while (entries.length <= wanted) {
+    while (entries.length <= maxItems) {
       const page = await range(from, end, { limit: PAGE, keys_only: true, ...(revision && { revision }) });
       revision ||= page.revision;
       for (const pair of page.pairs) add(entries, pair, prefix);
@@ -28,7 +28,7 @@ export const levelOf = async (prefix, wanted) => {
       from = behind;
     }
   }
-  return { entries: entries.slice(0, wanted), isMore: entries.length > wanted, revision };
+  return { entries: entries.slice(0, maxItems), isMore: entries.length > maxItems, revision };
 };
 
 const add = (entries, { key, revision }, prefix) => {
@@ -46,5 +46,5 @@ export const nextChange = async (prefix, key, since, signal) => {
   const creates = readableBelow(prefix).map(([from, end]) => ({ key: btoa(from || "\0"), range_end: btoa(end) }));
   if (key) creates.push({ key: btoa(key) });
   const requests = creates.map((create) => ({ create_request: { ...create, start_revision: since } }));
-  for await (const answer of stream("watch", requests, signal)) if (answer.events || answer.canceled) return;
+  for await (const reply of stream("watch", requests, signal)) if (reply.events || reply.canceled) return;
 };

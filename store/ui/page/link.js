@@ -15,7 +15,7 @@ export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 export class Link {
   /**
-   * `work(signal, link)` runs until it fails. `linked({ state, … })` receives the connection state: `live`, `alone`
+   * `work(signal, link)` runs until it fails. `linked({ state, … })` receives the connection state: `live`, `leaderless`
    * (the member has no leader), `lost` or `refused`.
    */
   constructor(work, linked) {
@@ -54,8 +54,8 @@ export class Link {
       if (!error.needsLogin) this.timer = setTimeout(() => this.run(), wait);
       const isRefused = error.needsLogin || error.status === 403;
       // A member without a leader still responds, with an error status.
-      const state = isRefused ? "refused" : error.status && !this.hasLeader ? "alone" : "lost";
-      this.linked({ state, why: error, until: Date.now() + wait });
+      const state = isRefused ? "refused" : error.status && !this.hasLeader ? "leaderless" : "lost";
+      this.linked({ state, cause: error, until: Date.now() + wait });
     }
   }
 
@@ -63,7 +63,7 @@ export class Link {
   live(header, hasLeader = this.hasLeader) {
     this.hasLeader = hasLeader;
     this.pause = BACKOFF_MS_MIN;
-    this.linked({ state: hasLeader ? "live" : "alone", revision: Number(header?.revision ?? 0) });
+    this.linked({ state: hasLeader ? "live" : "leaderless", revision: Number(header?.revision ?? 0) });
   }
 
   /** Polls the member's status alongside the task. Reports a missing leader and throws if there is no response. */

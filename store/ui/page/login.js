@@ -3,7 +3,7 @@
 import { account, begin, loadPermissions, logIn, logOut, session } from "./account.js";
 import { show } from "./dom.js";
 
-const [button, dialog, reason, problem] = ["account", "login", "login-why", "login-problem"].map((id) =>
+const [button, dialog, reason, problem] = ["account", "login", "login-reason", "login-problem"].map((id) =>
   document.getElementById(id),
 );
 
@@ -28,26 +28,26 @@ export const complete = async (changed) => {
   changed(JSON.stringify(account.readable) !== JSON.stringify(before));
 };
 
-/** Handles a missing or invalid token: renews it and calls `again`, or opens the login dialog. */
-export const renew = async (again) => {
+/** Handles a missing or invalid token: renews it and calls `reconnect`, or opens the login dialog. */
+export const renew = async (reconnect) => {
   if (dialog.open) return;
   // Tokens become invalid on expiry and when users or roles change. `muster ui` can log its own user in again.
   if (account.name === session.user && performance.now() - renewed > RENEWED_MS) {
     renewed = performance.now();
     // If this fails, the next request reports the error.
     await begin().catch(() => {});
-    again();
+    reconnect();
     return;
   }
-  const had = account.name;
+  const previousUser = account.name;
   logOut();
   showAccount(true);
-  reason.textContent = had ? `The session of ${had} is no longer valid. Log in again.` : "This store requires a login.";
+  reason.textContent = previousUser ? `The session of ${previousUser} is no longer valid. Log in again.` : "This store requires a login.";
   dialog.showModal();
 };
 
-/** Installs the handlers. Calls `again` after a login and `reset` after a logout. */
-export const listen = (again, reset) => {
+/** Installs the handlers. Calls `reconnect` after a login and `reset` after a logout. */
+export const listen = (reconnect, reset) => {
   dialog.addEventListener("submit", async (event) => {
     event.preventDefault();
     const { name, password } = event.target.elements;
@@ -56,7 +56,7 @@ export const listen = (again, reset) => {
       problem.hidden = true;
       password.value = "";
       dialog.close();
-      again();
+      reconnect();
     } catch (error) {
       problem.hidden = false;
       problem.textContent = error.message;

@@ -28,7 +28,7 @@ export class Mirror {
     /** Store revision when the watch was created. Events up to it are replayed, not live. */
     this.missed = 0;
     /** Whether the listing was truncated at `keysMax`. */
-    this.isCut = false;
+    this.isTruncated = false;
     this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.probe(signal)]), linked);
   }
 
@@ -50,7 +50,7 @@ export class Mirror {
       Object.assign(this, { next: 0, missed: 0 });
       this.replaced?.();
     }
-    Object.assign(this, { pairs, listed: revision, isCut: page.more, cluster: page.cluster });
+    Object.assign(this, { pairs, listed: revision, isTruncated: page.more, cluster: page.cluster });
     this.next ||= Math.max(1, revision + 1 - this.history);
     this.changed();
   }
@@ -76,24 +76,24 @@ export class Mirror {
   }
 
   /** Consumes the stream. Returns the compact revision if the start was compacted, or Infinity for a recreated store. */
-  async watch(answers, link) {
-    for await (const answer of answers) {
-      if (answer.canceled) {
-        const kept = Number(answer.compact_revision ?? 0);
+  async watch(replies, link) {
+    for await (const reply of replies) {
+      if (reply.canceled) {
+        const kept = Number(reply.compact_revision ?? 0);
         if (kept > this.next) return kept;
         throw new RequestError(
-          answer.cancel_reason || "the store ended the watch",
-          /permission denied/.test(answer.cancel_reason) ? 403 : 500,
+          reply.cancel_reason || "the store ended the watch",
+          /permission denied/.test(reply.cancel_reason) ? 403 : 500,
         );
       }
-      if (answer.created) {
-        const revision = Number(answer.header.revision);
+      if (reply.created) {
+        const revision = Number(reply.header.revision);
         // This could also be a lagging member; the next listing decides.
-        if (this.isOther(revision, answer.header.cluster_id)) return Infinity;
+        if (this.isOther(revision, reply.header.cluster_id)) return Infinity;
         this.missed = revision;
       }
-      if (answer.events) this.take(answer);
-      link.live(answer.header);
+      if (reply.events) this.take(reply);
+      link.live(reply.header);
     }
     throw new RequestError("the stream ended");
   }
@@ -101,11 +101,11 @@ export class Mirror {
   take({ events, fragment }) {
     for (const { type, kv, prev_kv: before } of events) {
       const pair = pairOf(kv);
-      const gone = type === "DELETE";
+      const isDeleted = type === "DELETE";
       const old = pair.revision <= this.listed;
-      if (!old && gone) this.pairs.delete(pair.key);
+      if (!old && isDeleted) this.pairs.delete(pair.key);
       else if (!old) this.pairs.set(pair.key, pair);
-      this.onEvent?.({ pair, gone, old }, before && pairOf(before));
+      this.onEvent?.({ pair, isDeleted, old }, before && pairOf(before));
     }
     // A fragment may end within a revision, so a resumed watch must repeat that revision.
     const last = Number(events.at(-1).kv.mod_revision);

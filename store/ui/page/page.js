@@ -16,7 +16,7 @@ const VIEWS = { services: Services, service: Services, routes: Routes, agents: A
 // 10 s between redraws is enough: ages are shown in seconds only for the first two minutes.
 const AGES_MS = 10_000;
 // 30 s between permission refreshes, so that a new grant appears without a reload.
-const RIGHTS_MS = 30_000;
+const PERMISSIONS_MS = 30_000;
 
 const search = document.getElementById("search");
 const main = document.getElementById("main");
@@ -46,7 +46,7 @@ let isLanding = false;
 
 /** Redirects a user who may not read services to their first readable range. */
 const land = () => {
-  if (!isLanding || link.state === "asking") return;
+  if (!isLanding || link.state === "connecting") return;
   const isRefused = link.state === "refused";
   if (isRefused && account.readable.length === 0) return;
   isLanding = false;
@@ -54,40 +54,40 @@ const land = () => {
 };
 
 const open = () => {
-  const [, place, path = ""] = /^#\/(\w+)\/?(.*)$/s.exec(location.hash) ?? [];
-  const View = Object.hasOwn(VIEWS, place) && VIEWS[place];
+  const [, section, path = ""] = /^#\/(\w+)\/?(.*)$/s.exec(location.hash) ?? [];
+  const View = Object.hasOwn(VIEWS, section) && VIEWS[section];
   if (!View) {
     isLanding = true;
     location.replace("#/services");
     return;
   }
   for (const link of document.querySelectorAll("header nav a")) {
-    const isHere = VIEWS[/\w+/.exec(link.hash)[0]] === View;
-    if (isHere) link.setAttribute("aria-current", "page");
+    const isCurrent = VIEWS[/\w+/.exec(link.hash)[0]] === View;
+    if (isCurrent) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
   const before = address;
   address = location.hash;
   if (view instanceof View && view.go) {
-    if (!view.go(place, path)) search.value = "";
+    if (!view.go(section, path)) search.value = "";
     changed();
     return;
   }
   if (view) leave(before);
   search.parentElement.hidden = !View.hint;
   search.placeholder = View.hint ?? "";
-  document.title = `${View === Keys ? "keys" : place} · muster`;
-  linked({ state: "asking" });
+  document.title = `${View === Keys ? "keys" : section} · muster`;
+  linked({ state: "connecting" });
   const known = left.get(View);
   left.delete(View);
   if (known?.address === address) {
-    comeBack(known);
+    restoreView(known);
     return;
   }
   search.value = "";
-  const root = h("div", { class: View === Keys ? "keys" : place });
+  const root = h("div", { class: View === Keys ? "keys" : section });
   main.replaceChildren(root);
-  view = new View({ root, place, path, linked, changed });
+  view = new View({ root, section, path, linked, changed });
 };
 
 const leave = (address) => {
@@ -96,7 +96,7 @@ const leave = (address) => {
   left.set(view.constructor, { view, address, root, focus, scroll, query });
 };
 
-const comeBack = ({ view: known, root, focus, scroll, query }) => {
+const restoreView = ({ view: known, root, focus, scroll, query }) => {
   view = known;
   search.value = query;
   main.replaceChildren(root);
@@ -113,13 +113,13 @@ let countdown;
 
 const linked = (now) => {
   const wasRefused = link.state === "refused";
-  link = { ...link, why: undefined, ...now };
+  link = { ...link, cause: undefined, ...now };
   clearInterval(countdown);
   if (link.state === "lost") countdown = setInterval(() => showConnection(link), 1_000);
   showConnection(link);
-  if (link.why?.needsLogin) login.renew(again);
+  if (link.cause?.needsLogin) login.renew(reconnect);
   land();
-  if (link.state === "lost" || link.why?.needsLogin) return;
+  if (link.state === "lost" || link.cause?.needsLogin) return;
   // Refresh the permissions during and after a denial. A failed fetch is retried on the next call.
   if (wasRefused || link.state === "refused") account.isKnown = false;
   login.complete(onPermissions);
@@ -134,7 +134,7 @@ const onPermissions = (isOther) => {
 };
 
 /** After a login: the same user keeps the view and any unsaved edit; a different user gets a fresh page. */
-const again = () => {
+const reconnect = () => {
   if (account.name !== viewer) {
     reset();
     return;
@@ -174,7 +174,7 @@ main.addEventListener("submit", (event) => {
 });
 
 /** Handles Escape: clears or leaves the search field, or lets the view go back. */
-const stepOut = () => {
+const goUp = () => {
   const isSearching = document.activeElement === search;
   if (search.value && (isSearching || !view.isWriting)) {
     search.value = "";
@@ -194,10 +194,10 @@ if (location.search) history.replaceState(null, "", location.pathname + location
 history.scrollRestoration = "manual";
 
 setInterval(changed, AGES_MS);
-setInterval(() => (account.isKnown = false), RIGHTS_MS);
+setInterval(() => (account.isKnown = false), PERMISSIONS_MS);
 addEventListener("hashchange", open);
 document.addEventListener("visibilitychange", () => view?.link.run());
-keyboard.listen(stepOut);
-login.listen(again, reset);
+keyboard.listen(goUp);
+login.listen(reconnect, reset);
 await begin();
 reset();

@@ -22,9 +22,9 @@ const ROWS_MAX = 400;
 export class Services {
   static hint = "Search services, hosts, containers…";
 
-  constructor({ root, place, path, linked, changed }) {
-    this.prefix = folderOf(place, path) || "/services/";
-    this.whole = new Set();
+  constructor({ root, section, path, linked, changed }) {
+    this.prefix = folderOf(section, path) || "/services/";
+    this.expanded = new Set();
     /** The only state that is shown; null for all. */
     this.only = null;
     this.opened = new Date();
@@ -43,13 +43,13 @@ export class Services {
       replaced: () => (this.journal = new Journal(this.prefix)),
     });
     this.link = this.mirror.link;
-    this.go(place, path);
+    this.go(section, path);
   }
 
   /** Navigates to one service (`service`), or back to the previous position in the list (`services`). */
-  go(place, path) {
-    if (place === "service" && !this.name) this.scroll = scrollY;
-    this.name = place === "service" ? nameOf(path) : null;
+  go(section, path) {
+    if (section === "service" && !this.name) this.scroll = scrollY;
+    this.name = section === "service" ? nameOf(path) : null;
     this.table.hidden = Boolean(this.name);
     this.detail.hidden = !this.name;
     scrollTo(0, this.name ? 0 : (this.scroll ?? 0));
@@ -61,9 +61,9 @@ export class Services {
   }
 
   /** Toggles the state filter, or expands or collapses a service. */
-  do(what, name) {
-    if (what === "only") this.only = this.only === name ? null : name;
-    else if (what === "whole" && !this.whole.delete(name)) this.whole.add(name);
+  do(action, name) {
+    if (action === "only") this.only = this.only === name ? null : name;
+    else if (action === "whole" && !this.expanded.delete(name)) this.expanded.add(name);
   }
 
   /** Estimates an event's time: now for a live event, an upper bound (`isLatest`) for a replayed one. */
@@ -79,7 +79,7 @@ export class Services {
       const own = all.filter(({ service }) => service === this.name);
       show(this.detail, draw(this.name, own, routesOf(all), query));
     } else {
-      show(this.table, this.summary(all), all.length ? this.rows(all, query) : this.nothing());
+      show(this.table, this.summary(all), all.length ? this.rows(all, query) : this.emptyState());
     }
     show(this.aside, h("h2", "Changes"), this.journal.draw(query, this.name));
   }
@@ -100,12 +100,12 @@ export class Services {
           state(word, `${number(count)} ${word}`),
         ),
       ),
-      this.mirror.isCut &&
+      this.mirror.isTruncated &&
         h("span.warn", `showing the first ${number(this.mirror.pairs.size)} keys below ${shown(this.prefix)}`),
     );
   }
 
-  nothing() {
+  emptyState() {
     return h(
       "div.empty",
       h("p", `No services below ${shown(this.prefix)}`),
@@ -133,7 +133,7 @@ export class Services {
     const bodies = [];
     for (const [name, instances] of sorted) {
       if (left <= 0) break;
-      const shownNow = instances.slice(0, this.whole.has(name) ? left : Math.min(left, SHOWN_AT_FIRST));
+      const shownNow = instances.slice(0, this.expanded.has(name) ? left : Math.min(left, SHOWN_AT_FIRST));
       left -= shownNow.length;
       bodies.push(this.service(name, instances, shownNow));
     }
@@ -146,7 +146,7 @@ export class Services {
 
   service(name, instances, shownNow) {
     const up = instances.filter((instance) => instance.state === "up").length;
-    const isWhole = this.whole.has(name);
+    const isExpanded = this.expanded.has(name);
     const more = instances.length - shownNow.length;
     return h(
       "tbody",
@@ -175,7 +175,7 @@ export class Services {
           h("td.age", instanceAge(instance)),
         ),
       ),
-      (more > 0 || (isWhole && instances.length > SHOWN_AT_FIRST)) &&
+      (more > 0 || (isExpanded && instances.length > SHOWN_AT_FIRST)) &&
         h(
           "tr.more",
           { "data-key": "\0more" },
@@ -193,8 +193,8 @@ export class Services {
 const nameIn = ({ record, id }) => record?.container?.name || id;
 
 /** Extracts the prefix from the URL: empty for `#/service/web`, `/other/` for `#/service//other//web`. */
-const folderOf = (place, path) => {
+const folderOf = (section, path) => {
   const bytes = fromPath(path);
-  return place === "service" ? bytes.slice(0, bytes.lastIndexOf("//") + 1) : bytes;
+  return section === "service" ? bytes.slice(0, bytes.lastIndexOf("//") + 1) : bytes;
 };
 const nameOf = (path) => shown(fromPath(path).slice(folderOf("service", path) ? folderOf("service", path).length + 1 : 0));

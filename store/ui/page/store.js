@@ -56,7 +56,7 @@ export class Store {
         ),
         quotaFigure(overview),
         figure("Alarms", alarms.length === 0 ? "none" : h("span.state.bad", alarms.join(", "))),
-        figure("Leases", leases.count === null ? "–" : number(leases.count), leases.why),
+        figure("Leases", leases.count === null ? "–" : number(leases.count), leases.cause),
       ),
       h("h2", "Members"),
       h(
@@ -88,7 +88,7 @@ const quotaFigure = ({ size: used, quota }) => {
 };
 
 const row = (member, { leader, applied }) => {
-  const { id, name, urls, isLearner, status, why } = member;
+  const { id, name, urls, isLearner, status, cause } = member;
   const role = id === leader ? "leader" : isLearner ? "learner" : "follower";
   const behind = status ? applied - status.applied : 0;
   return h(
@@ -97,13 +97,13 @@ const row = (member, { leader, applied }) => {
     h("th", { scope: "row", title: BigInt(id).toString(16) }, name || "never started"),
     h(
       "td.status",
-      h(`span.state.${why ? "bad" : id === leader ? "good" : "plain"}`, { title: why?.message }, why ? "away" : role),
+      h(`span.state.${cause ? "bad" : id === leader ? "good" : "plain"}`, { title: cause?.message }, cause ? "away" : role),
     ),
     h("td.version", status?.version),
     h("td.size", status && size(status.size)),
     h("td.applied", status && number(status.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
     // Link to the web page of members that cannot be queried from here.
-    h("td.address", status || why ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
+    h("td.address", status || cause ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
   );
 };
 
@@ -131,20 +131,20 @@ const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAske
     leasesAsked,
     keptAsked,
   ]);
-  const members = await everyStatus(list);
-  const answers = members.map(({ status }) => status).filter(Boolean);
-  if (answers.length === 0) throw members[0].why;
-  const newest = answers.reduce((a, b) => (b.term > a.term || (b.term === a.term && b.revision > a.revision) ? b : a));
-  const most = (what) => Math.max(...answers.map((status) => status[what]));
+  const members = await fetchStatuses(list);
+  const replies = members.map(({ status }) => status).filter(Boolean);
+  if (replies.length === 0) throw members[0].cause;
+  const newest = replies.reduce((a, b) => (b.term > a.term || (b.term === a.term && b.revision > a.revision) ? b : a));
+  const maxOf = (field) => Math.max(...replies.map((status) => status[field]));
   const name = (id) => list.find(({ ID }) => ID === id)?.name ?? id;
   return {
     members: members.sort((a, b) => (a.name < b.name ? -1 : 1)),
     leader: newest.leader,
     term: newest.term,
     revision: newest.revision,
-    applied: most("applied"),
-    size: most("size"),
-    quota: most("quota"),
+    applied: maxOf("applied"),
+    size: maxOf("size"),
+    quota: maxOf("quota"),
     alarms: (alarms.alarms ?? []).map(({ alarm, memberID }) => `${alarm} on ${name(memberID)}`),
     leases,
     kept,
@@ -152,7 +152,7 @@ const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAske
 };
 
 // A member reports only its own status. `muster ui` can query every member; a store's own page only that member.
-const everyStatus = async (list) => {
+const fetchStatuses = async (list) => {
   const own = session.members ? null : statusOf(await call("maintenance/status"));
   return Promise.all(
     list.map(async ({ ID: id, name = "", clientURLs: urls = [], isLearner = false }) => {
@@ -160,8 +160,8 @@ const everyStatus = async (list) => {
       if (own) return own.id === id ? { ...member, status: own } : member;
       try {
         return { ...member, status: statusOf(await call("maintenance/status", {}, { "muster-member": id })) };
-      } catch (why) {
-        return { ...member, why };
+      } catch (cause) {
+        return { ...member, cause };
       }
     }),
   );
@@ -181,11 +181,11 @@ const statusOf = ({ header, version, leader, dbSize, dbSizeQuota, raftAppliedInd
 const leasesNow = async () => {
   try {
     const { leases = [] } = await call("lease/leases", {});
-    const asked = leases
+    const pending = leases
       .slice(0, LEASES_SHOWN)
       .map(({ ID }) => call("lease/timetolive", { ID, keys: true }).catch(() => ({})));
-    const answers = (await Promise.all(asked)).filter(({ TTL }) => Number(TTL ?? -1) >= 0);
-    const shown = answers.map(({ ID, TTL, grantedTTL, keys = [] }) => ({
+    const replies = (await Promise.all(pending)).filter(({ TTL }) => Number(TTL ?? -1) >= 0);
+    const shown = replies.map(({ ID, TTL, grantedTTL, keys = [] }) => ({
       id: ID,
       left: Number(TTL),
       granted: Number(grantedTTL),
@@ -193,7 +193,7 @@ const leasesNow = async () => {
     }));
     return { count: leases.length, shown };
   } catch (error) {
-    return { count: null, shown: [], why: error.message };
+    return { count: null, shown: [], cause: error.message };
   }
 };
 
@@ -208,8 +208,8 @@ const compactRevision = async () => {
     if (!error.message.includes("compacted")) throw error;
   }
   const create = { key: btoa(PROBE_KEY), start_revision: 1 };
-  for await (const answer of stream("watch", [{ create_request: create }], AbortSignal.timeout(TIMEOUT_MS))) {
-    if (answer.canceled) return Number(answer.compact_revision);
+  for await (const reply of stream("watch", [{ create_request: create }], AbortSignal.timeout(TIMEOUT_MS))) {
+    if (reply.canceled) return Number(reply.compact_revision);
   }
   return null;
 };
