@@ -12,7 +12,7 @@ use store_machine::revision::{Index, LeaseId, Revision};
 use store_machine::{Limits, Machine};
 use store_member::input::Read;
 use store_member::peer::admission::{AdmissionMessage, AdmissionState, Promise};
-use store_member::peer::{LeaseQuery, Forward, Incarnation, PeerMessage, SnapshotAck};
+use store_member::peer::{Forward, Incarnation, LeaseQuery, PeerMessage, SnapshotAck};
 
 /// The names of the targets, as of the modules and of the folders in `fuzz/corpus/`.
 pub const TARGETS: [&str; 10] = [
@@ -116,7 +116,8 @@ fn requests() -> Vec<Vec<u8>> {
         let number = crate::request::PATHS
             .iter()
             .position(|known| *known == path)?;
-        let decoded = store_server::clients::decoding::from_json(path, json.as_bytes(), 128).ok()?;
+        let decoded =
+            store_server::clients::decoding::from_json(path, json.as_bytes(), 128).ok()?;
         Some([vec![u8::try_from(number).ok()?], decoded.protobuf].concat())
     });
     decoded.collect()

@@ -60,7 +60,9 @@ impl Outside for Machine {
 
 /// Resolves SRV records with the system's name servers.
 async fn look_up(record: &str) -> Vec<SrvRecord> {
-    let found = srv::find_by_name(record, false, None).await.unwrap_or_default();
+    let found = srv::find_by_name(record, false, None)
+        .await
+        .unwrap_or_default();
     let service = |one: SrvEndpoint| SrvRecord {
         // Go returns fully qualified names, with a trailing dot.
         target: format!("{}.", one.host),

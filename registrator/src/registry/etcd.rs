@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Overrides};
 use store_client::connect::Connector;
 use store_client::failure::{self, Class};
-use store_client::lease::{KeepAliveEnd, Lease, LeaseError, LeaseId, Acquired};
+use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 

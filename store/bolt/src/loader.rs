@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, PageHeader, Meta, flag};
+use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Meta, PageHeader, flag};
 
 /// The page size on nearly all of etcd's platforms. etcd reads files with any page size.
 const PAGE_BYTES: usize = 4096;

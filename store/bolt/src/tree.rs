@@ -7,7 +7,7 @@
 use std::io;
 
 use crate::page::{
-    BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, PageHeader, META_BYTES, Meta, MetaError, flag, u32_at,
+    BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, META_BYTES, Meta, MetaError, PageHeader, flag, u32_at,
     u64_at,
 };
 use crate::source::Source;

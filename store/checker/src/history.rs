@@ -8,8 +8,8 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::request::{RangeRequest, TxnRequest};
 use store_machine::revision::LeaseId;
-use store_member::response::Consistency;
 use store_member::input::{Input, Read, Token};
+use store_member::response::Consistency;
 
 /// Microseconds of the clock that all clients share.
 pub type Time = u64;

@@ -61,7 +61,9 @@ impl WriteSchedule {
         match &self.written {
             None => Some(self.started_at + FIRST_DELAY),
             Some((_, written)) if written.value == status.value => None,
-            Some((at, written)) if written.stable_part != status.stable_part => Some(*at + CHANGE_INTERVAL),
+            Some((at, written)) if written.stable_part != status.stable_part => {
+                Some(*at + CHANGE_INTERVAL)
+            }
             Some((at, _)) => Some(*at + PROGRESS_INTERVAL),
         }
     }
@@ -159,7 +161,11 @@ enum SessionEnd {
     Finished,
 }
 
-async fn keep_announced(options: Options, mut pacer: Pacer<StatusValue>, mut stopped: oneshot::Receiver<()>) {
+async fn keep_announced(
+    options: Options,
+    mut pacer: Pacer<StatusValue>,
+    mut stopped: oneshot::Receiver<()>,
+) {
     let lease = lease_id(&options.key, TTL_SECONDS);
     let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, options.seed);
     let mut connector = Connector::new(options.connect);

@@ -63,7 +63,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Lease {
     /// Adopts lease `id` with its keys, or grants it. Each request times out after 5 s.
-    pub async fn acquire(client: &Client, id: LeaseId, ttl_seconds: i64) -> Result<Acquired, LeaseError> {
+    pub async fn acquire(
+        client: &Client,
+        id: LeaseId,
+        ttl_seconds: i64,
+    ) -> Result<Acquired, LeaseError> {
         const LOOKUP: &str = "look up lease";
         let mut leases = client.lease_client();
         let options = LeaseTimeToLiveOptions::new().with_keys();
@@ -114,7 +118,11 @@ impl Lease {
     /// `on_renewal` with the remaining TTL after each response.
     ///
     /// Safe to cancel at any time: the lease then lives on for at most its TTL.
-    pub async fn keep_alive(self, client: &Client, mut on_renewal: impl FnMut(Duration)) -> KeepAliveEnd {
+    pub async fn keep_alive(
+        self,
+        client: &Client,
+        mut on_renewal: impl FnMut(Duration),
+    ) -> KeepAliveEnd {
         let period = self.ttl / 3;
         let mut leases = client.lease_client();
         let opened = tokio::time::timeout(CALL_TIMEOUT.min(self.ttl), leases.keep_alive(self.id));
@@ -150,7 +158,9 @@ impl Lease {
                         u64::try_from(response.ttl()).unwrap_or(0),
                     ));
                 }
-                Ok(Ok(None)) => return KeepAliveEnd::Broken("the store closed the keep-alive".to_owned()),
+                Ok(Ok(None)) => {
+                    return KeepAliveEnd::Broken("the store closed the keep-alive".to_owned());
+                }
                 Ok(Err(error)) => return KeepAliveEnd::Broken(failure::describe(&error)),
                 Err(_) => return KeepAliveEnd::Broken("lease keep-alive timed out".to_owned()),
             }

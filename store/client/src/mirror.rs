@@ -12,16 +12,16 @@ mod effect;
 mod feed;
 mod input;
 mod machine;
+mod permissions;
 mod ranges;
 mod reason;
-mod permissions;
 mod snapshot;
 
 pub use effect::{Cause, Change, ChangeKind, Effect, Event};
 pub use feed::{Feed, FeedOptions, FeedStatus, Update};
 pub use input::{Header, Input, KeyEvent};
 pub use machine::{Mirror, Stats};
+pub use permissions::may_read;
 pub use ranges::KeyRange;
 pub use reason::Reason;
-pub use permissions::may_read;
 pub use snapshot::{KeyState, Snapshot};

@@ -158,9 +158,11 @@ impl FailureKind {
     #[must_use]
     pub fn may_repeat(self, effect: Effect) -> bool {
         match self {
-            Self::NotExecuted | Self::Busy | Self::Learner | Self::AuthOutdated | Self::Unauthenticated => {
-                true
-            }
+            Self::NotExecuted
+            | Self::Busy
+            | Self::Learner
+            | Self::AuthOutdated
+            | Self::Unauthenticated => true,
             Self::Unknown => effect == Effect::Repeatable,
             Self::Broken
             | Self::Damaged

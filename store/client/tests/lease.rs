@@ -131,7 +131,10 @@ async fn a_holder_beats_and_learns_of_the_loss() {
     }
     lease.revoke(&client).await.unwrap();
     assert!(matches!(held.await.unwrap(), KeepAliveEnd::Lost));
-    assert!(matches!(lease.keep_alive(&client, |_| {}).await, KeepAliveEnd::Lost));
+    assert!(matches!(
+        lease.keep_alive(&client, |_| {}).await,
+        KeepAliveEnd::Lost
+    ));
     let options = etcd_client::PutOptions::new().with_lease(77);
     let error = client
         .kv_client()

@@ -231,8 +231,11 @@ impl Connection {
             if !should_retry {
                 return final_failure(meaning, effect, failure.reason, response);
             }
-            if matches!(meaning, FailureKind::Unauthenticated | FailureKind::AuthOutdated)
-                && let Some(login) = login.filter(|login| login.may_renew() && login.is_current(&sent_token))
+            if matches!(
+                meaning,
+                FailureKind::Unauthenticated | FailureKind::AuthOutdated
+            ) && let Some(login) =
+                login.filter(|login| login.may_renew() && login.is_current(&sent_token))
                 && let Err(failure) = login.renew(&self).await
             {
                 // The user may have been deleted since.

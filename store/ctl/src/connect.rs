@@ -31,7 +31,10 @@ pub(crate) async fn connect(globals: &Globals) -> Result<Connection, Failure> {
 }
 
 /// Like [`connect`], for the given endpoints.
-pub(crate) async fn to_endpoints(endpoints: &[String], globals: &Globals) -> Result<Connection, Failure> {
+pub(crate) async fn to_endpoints(
+    endpoints: &[String],
+    globals: &Globals,
+) -> Result<Connection, Failure> {
     Connection::open(endpoints, globals).await
 }
 
@@ -60,7 +63,8 @@ pub(crate) struct Target {
 impl Target {
     /// Parses `host:port` or an http, https, unix or unixs URL. Without a scheme the flags decide whether to use TLS.
     pub(crate) fn parse(name: &str, globals: &Globals) -> Result<Self, Failure> {
-        let invalid = |reason: String| Failure::bad_arguments(format!("endpoint {name:?}: {reason}"));
+        let invalid =
+            |reason: String| Failure::bad_arguments(format!("endpoint {name:?}: {reason}"));
         let dial::Target {
             secure,
             destination,
@@ -119,7 +123,8 @@ impl Target {
         let (report, mut first_read) = oneshot::channel();
         let mut report = self.secure.then_some(report);
         let connector = tower::service_fn(move |_| {
-            let (destination, config, report) = (destination.clone(), config.clone(), report.take());
+            let (destination, config, report) =
+                (destination.clone(), config.clone(), report.take());
             async move {
                 let stream = dial::open_timeout(&destination, config, dial_timeout).await?;
                 Ok::<_, io::Error>(TokioIo::new(FirstRead { stream, report }))

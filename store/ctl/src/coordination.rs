@@ -4,11 +4,11 @@
 //! never contacts a store.
 
 pub(crate) mod barrier;
-pub(crate) mod strategy;
 pub(crate) mod condition;
 pub(crate) mod membership;
 pub(crate) mod name;
+pub(crate) mod position;
 pub(crate) mod progress;
 pub(crate) mod queue;
+pub(crate) mod strategy;
 pub(crate) mod table;
-pub(crate) mod position;

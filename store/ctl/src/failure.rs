@@ -175,7 +175,8 @@ impl From<Status> for Failure {
         match Outcome::from_status(&status) {
             Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
             Some(Outcome::Unknown(reason)) => {
-                let unknown_outcome = "the request may or may not have been applied: check before retrying";
+                let unknown_outcome =
+                    "the request may or may not have been applied: check before retrying";
                 return failure.hint(match reason == status.message() {
                     true => unknown_outcome.to_owned(),
                     false => format!("{reason}: {unknown_outcome}"),

@@ -129,7 +129,9 @@ impl Printer {
                 .ok_or_else(|| unsupported("fields"))?
                 .into_bytes(),
             Format::Json => json::render(response, self.hex).into_bytes(),
-            Format::Protobuf => protobuf::render(response).ok_or_else(|| unsupported("protobuf"))?,
+            Format::Protobuf => {
+                protobuf::render(response).ok_or_else(|| unsupported("protobuf"))?
+            }
             Format::Table => table::render(response)
                 .ok_or_else(|| unsupported("table"))?
                 .into_bytes(),

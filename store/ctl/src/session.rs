@@ -41,7 +41,13 @@ impl Session {
         let lease = granting.await?;
         let ttl = Duration::from_secs(lease.ttl.unsigned_abs());
         Ok(Self {
-            keep_alive_task: tokio::spawn(keep_alive(link.clone(), lease.id, sent_at, ttl, grace.min(ttl / 2))),
+            keep_alive_task: tokio::spawn(keep_alive(
+                link.clone(),
+                lease.id,
+                sent_at,
+                ttl,
+                grace.min(ttl / 2),
+            )),
             link: link.clone(),
             lease: lease.id,
         })

@@ -82,7 +82,11 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
     // Report a wrong endpoint or password now instead of in the browser.
     connect(&globals).await?;
     let gate = Gate::new(address.port());
-    println!("http://{address}{}?key={}", store_ui::PATH_PREFIX, gate.key());
+    println!(
+        "http://{address}{}?key={}",
+        store_ui::PATH_PREFIX,
+        gate.key()
+    );
     eprintln!("Open this address in a browser. Press Ctrl-C to stop.");
     let page = Arc::new((gate, Members::new(globals)));
     loop {

@@ -109,7 +109,8 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
             .filter(|member| member.status.is_ok())
             .map(|member| evaluate_member(member, to)),
     );
-    let versions: std::collections::BTreeSet<Version> = all.iter().filter_map(member_version).collect();
+    let versions: std::collections::BTreeSet<Version> =
+        all.iter().filter_map(member_version).collect();
     if versions.len() > 1 {
         let list: Vec<String> = versions.iter().map(Version::to_string).collect();
         found.push(match versions.contains(&to) {

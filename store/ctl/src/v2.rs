@@ -238,7 +238,10 @@ impl Flags {
         match &self.username {
             None => Ok(None),
             Some(user) if user.contains(':') => Ok(Some(user.clone())),
-            Some(user) => Ok(Some(format!("{user}:{}", prompt::read_hidden("Password: ")?))),
+            Some(user) => Ok(Some(format!(
+                "{user}:{}",
+                prompt::read_hidden("Password: ")?
+            ))),
         }
     }
 }

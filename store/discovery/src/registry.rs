@@ -175,14 +175,18 @@ impl Registry {
                 ..PutRequest::default()
             };
             let mut client = KvClient::new(calls.channel.clone());
-            self.with_timeout(client.put(calls.request(request)?)).await?;
+            self.with_timeout(client.put(calls.request(request)?))
+                .await?;
         }
         loop {
             let (found, revision) = self.members(&calls).await?;
             check_admission(&found, size, registration, &self.token)?;
             if found.len() >= size {
-                let entries: Vec<String> =
-                    found.into_iter().take(size).map(|registered| registered.entry).collect();
+                let entries: Vec<String> = found
+                    .into_iter()
+                    .take(size)
+                    .map(|registered| registered.entry)
+                    .collect();
                 return Ok(entries.join(","));
             }
             report(&format!(
@@ -267,7 +271,8 @@ impl Registry {
             ..RangeRequest::default()
         };
         let mut client = KvClient::new(calls.channel.clone());
-        self.with_timeout(client.range(calls.request(request)?)).await
+        self.with_timeout(client.range(calls.request(request)?))
+            .await
     }
 
     async fn with_timeout<T>(
@@ -301,7 +306,9 @@ impl Registry {
                     }
                     return Ok(calls);
                 }
-                Err(error) => last_error = format!("{url} cannot be reached: {}", root_cause(&error)),
+                Err(error) => {
+                    last_error = format!("{url} cannot be reached: {}", root_cause(&error));
+                }
             }
         }
         Err(AttemptError::Transient(last_error))
@@ -399,7 +406,8 @@ mod tests {
             registration(2, "b"),
             registration(3, "c"),
         ];
-        let judge = |size, registration: &Registration| check_admission(&three, size, registration, "t");
+        let judge =
+            |size, registration: &Registration| check_admission(&three, size, registration, "t");
         assert_eq!(judge(3, &three[2]).unwrap(), RegistrationState::Member);
         assert_eq!(
             judge(4, &registration(4, "d")).unwrap(),

@@ -154,7 +154,10 @@ impl Service {
             let (found, index) = self.members().await?;
             check_admission(&found, size, registration, &self.url)?;
             if found.len() >= size {
-                let entries = found.into_iter().take(size).map(|registered| registered.entry);
+                let entries = found
+                    .into_iter()
+                    .take(size)
+                    .map(|registered| registered.entry);
                 return Ok(entries.collect::<Vec<_>>().join(","));
             }
             report(&format!(
@@ -211,7 +214,13 @@ impl Service {
         });
         let mut found: Vec<_> = found.collect();
         found.sort_unstable_by_key(|(created, registered)| (*created, registered.id));
-        Ok((found.into_iter().map(|(_, registered)| registered).collect(), index))
+        Ok((
+            found
+                .into_iter()
+                .map(|(_, registered)| registered)
+                .collect(),
+            index,
+        ))
     }
 
     /// Registers the member. An existing key is accepted: it is either from an attempt whose response was lost, or a

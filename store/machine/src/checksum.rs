@@ -1,4 +1,4 @@
-//! The trail: a running checksum over all key events, updated at each revision.
+//! A running checksum over all key events, updated at each revision.
 //!
 //! Members that applied the same changes have the same digest, and diverged digests stay different. The digests of all
 //! recent revisions and a sample of older ones are kept to locate the first difference. The cost is one pass over each
@@ -274,7 +274,7 @@ pub(crate) const fn mix(number: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Builds a trail of dummy digests that diverge at `differs_from`.
+    /// Builds a running checksum of dummy digests that diverge at `differs_from`.
     fn trail(revisions: i64, differs_from: i64) -> RunningChecksum {
         let mut trail = RunningChecksum::new(Revision::FIRST);
         for revision in 2..=revisions {
@@ -311,7 +311,7 @@ mod tests {
         }
         let same = trail(60, 1_000).marks();
         assert_eq!(first_difference(Revision::FIRST, &same, &same), None);
-        // The other trail ends earlier.
+        // The other checksum ends earlier.
         let behind = trail(55, 54).marks();
         let span = first_difference(Revision::FIRST, &same, &behind);
         assert_eq!(span.and_then(RevisionRange::exact), Some(Revision(54)));

@@ -80,7 +80,9 @@ fn estimate_op(keyspace: &Keyspace, op: &TxnOp, counter: &mut SizeCounter) {
         TxnOp::Put(_) | TxnOp::Delete(_) => {}
         TxnOp::Txn(nested) => {
             let left = counter.limit.saturating_sub(counter.bytes);
-            counter.bytes = counter.bytes.saturating_add(estimate(keyspace, nested, left));
+            counter.bytes = counter
+                .bytes
+                .saturating_add(estimate(keyspace, nested, left));
         }
     }
 }

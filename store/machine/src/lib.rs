@@ -9,6 +9,7 @@ pub mod auth;
 pub mod checksum;
 pub mod command;
 pub mod error;
+pub mod estimate;
 mod keymap;
 mod lease;
 mod members;
@@ -22,7 +23,6 @@ pub mod snapshot;
 mod tests;
 mod txn;
 mod varint;
-pub mod estimate;
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ use bytes::Bytes;
 
 use crate::alarm::{Alarm, AlarmKind, Alarms};
 use crate::auth::Auth;
-use crate::checksum::{Checksum, RunningChecksum, ChecksumMark, ChecksumPoint};
+use crate::checksum::{Checksum, ChecksumMark, ChecksumPoint, RunningChecksum};
 use crate::command::MemberChange;
 use crate::error::Refusal;
 pub use crate::lease::LeaseRecord;
@@ -208,7 +208,9 @@ impl Machine {
     /// Whether a CORRUPT alarm names `member`, which must then not serve clients.
     #[must_use]
     pub fn is_corrupt(&self, member: u64) -> bool {
-        self.alarms.members_with(AlarmKind::Corrupt).any(|id| id == member)
+        self.alarms
+            .members_with(AlarmKind::Corrupt)
+            .any(|id| id == member)
     }
 
     /// The members by id.

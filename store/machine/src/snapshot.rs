@@ -7,7 +7,7 @@
 //! "muster-s" | version | frame … | end
 //! frame: kind | length (4 bytes, little-endian) | content
 //!   1  state     once, first: numbers, leases, alarms, members (snapshot/state.rs)
-//!   4  trail     once, second: the running checksum (checksum.rs); version 1 has none
+//!   4  checksum  once, second: the running checksum (checksum.rs); version 1 has none
 //!   2  records   packed records (mvcc/record.rs) in the order they were written
 //!   3  end       once, last: CRC-32C of everything before this frame, little-endian
 //! ```
@@ -84,7 +84,10 @@ impl Machine {
         let mut preamble = Vec::with_capacity(PREAMBLE_BYTES + frames);
         preamble.extend_from_slice(MAGIC);
         preamble.push(VERSION);
-        for (kind, content) in [(kind::STATE, &state), (kind::RUNNING_CHECKSUM, &running_checksum)] {
+        for (kind, content) in [
+            (kind::STATE, &state),
+            (kind::RUNNING_CHECKSUM, &running_checksum),
+        ] {
             preamble.extend_from_slice(&frame_head(kind, content.len()));
             preamble.extend_from_slice(content);
         }

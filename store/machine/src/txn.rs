@@ -23,7 +23,10 @@ pub(crate) struct ChosenBranch<'a> {
 
 /// Evaluates every compare on the path, before anything is written.
 pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> ChosenBranch<'a> {
-    let succeeded = txn.compare.iter().all(|compare| evaluate(compare, keyspace));
+    let succeeded = txn
+        .compare
+        .iter()
+        .all(|compare| evaluate(compare, keyspace));
     let ops = if succeeded {
         &txn.success
     } else {
@@ -59,7 +62,11 @@ fn evaluate(compare: &Compare, keyspace: &Keyspace) -> bool {
             ControlFlow::Break(())
         }
     });
-    if found { all } else { evaluate_key(compare, None) }
+    if found {
+        all
+    } else {
+        evaluate_key(compare, None)
+    }
 }
 
 /// For a missing key, every value compare is false and the numeric fields are 0.

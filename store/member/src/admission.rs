@@ -190,9 +190,7 @@ impl Admission {
     /// Returns the peers that have not responded or have not reached the required state.
     fn missing(&self) -> impl Iterator<Item = u64> {
         let suffices = |state: Option<AdmissionState>| match self.stage {
-            AdmissionStage::Ready => {
-                state.is_some_and(|state| state != AdmissionState::Empty)
-            }
+            AdmissionStage::Ready => state.is_some_and(|state| state != AdmissionState::Empty),
             AdmissionStage::Joining => state == Some(AdmissionState::Participating),
             AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::Participating => {
                 state.is_some()
@@ -223,12 +221,7 @@ impl Admission {
     }
 
     /// Handles a peer's response: its state and the latest promise it holds from this member.
-    fn handle_response(
-        &mut self,
-        from: u64,
-        state: AdmissionState,
-        promise: Promise,
-    ) -> Decision {
+    fn handle_response(&mut self, from: u64, state: AdmissionState, promise: Promise) -> Decision {
         if self.query_at == Moment::NEVER {
             return Decision::Wait;
         }
@@ -240,9 +233,7 @@ impl Admission {
             None => return Decision::Wait,
         }
         match self.stage {
-            AdmissionStage::Participating if !self.covers(promise) => {
-                Decision::Older(promise)
-            }
+            AdmissionStage::Participating if !self.covers(promise) => Decision::Older(promise),
             AdmissionStage::Empty if state == AdmissionState::Participating => Decision::Lost,
             _ if !self.covers(promise) => Decision::Lost,
             _ => self.decide(),
@@ -450,7 +441,8 @@ impl Member {
     /// Records the current term and last index, so that promises made since startup are not mistaken for lost ones.
     pub(crate) fn record_log_position(&mut self) {
         let raft = &self.node.raft;
-        self.admission.record_position(raft.term, raft.raft_log.last_index());
+        self.admission
+            .record_position(raft.term, raft.raft_log.last_index());
     }
 
     /// Records a peer's promise: a granted vote or an acknowledged append.

@@ -7,11 +7,11 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::revision::{Index, LeaseId};
 
-use crate::response::{Body, Failure};
 use crate::effects::{Effects, Fatal};
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::proposals::{self, LocalProposal};
+use crate::response::{Body, Failure};
 
 /// The parts of a command that are still needed after the state machine has consumed it.
 enum FollowUp {

@@ -11,7 +11,6 @@ use store_machine::MemberRecord;
 use store_machine::command::{Command, MemberChange};
 use store_machine::revision::Index;
 
-use crate::response::{Body, Failure, Forbidden, MemberInfo};
 use crate::effects::{Effects, Envelope, Fatal, Notice};
 use crate::election::is_sole_leader;
 use crate::log;
@@ -20,6 +19,7 @@ use crate::membership::ClusterView;
 use crate::moment::Moment;
 use crate::peer::{Declined, PeerMessage};
 use crate::proposals::{self, LocalProposal, Queued};
+use crate::response::{Body, Failure, Forbidden, MemberInfo};
 
 /// Returns raft's configuration change for `change`, or `None` if voters and learners stay the same.
 fn conf_change(change: &MemberChange) -> Option<(ConfChangeType, u64)> {

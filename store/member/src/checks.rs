@@ -16,15 +16,15 @@ use store_machine::error::Refusal;
 use store_machine::revision::Revision;
 use store_machine::{Audit, AuditStep};
 
-use crate::response::Failure;
+use crate::divergence::Aspect;
 use crate::effects::{Effects, Envelope, Notice};
 use crate::input::Read;
 use crate::limits::{AUDIT_BYTES_PER_TURN, AUDIT_RECORDS_PER_TURN, CHECK_CONTENTS_TIMEOUT_MS};
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
-use crate::peer::check::{CheckMessage, StateSummary, CheckRequest, Difference};
-use crate::divergence::Aspect;
+use crate::peer::check::{CheckMessage, CheckRequest, Difference, StateSummary};
+use crate::response::Failure;
 
 /// A member's corruption check state.
 #[derive(Debug, Default)]
@@ -279,8 +279,15 @@ impl Member {
         }
     }
 
-    fn handle_check_request(&mut self, now: Moment, by: u64, request: CheckRequest, out: &mut Effects) {
-        let in_progress = |pending: &PendingAudit| (pending.requester, pending.round) == (by, request.round);
+    fn handle_check_request(
+        &mut self,
+        now: Moment,
+        by: u64,
+        request: CheckRequest,
+        out: &mut Effects,
+    ) {
+        let in_progress =
+            |pending: &PendingAudit| (pending.requester, pending.round) == (by, request.round);
         if self.checks.audit.as_ref().is_some_and(in_progress) {
             return;
         }

@@ -40,7 +40,12 @@ pub(crate) fn find_diverged(
         (
             Aspect::Changes,
             minority(
-                changes.map(|(id, it)| (id, (it.running_checksum.revision, it.running_checksum.digest))),
+                changes.map(|(id, it)| {
+                    (
+                        id,
+                        (it.running_checksum.revision, it.running_checksum.digest),
+                    )
+                }),
                 voters,
             ),
         ),

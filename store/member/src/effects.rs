@@ -6,12 +6,12 @@
 use store_machine::snapshot::SnapshotCursor;
 use store_watch::batch::{Batch, StreamId};
 
-use crate::response::{Body, Failure, Header};
 use crate::input::Token;
 pub use crate::peer::PeerMessage;
 use crate::peer::admission::Promise;
 use crate::peer::check::Difference;
 use crate::record::{Entry, Mark, Vote};
+use crate::response::{Body, Failure, Header};
 
 /// A log write. The shell writes it, syncs, sends `then`, and reports [`crate::input::Input::Synced`].
 #[derive(Clone, Debug, Default, PartialEq)]

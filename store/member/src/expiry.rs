@@ -103,7 +103,13 @@ impl Expiry {
         }
     }
 
-    fn insert(&mut self, id: LeaseId, ttl_seconds: i64, expires_at: Moment, checkpointed: Option<u64>) {
+    fn insert(
+        &mut self,
+        id: LeaseId,
+        ttl_seconds: i64,
+        expires_at: Moment,
+        checkpointed: Option<u64>,
+    ) {
         let timer = LeaseTimer {
             ttl_seconds,
             expires_at,
@@ -219,7 +225,9 @@ impl Expiry {
 
     /// Returns `None` if this member does not track the lease.
     pub(crate) fn remaining_ms(&self, now: Moment, id: LeaseId) -> Option<u64> {
-        self.leases.get(&id).map(|timer| timer.expires_at.ms_since(now))
+        self.leases
+            .get(&id)
+            .map(|timer| timer.expires_at.ms_since(now))
     }
 
     /// Calls `revoke` for each expired lease that is not yet being revoked, up to [`REVOKES_IN_FLIGHT_MAX`] in flight.

@@ -17,7 +17,11 @@ use crate::record::{Entry, EntryKind, Recovered, Vote};
 ///
 /// The list is empty if `own` is already alone. Returns `None` if it is not a member.
 #[must_use]
-pub fn force_new_cluster(own: u64, last: &Machine, recovered: &Recovered) -> Option<(Vec<Entry>, Vote)> {
+pub fn force_new_cluster(
+    own: u64,
+    last: &Machine,
+    recovered: &Recovered,
+) -> Option<(Vec<Entry>, Vote)> {
     let record = last.member(own)?;
     let promoted = record
         .learner

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::response::{Body, Failure};
 use crate::effects::{Effects, Envelope};
 use crate::input::{Read, Token};
 use crate::limits::{FORWARD_WINDOW, READS_MAX, SENDERS_MAX};
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::peer::{LeaseResponse, LeaseQuery, Declined, Forward, Incarnation, Origin, PeerMessage};
+use crate::peer::{Declined, Forward, Incarnation, LeaseQuery, LeaseResponse, Origin, PeerMessage};
+use crate::response::{Body, Failure};
 use store_machine::error::Refusal;
 
 /// The originator of a read.
@@ -303,7 +303,13 @@ impl Member {
     }
 
     /// Handles a lease query from a follower.
-    pub(crate) fn handle_lease_query(&mut self, now: Moment, from: u64, query: LeaseQuery, out: &mut Effects) {
+    pub(crate) fn handle_lease_query(
+        &mut self,
+        now: Moment,
+        from: u64,
+        query: LeaseQuery,
+        out: &mut Effects,
+    ) {
         // A misdirected query is dropped; the sender retries.
         if !self.is_leader() || !query.read.needs_leader() {
             return;

@@ -8,8 +8,8 @@ use store_machine::revision::{LeaseId, Revision};
 use store_watch::batch::{StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 
-use crate::response::Consistency;
 use crate::peer::PeerMessage;
+use crate::response::Consistency;
 
 /// Identifies a pending request. The shell never reuses a token. Each token gets exactly one reply, unless the member
 /// is dropped first.

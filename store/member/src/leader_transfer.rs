@@ -7,13 +7,13 @@
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 
-use crate::response::{Body, Failure, Forbidden};
 use crate::effects::{Effects, Notice, TransferReason};
 use crate::input::Token;
 use crate::limits::SLOW_DISK_TRANSFER_INTERVAL_MS;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::proposals::Queued;
+use crate::response::{Body, Failure, Forbidden};
 use crate::space::frees_space;
 
 /// A leadership transfer in progress.
@@ -106,7 +106,10 @@ impl Member {
     /// Transfers leadership if this member is unfit to lead and a suitable successor exists.
     pub(crate) fn maybe_transfer_leadership(&mut self, now: Moment, out: &mut Effects) {
         self.detect_slow_disk(now, out);
-        if !self.is_leader() || self.leader_transfer.is_some() || now < self.auto_transfer.not_before {
+        if !self.is_leader()
+            || self.leader_transfer.is_some()
+            || now < self.auto_transfer.not_before
+        {
             return;
         }
         let Some(reason) = self.transfer_reason() else {
@@ -126,7 +129,8 @@ impl Member {
             TransferReason::FullDisk | TransferReason::Corrupt => timeout_ms,
         };
         self.auto_transfer.not_before = now.plus_ms(pause_ms);
-        out.notices.push(Notice::TransferringLeadership { to, reason });
+        out.notices
+            .push(Notice::TransferringLeadership { to, reason });
     }
 
     /// Whether there is disk space for `command`. Always true during a transfer: the command either goes to the new

@@ -15,7 +15,6 @@ use store_machine::revision::Index;
 use store_watch::hub::Hub;
 
 use crate::admission::{Admission, DiskContents};
-use crate::response::{Body, Failure, Header};
 use crate::bootstrap::BootstrapEntry;
 use crate::checks::Checks;
 use crate::config::Config;
@@ -24,9 +23,8 @@ use crate::effects::{Effects, Envelope, Reply};
 use crate::election::Election;
 use crate::expiry::Expiry;
 use crate::forwarding::{Forwarding, Requester};
-use crate::leader_transfer::{AutoTransfer, LeaderTransfer};
 use crate::input::{Input, Token};
-use crate::removal::{Leaving, RemovedMembers};
+use crate::leader_transfer::{AutoTransfer, LeaderTransfer};
 use crate::limits;
 use crate::log::{self, Log};
 use crate::moment::Moment;
@@ -37,10 +35,12 @@ use crate::proposals::{Proposals, command_bytes};
 use crate::random::Random;
 use crate::reads::Reads;
 use crate::record::{Mark, Recovered, Voters};
+use crate::removal::{Leaving, RemovedMembers};
+use crate::response::{Body, Failure, Header};
 use crate::role::Role;
+use crate::snapshot_transfer::Transfers;
 use crate::snapshots::Snapshots;
 use crate::space::Space;
-use crate::snapshot_transfer::Transfers;
 
 /// The complete state of one store member.
 pub struct Member {
@@ -243,7 +243,9 @@ impl Member {
                 read,
                 consistency,
             } => self.read(now, token, read, consistency, out),
-            Input::TransferLeadership { token, to } => self.transfer_leadership(now, token, to, out),
+            Input::TransferLeadership { token, to } => {
+                self.transfer_leadership(now, token, to, out);
+            }
             Input::Watch { stream, event } => self.watch(stream, event),
             Input::Synced { number } => self.on_synced(now, number, out),
             Input::SnapshotSynced => self.snapshot_synced(out),
@@ -253,7 +255,9 @@ impl Member {
             }
             Input::DiskFull => self.space.set_disk_full(true),
             Input::DiskFree => self.space.set_disk_full(false),
-            Input::PeerMessage { from, message } => self.handle_peer_message(now, from, message, out),
+            Input::PeerMessage { from, message } => {
+                self.handle_peer_message(now, from, message, out);
+            }
             Input::PeerUnreachable { member } => {
                 self.connected_since.remove(&member);
                 self.node.report_unreachable(member);
@@ -281,7 +285,8 @@ impl Member {
         let mut applied_bytes = 0;
         for _ in 0..limits::READIES_PER_TURN_MAX {
             let budget_spent = applied_bytes >= limits::APPLY_BYTES_PER_TURN;
-            if budget_spent || !self.participates() || out.fatal.is_some() || !self.node.has_ready() {
+            if budget_spent || !self.participates() || out.fatal.is_some() || !self.node.has_ready()
+            {
                 break;
             }
             applied_bytes += self.take_ready(now, out);

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use store_machine::MemberRecord;
 use store_machine::command::MemberChange;
 
-use crate::response::Forbidden;
 use crate::effects::Shortfall;
+use crate::response::Forbidden;
 
 /// The leader's view of the cluster.
 pub(crate) struct ClusterView {

@@ -17,9 +17,9 @@ pub use decode::PeerDecodeError;
 
 use self::admission::AdmissionMessage;
 use self::check::CheckMessage;
-use crate::response::{Body, Failure};
 use crate::input::Read;
 use crate::record::Mark;
+use crate::response::{Body, Failure};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerMessage {

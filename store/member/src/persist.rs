@@ -104,7 +104,9 @@ impl Persist {
         let must_vote = (current.term, current.voted_for) != (self.vote.term, self.vote.voted_for);
         // A change of only the commit index is written along with other data, or when `record_commit` asks for it.
         self.vote = current;
-        let must_commit = self.commit_requested.take_if(|index| *index <= current.commit);
+        let must_commit = self
+            .commit_requested
+            .take_if(|index| *index <= current.commit);
         if must_commit.is_some() {
             self.commit_appended = number;
         }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 
-use crate::response::{Body, Consistency, Failure, LeaseTtl, StatusReport};
 use crate::effects::Effects;
 use crate::expiry::{Renewal, ms_to_seconds};
 use crate::forwarding::Requester;
 use crate::input::{Read, Token};
 use crate::member::Member;
 use crate::moment::Moment;
+use crate::response::{Body, Consistency, Failure, LeaseTtl, StatusReport};
 
 impl Member {
     /// Serves a serializable read at once; queues any other for a ReadIndex round or for the leader.
@@ -31,7 +31,9 @@ impl Member {
         {
             return self.reply(token, Err(failure), out);
         }
-        if consistency == Consistency::Serializable && !matches!(read.without_actor(), Read::KeepAlive(_)) {
+        if consistency == Consistency::Serializable
+            && !matches!(read.without_actor(), Read::KeepAlive(_))
+        {
             self.serve_read(now, requester, read, out);
         } else if !self.reads.has_capacity() || !self.forwarding.has_capacity() {
             self.reply(token, Err(Failure::TooManyRequests), out);
@@ -85,7 +87,9 @@ impl Member {
                 let counted = reply.inspect(|reply| work.txn(reply));
                 counted.map(Body::Txn).map_err(Failure::Refused)
             }
-            Read::EstimateSize { txn, limit } => Ok(Body::SizeEstimate(self.machine.estimate_txn_size(&txn, limit))),
+            Read::EstimateSize { txn, limit } => Ok(Body::SizeEstimate(
+                self.machine.estimate_txn_size(&txn, limit),
+            )),
             Read::KeepAlive(id) => {
                 let deadline = now.plus_ms(self.config.request_timeout_ms());
                 match self.expiry.renew(now, id, requester, deadline) {

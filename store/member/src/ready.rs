@@ -45,8 +45,12 @@ impl Member {
             PeerMessage::Raft(message) => message,
             PeerMessage::Forward(forward) => return self.handle_forward(now, from, *forward, out),
             PeerMessage::Declined(declined) => return self.handle_declined(*declined, out),
-            PeerMessage::LeaseQuery(query) => return self.handle_lease_query(now, from, *query, out),
-            PeerMessage::LeaseResponse(response) => return self.handle_lease_response(*response, out),
+            PeerMessage::LeaseQuery(query) => {
+                return self.handle_lease_query(now, from, *query, out);
+            }
+            PeerMessage::LeaseResponse(response) => {
+                return self.handle_lease_response(*response, out);
+            }
             PeerMessage::SnapshotPart(part) => return self.snapshot_part(from, &part, out),
             PeerMessage::Check(check) => return self.handle_check_message(now, from, check, out),
             PeerMessage::SnapshotAck(ack) => return self.handle_snapshot_ack(now, from, ack),
@@ -131,7 +135,8 @@ impl Member {
         }
         for state in read_states {
             for remote in self.reads.confirm(&state.request_ctx, state.index) {
-                out.sends.push(self.read_index_response(remote, state.index));
+                out.sends
+                    .push(self.read_index_response(remote, state.index));
             }
         }
         let applied_bytes = committed.iter().map(|entry| entry.data.len() as u64).sum();

@@ -3,9 +3,9 @@
 
 use raft::StateRole;
 
-use crate::response::Failure;
 use crate::effects::{Effects, Notice};
 use crate::member::Member;
+use crate::response::Failure;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Role {

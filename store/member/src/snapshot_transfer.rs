@@ -13,15 +13,15 @@ use raft::eraftpb::{Message, MessageType, Snapshot as RaftSnapshot};
 use store_machine::snapshot::{Restore, SnapshotCursor};
 use store_machine::{Limits, Machine};
 
-use crate::response::Failure;
 use crate::effects::{Effects, Envelope, Snapshot};
-use crate::removal::RemovedMembers;
 use crate::limits::{SNAPSHOT_HOLD_BYTES_MAX, SNAPSHOT_PARTS_IN_FLIGHT, SNAPSHOTS_OUT_MAX};
 use crate::log;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::{PeerMessage, SnapshotAck, SnapshotPart};
 use crate::record::Mark;
+use crate::removal::RemovedMembers;
+use crate::response::Failure;
 
 /// A snapshot that is being sent.
 #[derive(Debug)]

@@ -76,7 +76,8 @@ impl Member {
     /// Starts a snapshot if one is due and none is being written.
     pub(crate) fn begin_snapshot(&mut self, now: Moment, out: &mut Effects) {
         let applied = self.machine.applied().0;
-        if self.snapshots.busy() || self.transfers.is_replacing() || applied == self.snapshots.last {
+        if self.snapshots.busy() || self.transfers.is_replacing() || applied == self.snapshots.last
+        {
             return;
         }
         if self.space.disk_full() {

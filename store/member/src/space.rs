@@ -146,7 +146,12 @@ impl Space {
         Some(Command::Space(change))
     }
 
-    fn needed_change(&self, member: u64, machine: &Machine, quota_bytes: u64) -> Option<SpaceChange> {
+    fn needed_change(
+        &self,
+        member: u64,
+        machine: &Machine,
+        quota_bytes: u64,
+    ) -> Option<SpaceChange> {
         if self.proposing {
             return None;
         }
@@ -317,7 +322,11 @@ mod tests {
         // The alarm also stays on a member that starts while it is raised.
         let mut spaces = [space, Space::new(&machine)];
         for space in &mut spaces {
-            assert_eq!(space.next_command(NOW, 1, &machine, quota_bytes), None, "it stays");
+            assert_eq!(
+                space.next_command(NOW, 1, &machine, quota_bytes),
+                None,
+                "it stays"
+            );
         }
         let delete = Command::Delete(store_machine::request::DeleteRequest {
             keys: store_machine::request::KeyRange::single("0".into()),
@@ -325,7 +334,11 @@ mod tests {
         });
         apply(&mut machine, delete).expect("deleted");
         for space in &mut spaces {
-            assert_eq!(space.next_command(NOW, 1, &machine, quota_bytes), None, "history");
+            assert_eq!(
+                space.next_command(NOW, 1, &machine, quota_bytes),
+                None,
+                "history"
+            );
         }
         let revision = machine.revision();
         apply(&mut machine, Command::Compact { revision }).expect("compacted");
@@ -347,10 +360,14 @@ mod tests {
         let mut machine = used(990);
         let mut space = Space::new(&machine);
         space.record_refusal(&machine);
-        let raise = space.next_command(NOW, 1, &machine, 1_000).expect("an alarm");
+        let raise = space
+            .next_command(NOW, 1, &machine, 1_000)
+            .expect("an alarm");
         machine.apply(Index(3), raise).reply.expect("raised");
         space.update_alarms(&machine);
-        let quota = space.next_command(NOW, 1, &machine, 2_000).expect("the quota");
+        let quota = space
+            .next_command(NOW, 1, &machine, 2_000)
+            .expect("the quota");
         machine.apply(Index(4), quota).reply.expect("a quota");
         space.update_alarms(&machine);
         assert!(!space.is_due(NOW, &machine, 2_000));

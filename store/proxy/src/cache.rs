@@ -232,7 +232,7 @@ mod tests {
         let number = keep(&mut cache, "me", "k").unwrap();
         assert!(cache.invalidate(number));
         assert!(!cache.invalidate(number));
-        // What comes late about it changes nothing.
+        // Late updates for the entry are ignored.
         cache.mark_watched(number);
         assert_eq!(cache.get(T0, &cache_key("me", "k")), None);
         let again = keep(&mut cache, "me", "k").unwrap();

@@ -112,12 +112,10 @@ impl Gateway {
     }
 
     fn with_endpoints<T>(&self, f: impl FnOnce(&mut Endpoints) -> T) -> T {
-        f(
-            &mut self
-                .endpoints
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        f(&mut self
+            .endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner))
     }
 
     fn now(&self) -> Duration {
@@ -130,7 +128,10 @@ impl Gateway {
     }
 
     /// With SRV discovery and `--trusted-ca-file`, drops the TLS endpoints that fail verification.
-    async fn filter_verified(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, StartError> {
+    async fn filter_verified(
+        &self,
+        candidates: Vec<Candidate>,
+    ) -> Result<Vec<Candidate>, StartError> {
         if self.start.upstream.discovery_srv.is_none() || self.trust.authorities.is_none() {
             return Ok(candidates);
         }
@@ -193,7 +194,8 @@ impl Gateway {
                     return Some(socket);
                 }
                 Err(error) => {
-                    let rest = self.with_endpoints(|endpoints| endpoints.record_failure(&url, self.now()));
+                    let rest =
+                        self.with_endpoints(|endpoints| endpoints.record_failure(&url, self.now()));
                     tracing::warn!(endpoint = url, %error, ?rest, "endpoint is unreachable; backing off");
                     tried.insert(url);
                 }

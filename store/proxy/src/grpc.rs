@@ -68,7 +68,10 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     let Command::Start(start) = cli.command;
     let reloader = start.reloader()?;
     let candidates = start.upstream.candidates().await?;
-    let endpoints: Vec<String> = candidates.iter().map(|candidate| candidate.url.clone()).collect();
+    let endpoints: Vec<String> = candidates
+        .iter()
+        .map(|candidate| candidate.url.clone())
+        .collect();
     let registered = start.register()?;
     let keep_alive = (start.dial_keepalive_time, start.dial_keepalive_timeout);
     let pool = Arc::new(Pool::new(start.trust()?, candidates, keep_alive)?);
@@ -157,7 +160,10 @@ async fn sync_endpoints(start: &Start, proxy: &Proxy) {
             // Keep the current endpoints if the new list is empty.
             Ok(candidates) if candidates.is_empty() => {}
             Ok(candidates) => {
-                let urls: Vec<String> = candidates.iter().map(|candidate| candidate.url.clone()).collect();
+                let urls: Vec<String> = candidates
+                    .iter()
+                    .map(|candidate| candidate.url.clone())
+                    .collect();
                 if proxy.pool.with_endpoints(|all| all.replace(candidates)) {
                     tracing::info!(endpoints = ?urls, "the endpoints have changed");
                 }

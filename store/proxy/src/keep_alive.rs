@@ -93,7 +93,10 @@ mod tests {
             leases.on_client_request(client, 7);
         }
         leases.on_client_request(3, 8);
-        assert_eq!(leases.take_effects(), [Effect::Upstream(7), Effect::Upstream(8)]);
+        assert_eq!(
+            leases.take_effects(),
+            [Effect::Upstream(7), Effect::Upstream(8)]
+        );
         leases.on_upstream_response(&answer(7));
         let told = [1, 2, 2].map(|client| Effect::Client(client, answer(7)));
         assert_eq!(leases.take_effects(), told);

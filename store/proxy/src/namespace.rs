@@ -121,7 +121,9 @@ impl Namespace {
                 self.rewrite::<pb::LeaseTimeToLiveResponse>(message)
             }
             "/v3lockpb.Lock/Lock" => self.rewrite::<lock::LockResponse>(message),
-            "/v3electionpb.Election/Campaign" => self.rewrite::<election::CampaignResponse>(message),
+            "/v3electionpb.Election/Campaign" => {
+                self.rewrite::<election::CampaignResponse>(message)
+            }
             "/v3electionpb.Election/Leader" | "/v3electionpb.Election/Observe" => {
                 self.rewrite::<election::LeaderResponse>(message)
             }

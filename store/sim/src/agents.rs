@@ -17,8 +17,8 @@ use store_machine::command::Command;
 use store_machine::reply::{Event as KeyEvent, EventKind};
 use store_machine::request::TxnRequest;
 use store_machine::revision::LeaseId;
-use store_member::response::{Body, Failure, Header};
 use store_member::input::Token;
+use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::bugs::Bug;

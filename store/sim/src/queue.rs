@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use store_member::response::{Body, Failure, Header};
 use store_member::effects::PeerMessage;
 use store_member::input::StreamEvent;
+use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::agents::Happening;

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 
 use store_machine::{Limits, MemberRecord};
 use store_member::Config;
-use store_member::response::MemberInfo;
 use store_member::effects::{Effects, PeerMessage};
 use store_member::input::{Input, StreamEvent};
+use store_member::response::MemberInfo;
 use store_watch::batch::StreamId;
 
 use crate::agents::Agents;

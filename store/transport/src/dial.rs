@@ -94,7 +94,10 @@ impl Target {
 }
 
 /// Opens a connection, with TLS if `tls` is set.
-pub async fn open(destination: &Destination, tls: Option<Arc<rustls::ClientConfig>>) -> io::Result<Stream> {
+pub async fn open(
+    destination: &Destination,
+    tls: Option<Arc<rustls::ClientConfig>>,
+) -> io::Result<Stream> {
     match tls {
         Some(config) => secure(destination, None, config, None).await,
         None => plain(destination, None).await.map(Stream::Plain),
@@ -119,13 +122,20 @@ pub async fn channel(
 ) -> Result<Channel, tonic::transport::Error> {
     let connector = tower::service_fn(move |_| {
         let (destination, tls) = (destination.clone(), tls.clone());
-        async move { open_timeout(&destination, tls, timeout).await.map(TokioIo::new) }
+        async move {
+            open_timeout(&destination, tls, timeout)
+                .await
+                .map(TokioIo::new)
+        }
     });
     endpoint.connect_with_connector(connector).await
 }
 
 /// Opens a plaintext connection.
-pub async fn plain(destination: &Destination, options: Option<SocketOptions>) -> io::Result<Socket> {
+pub async fn plain(
+    destination: &Destination,
+    options: Option<SocketOptions>,
+) -> io::Result<Socket> {
     let (host, port) = match destination {
         Destination::Host(host, port) => (host, *port),
         Destination::File(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),

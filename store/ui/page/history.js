@@ -1,4 +1,4 @@
-// A key's retained versions and deletions ("ends"), newest first.
+// A key's retained versions and deletions, newest first.
 
 import { h } from "./dom.js";
 import { folded } from "./diff.js";

@@ -13,7 +13,7 @@ export class Mirror {
    * Lists at most `keysMax` keys under `prefix` (bytes). The watch starts `history` revisions early to replay recent
    * events. Callbacks:
    * - `changed()` after changes;
-   * - `onEvent({ pair, gone, old }, before)` for each event, where `before` is the previous pair;
+   * - `onEvent({ pair, isDeleted, old }, before)` for each event, where `before` is the previous pair;
    * - `replaced()` when the store was recreated, which invalidates earlier events;
    * - `linked`: see Link.
    */

@@ -55,8 +55,8 @@ impl Backup {
         let from = needed(self.data_dir, "data-dir")?;
         let to = needed(self.backup_dir, "backup-dir")?;
         let found = store::read(&from, bootstrap::folder(&self.wal_dir).as_deref());
-        let found =
-            found.map_err(|error| Failure::from_error("back up", &error).maybe_hint(error.hint()))?;
+        let found = found
+            .map_err(|error| Failure::from_error("back up", &error).maybe_hint(error.hint()))?;
         let Some((identity, machine)) = found else {
             return Err(not_a_data_dir(&from));
         };

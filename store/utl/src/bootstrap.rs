@@ -48,14 +48,18 @@ pub(crate) struct InitialCluster {
 
 impl InitialCluster {
     /// Plans this member's data folder, by default `NAME.etcd`.
-    pub(crate) fn plan(&self, operation: &'static str, dir: Option<&Path>) -> Result<Plan, Failure> {
+    pub(crate) fn plan(
+        &self,
+        operation: &'static str,
+        dir: Option<&Path>,
+    ) -> Result<Plan, Failure> {
         let members = cluster::initial_members(
             &self.name,
             &self.initial_advertise_peer_urls,
             Some(&self.initial_cluster),
         );
-        let members =
-            members.map_err(|error| Failure::from_error(operation, &error).maybe_hint(error.hint()))?;
+        let members = members
+            .map_err(|error| Failure::from_error(operation, &error).maybe_hint(error.hint()))?;
         let own = |member: &InitialMember| member.name == self.name;
         let listed = members.iter().map(|member| {
             let record = MemberRecord {
@@ -178,8 +182,9 @@ impl Plan {
     /// Fails early if the target folder is not empty.
     pub(crate) fn check_vacant(&self, flag: &str) -> Result<(), Failure> {
         let found = Wal::conflicting_file(&RealDisk, &self.wal());
-        let found =
-            found.map_err(|error| Failure::from_error(self.operation, &error).maybe_hint(error.hint()))?;
+        let found = found.map_err(|error| {
+            Failure::from_error(self.operation, &error).maybe_hint(error.hint())
+        })?;
         let Some(found) = found else {
             return Ok(());
         };

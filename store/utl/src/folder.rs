@@ -30,11 +30,13 @@ impl Defrag {
                 );
                 Ok(())
             }
-            Ok(None) => Err(
-                Failure::error(format!("{display} is not the data folder of a member"))
-                    .hint("pass the folder that the store was started with (--data-dir)"),
-            ),
-            Err(error) => Err(Failure::from_error("open the data folder", &error).maybe_hint(error.hint())),
+            Ok(None) => Err(Failure::error(format!(
+                "{display} is not the data folder of a member"
+            ))
+            .hint("pass the folder that the store was started with (--data-dir)")),
+            Err(error) => {
+                Err(Failure::from_error("open the data folder", &error).maybe_hint(error.hint()))
+            }
         }
     }
 }

@@ -132,7 +132,7 @@ impl Snapshot {
 mod tests {
     use clap::CommandFactory as _;
 
-    use super::{EXTRA_COMMANDS, Cli};
+    use super::{Cli, EXTRA_COMMANDS};
 
     #[test]
     fn the_command_line_is_well_formed() {

@@ -90,7 +90,8 @@ fn revision_responses(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Ve
             marker && is_ancestor && replaced.is_none()
                 || refreshed.is_some_and(|expiration| expiration.refresh)
         } else {
-            let recreated = keys(EventKind::Put).any(|put| put.strip_suffix(b"/") == Some(&key[..]));
+            let recreated =
+                keys(EventKind::Put).any(|put| put.strip_suffix(b"/") == Some(&key[..]));
             !marker && recreated || keys(EventKind::Delete).any(within)
         };
         if part || !scope.contains(&path) {

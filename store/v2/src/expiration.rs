@@ -123,7 +123,10 @@ mod tests {
                 Expiration::from_lease(expiration.lease(u64::MAX)),
                 Some(expiration)
             );
-            assert_eq!(Expiration::from_lease(expiration.lease(0)), Some(expiration));
+            assert_eq!(
+                Expiration::from_lease(expiration.lease(0)),
+                Some(expiration)
+            );
             assert_ne!(expiration.lease(0), expiration.lease(1));
             assert_eq!(expiration.seconds_left(now), seconds.cast_signed());
         }

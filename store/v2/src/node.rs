@@ -136,7 +136,10 @@ struct Fields<'o> {
 impl<'o> Fields<'o> {
     fn begin(out: &'o mut String) -> Self {
         out.push('{');
-        Self { out, needs_comma: false }
+        Self {
+            out,
+            needs_comma: false,
+        }
     }
 
     fn name(&mut self, name: &str) {

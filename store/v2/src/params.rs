@@ -88,7 +88,10 @@ impl Params {
             return Err(Error::without_index(Code::RefreshValue, cause));
         }
         if refresh && ttl.is_none() {
-            return Err(Error::without_index(Code::RefreshTtlRequired, "No TTL value set"));
+            return Err(Error::without_index(
+                Code::RefreshTtlRequired,
+                "No TTL value set",
+            ));
         }
         Ok(Self {
             verb,

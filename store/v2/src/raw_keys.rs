@@ -41,7 +41,11 @@ impl RawKeys {
             rest => Some(decode_key(rest.strip_prefix('/')?).unwrap_or_default()),
         };
         Some(Self {
-            next: Some(requested.clone().unwrap_or_else(|| Bytes::from_static(b"\0"))),
+            next: Some(
+                requested
+                    .clone()
+                    .unwrap_or_else(|| Bytes::from_static(b"\0")),
+            ),
             requested,
             path: path.clone(),
             revision: 0,

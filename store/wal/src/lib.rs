@@ -23,5 +23,5 @@ pub use crate::error::{OpenError, WalError};
 pub use crate::record::{Entry, Record, Vote};
 pub use crate::snapshot::{RecoveredSnapshot, SnapshotReader, SnapshotWriter};
 pub use crate::wal::{
-    TornTail, ENTRY_BYTES_MAX, Identity, Inspection, Recovered, RestoreError, Wal, WalConfig,
+    ENTRY_BYTES_MAX, Identity, Inspection, Recovered, RestoreError, TornTail, Wal, WalConfig,
 };

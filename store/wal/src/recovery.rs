@@ -9,9 +9,9 @@ use memmap2::{Advice, MmapMut};
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::folder::Folder;
-use crate::format::{ALIGN, FramePosition, FrameHeader, Item, Items, Seed, Start};
+use crate::format::{ALIGN, FrameHeader, FramePosition, Item, Items, Seed, Start};
 use crate::replay::Replay;
-use crate::wal::{TornTail, Identity};
+use crate::wal::{Identity, TornTail};
 
 /// A segment that is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -396,8 +396,7 @@ impl Hub {
     #[must_use]
     pub fn backlog(&self, stream: StreamId) -> usize {
         let slot = self.stream_slots.get(&stream).copied();
-        slot
-            .and_then(|slot| self.streams[slot as usize].as_ref())
+        slot.and_then(|slot| self.streams[slot as usize].as_ref())
             .map_or(0, |stream| stream.queue.len())
     }
 

@@ -134,9 +134,10 @@ impl Stream {
             id: WatchId::NONE,
             revision: delivered,
         });
-        self.progress_requests = (delivered < progress_requests.newest).then_some(ProgressRequests {
-            oldest: progress_requests.newest,
-            ..progress_requests
-        });
+        self.progress_requests =
+            (delivered < progress_requests.newest).then_some(ProgressRequests {
+                oldest: progress_requests.newest,
+                ..progress_requests
+            });
     }
 }

@@ -1,8 +1,8 @@
 //! Leases.
 
 use store_machine::revision::LeaseId;
-use store_member::response::Consistency;
 use store_member::input::{Input, Read};
+use store_member::response::Consistency;
 
 use super::{Path, TURN};
 use crate::lone::Lone;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use store_machine::request::{KeyRange, RangeEnd, RangeRequest};
-use store_member::response::Consistency;
 use store_member::input::{Input, Read};
+use store_member::response::Consistency;
 
 use super::{KEYS, Path, TURN, key, writes};
 

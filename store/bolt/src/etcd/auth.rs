@@ -103,7 +103,12 @@ pub(super) fn read<S: Source>(tree: &Tree<S>, buckets: &[Bucket]) -> Result<Auth
         return Ok(Auth::default());
     }
     let numbers = (enabled, revision.unwrap_or_default());
-    Ok(Auth::from_parts(numbers, [0; TOKEN_KEY_BYTES], roles, users))
+    Ok(Auth::from_parts(
+        numbers,
+        [0; TOKEN_KEY_BYTES],
+        roles,
+        users,
+    ))
 }
 
 /// Calls `take` for each pair of the bucket, if it exists. `take` returns `None` for an invalid pair.

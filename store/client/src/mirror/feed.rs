@@ -302,7 +302,8 @@ impl Runner {
                             .watch_client()
                             .max_decoding_message_size(MESSAGE_BYTES_MAX);
                         *stream = Some(
-                            with_timeout("open watch stream", watches.watch(key, Some(options))).await?,
+                            with_timeout("open watch stream", watches.watch(key, Some(options)))
+                                .await?,
                         );
                     }
                 }

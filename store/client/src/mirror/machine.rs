@@ -428,7 +428,9 @@ impl Mirror {
         let Phase::Watching(watching) = &mut self.state else {
             return;
         };
-        let Some(delivered) = &mut self.delivered else { return };
+        let Some(delivered) = &mut self.delivered else {
+            return;
+        };
         let complete = watching
             .watchers
             .iter()

@@ -248,7 +248,10 @@ async fn perf(workload: &Workload, rate: u32, time: Duration) -> Result<Verdict,
     let (started, mut progress) = (Instant::now(), Progress::new());
     let (took, failed) = workload
         .write(Goal::Rate(rate, time), |_| {
-            let (done, total) = (started.elapsed().as_millis() as u64, time.as_millis() as u64);
+            let (done, total) = (
+                started.elapsed().as_millis() as u64,
+                time.as_millis() as u64,
+            );
             progress.show(done, total, || format!("{} s", time.as_secs()));
         })
         .await;
@@ -343,7 +346,11 @@ async fn resident_bytes(globals: &Globals) -> Result<f64, Failure> {
     let request = Request::get("/metrics").body(Full::default());
     let request = request.map_err(|_| unknown())?;
     let response = web::send(endpoint, request, globals).await?;
-    let body = response.into_body().collect().await.map_err(|_| unknown())?;
+    let body = response
+        .into_body()
+        .collect()
+        .await
+        .map_err(|_| unknown())?;
     let body = body.to_bytes();
     let text = String::from_utf8_lossy(&body);
     let line = text

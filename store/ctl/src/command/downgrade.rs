@@ -44,7 +44,10 @@ impl Downgrade {
         };
         let mut client = MaintenanceClient::new(connect(globals).await?);
         let done = with_timeout(globals, client.downgrade(request)).await?;
-        let line = format!("Downgrade {label} success, cluster version {}", done.version);
+        let line = format!(
+            "Downgrade {label} success, cluster version {}",
+            done.version
+        );
         printer.print(&CommandOutput::done(done.header, line))
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::bytes;
-use super::lock::{HeldKey, expired_error, grace, wait_lost, run_while_held, show};
+use super::lock::{HeldKey, expired_error, grace, run_while_held, show, wait_lost};
 use crate::child::{self, Job};
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;

@@ -61,7 +61,10 @@ impl Lease {
                 printer.print(&CommandOutput::Grant(lease))
             }
             Self::Revoke { args } => {
-                let id = lease_id(single_arg(&args, "revoke command needs 1 argument")?, " arg")?;
+                let id = lease_id(
+                    single_arg(&args, "revoke command needs 1 argument")?,
+                    " arg",
+                )?;
                 let request = LeaseRevokeRequest { id };
                 let done = with_timeout(globals, client(globals).await?.lease_revoke(request))
                     .await

@@ -150,7 +150,10 @@ pub(super) fn grace(configured: Option<Duration>, ttl_seconds: i64) -> Duration 
 pub(super) async fn wait_lost(session: &mut Session, link: &Link, held: &HeldKey) {
     // If the store rejects the watch, rely on the lease alone.
     let deleted = async {
-        if follow::wait_deleted(link, &held.key, held.token).await.is_err() {
+        if follow::wait_deleted(link, &held.key, held.token)
+            .await
+            .is_err()
+        {
             std::future::pending::<()>().await;
         }
     };

@@ -125,7 +125,8 @@ impl Member {
                 let request = MemberPromoteRequest { id };
                 let result =
                     with_timeout(globals, client(globals).await?.member_promote(request)).await;
-                let done = shortfall::with_quorum_hint(result, globals, Change::Promote(id)).await?;
+                let done =
+                    shortfall::with_quorum_hint(result, globals, Change::Promote(id)).await?;
                 printer.print(&CommandOutput::MemberPromote(done, id))
             }
         }

@@ -252,7 +252,11 @@ impl Copier<'_> {
     }
 
     /// Writes the events of a watch response, one revision at a time.
-    async fn copy_events(&mut self, response: WatchResponse, seen: &mut i64) -> Result<(), Failure> {
+    async fn copy_events(
+        &mut self,
+        response: WatchResponse,
+        seen: &mut i64,
+    ) -> Result<(), Failure> {
         let mut writes = Vec::new();
         // `seen` advances only after a write, so a new watch redelivers unwritten events.
         let mut last_revision = *seen;

@@ -79,7 +79,9 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
         .prefix(".snapshot-")
         .suffix(".part")
         .tempfile_in(folder)
-        .map_err(|cause| Failure::interrupted(format!("could not open {displayed}.part ({cause})")))?;
+        .map_err(|cause| {
+            Failure::interrupted(format!("could not open {displayed}.part ({cause})"))
+        })?;
     let mut download = Download {
         part,
         digest: Sha256::new(),
@@ -96,7 +98,8 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     };
     download.progress.clear();
     received?;
-    let failed = |cause: std::io::Error| Failure::interrupted(format!("write {displayed}: {cause}"));
+    let failed =
+        |cause: std::io::Error| Failure::interrupted(format!("write {displayed}: {cause}"));
     download.part.as_file().sync_all().map_err(failed)?;
     let persisted = download.part.persist(file);
     persisted.map_err(|error| failed(error.error))?;

@@ -168,7 +168,10 @@ impl Watch {
             if response.canceled {
                 let reason = reason(&response);
                 let meaning = FailureKind::from_response(Code::Ok, reason);
-                if matches!(meaning, FailureKind::AuthOutdated | FailureKind::NotExecuted) {
+                if matches!(
+                    meaning,
+                    FailureKind::AuthOutdated | FailureKind::NotExecuted
+                ) {
                     return Ended::Broken(meaning, Failure::error(reason));
                 }
                 eprintln!("watch was canceled ({reason})");
@@ -200,7 +203,11 @@ impl Watch {
         }
     }
 
-    async fn handle_response(&self, response: WatchResponse, printer: &Printer) -> Result<(), Failure> {
+    async fn handle_response(
+        &self,
+        response: WatchResponse,
+        printer: &Printer,
+    ) -> Result<(), Failure> {
         let response = CommandOutput::Watch(response);
         printer.print(&response)?;
         let (CommandOutput::Watch(response), [program, arguments @ ..]) =

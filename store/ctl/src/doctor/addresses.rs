@@ -64,7 +64,9 @@ pub(super) fn check_advertised(members: &[Member]) -> Vec<Finding> {
             "use the machine's address in --advertise-client-urls and --initial-advertise-peer-urls",
         ));
     }
-    let local = all_urls.iter().filter(|url| scope(url) == AddressScope::Local);
+    let local = all_urls
+        .iter()
+        .filter(|url| scope(url) == AddressScope::Local);
     let local: Vec<&String> = local.collect();
     if members.len() > 1 && !local.is_empty() && local.len() < all_urls.len() {
         found.push(Finding::error(
@@ -134,7 +136,9 @@ pub(super) fn check_bindable(url: &str) -> Finding {
     let bound = addresses.and_then(|all| TcpListener::bind(&*all.collect::<Vec<_>>()));
     match bound {
         Ok(_) => Finding::ok(CHECK, format!("{url} is free to listen on")),
-        Err(cause) if cause.kind() == ErrorKind::AddrInUse => port_in_use(url, port_owner::find(port)),
+        Err(cause) if cause.kind() == ErrorKind::AddrInUse => {
+            port_in_use(url, port_owner::find(port))
+        }
         Err(cause) if host(url).contains(':') => Finding::error(
             CHECK,
             format!("cannot listen on {url}: {cause}"),

@@ -71,7 +71,11 @@ fn evaluate(run: ClockSample) -> Finding {
 /// Returns the minimum number of seconds by which a member's clock is ahead of ours (negative if behind). `date` is
 /// truncated to whole seconds and was taken between `sent_at` and `received_at`. Returns `None` if truncation and the round
 /// trip can explain the difference.
-pub(super) fn skew_seconds(date: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Option<f64> {
+pub(super) fn skew_seconds(
+    date: SystemTime,
+    sent_at: SystemTime,
+    received_at: SystemTime,
+) -> Option<f64> {
     let seconds = |later: SystemTime, earlier: SystemTime| match later.duration_since(earlier) {
         Ok(ahead) => ahead.as_secs_f64(),
         Err(behind) => -behind.duration().as_secs_f64(),

@@ -143,8 +143,13 @@ pub(crate) fn evaluate(all: &[MemberProbe]) -> Vec<Finding> {
 /// Checks that each member responds and keeps up.
 pub(crate) fn health_findings(all: &[MemberProbe]) -> Vec<Finding> {
     let highest_index = all.iter().flat_map(|member| &member.status);
-    let highest_index = highest_index.map(|status| status.raft_index).max().unwrap_or(0);
-    all.iter().map(|member| evaluate_member(member, highest_index)).collect()
+    let highest_index = highest_index
+        .map(|status| status.raft_index)
+        .max()
+        .unwrap_or(0);
+    all.iter()
+        .map(|member| evaluate_member(member, highest_index))
+        .collect()
 }
 
 fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
@@ -255,7 +260,8 @@ fn versions(all: &[MemberProbe]) -> Finding {
     let distinct: std::collections::BTreeSet<&str> = all
         .iter()
         .filter_map(|member| {
-            member.status
+            member
+                .status
                 .as_ref()
                 .ok()
                 .map(|status| status.version.as_str())
@@ -308,10 +314,16 @@ fn quota(member: &MemberProbe) -> Option<Finding> {
 
 fn files(member: &MemberProbe) -> Finding {
     const CHECK: &str = "files";
-    let text = member.metrics.as_ref().map_or("", |page| page.text.as_str());
+    let text = member
+        .metrics
+        .as_ref()
+        .map_or("", |page| page.text.as_str());
     let numbers = ["process_open_fds", "process_max_fds"].map(|name| page::number(text, name));
     let [Some(open), Some(max)] = numbers else {
-        let detail = format!("{}: unknown (no /metrics at {})", member.name, member.endpoint);
+        let detail = format!(
+            "{}: unknown (no /metrics at {})",
+            member.name, member.endpoint
+        );
         return Finding::skipped(CHECK, detail);
     };
     let detail = format!("{}: {open} open, limit {max}", member.name);

@@ -142,7 +142,11 @@ async fn follow<V: View>(
 }
 
 /// The view's prefixes, without the optional ones that this user may not read.
-async fn readable_prefixes<V: View>(view: &V, connection: &Connection, globals: &Globals) -> Vec<String> {
+async fn readable_prefixes<V: View>(
+    view: &V,
+    connection: &Connection,
+    globals: &Globals,
+) -> Vec<String> {
     let mut prefixes = view.prefixes();
     for prefix in view.optional_prefixes() {
         let request = RangeRequest {

@@ -45,7 +45,11 @@ impl Screen {
     }
 
     /// Prints all rows once.
-    pub(super) fn print_all<V: View>(&mut self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
+    pub(super) fn print_all<V: View>(
+        &mut self,
+        view: &V,
+        rows: &Rows<V::Row>,
+    ) -> Result<(), Failure> {
         let now = now();
         match self.mode {
             OutputMode::Json => write(&format!("{}\n", view.list(rows, now))),

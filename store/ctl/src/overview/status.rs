@@ -189,7 +189,8 @@ impl ClusterStatus {
         }
         match &self.leases {
             Ok(leases) => {
-                let mut text = format!("{}, {} near their end", leases.count, leases.expiring.len());
+                let mut text =
+                    format!("{}, {} near their end", leases.count, leases.expiring.len());
                 if leases.queried < leases.count {
                     text = format!("{text} (of {} checked)", leases.queried);
                 }

@@ -100,8 +100,10 @@ pub(super) fn replace<V: View>(
         .collect();
     let removed = removed.into_iter().map(|key| (key, None));
     let present = listed.iter();
-    let present = present.map(|(key, (value, created))| (key.clone(), Some((&value[..], *created))));
-    removed.chain(present)
+    let present =
+        present.map(|(key, (value, created))| (key.clone(), Some((&value[..], *created))));
+    removed
+        .chain(present)
         .filter_map(|(key, value)| apply(view, rows, &key, value))
         .collect()
 }
@@ -153,7 +155,7 @@ mod tests {
             told(b"a", Some(b"2")),
             pair("~ 2", r#"{"change":"changed","word":"2"}"#)
         );
-        // What is no longer understood is no longer shown.
+        // A row whose value no longer parses is removed.
         assert_eq!(
             told(b"a", Some(b"\xff")),
             pair("- 2", r#"{"change":"removed","word":"2"}"#)

@@ -282,7 +282,10 @@ impl Runner {
         // Safe to cancel: a stream that is not open yet is dropped.
         let responses = timeout(self.request_timeout(), client.watch(request)).await;
         let responses = responses.map_err(|_| StreamEnd::Transient)??.into_inner();
-        Ok(Stream { requests, responses })
+        Ok(Stream {
+            requests,
+            responses,
+        })
     }
 
     fn request_timeout(&self) -> Duration {

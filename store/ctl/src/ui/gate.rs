@@ -49,7 +49,10 @@ impl Gate {
     }
 
     /// Authorizes a request. Returns the cookie to set if the key came in the URL.
-    pub(super) fn authorize<B>(&self, request: &Request<B>) -> Result<Option<HeaderValue>, Refused> {
+    pub(super) fn authorize<B>(
+        &self,
+        request: &Request<B>,
+    ) -> Result<Option<HeaderValue>, Refused> {
         let headers = request.headers();
         let host = text(headers, HOST).ok_or(Refused::Host)?;
         if !is_local(host) {

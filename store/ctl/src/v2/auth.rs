@@ -117,7 +117,9 @@ async fn send(client: &Client, method: Method, path: &str, body: &str) -> Result
     if status == 200 || status == 201 {
         return Ok(value);
     }
-    Err(plain_error(value["message"].as_str().unwrap_or(text.trim())))
+    Err(plain_error(
+        value["message"].as_str().unwrap_or(text.trim()),
+    ))
 }
 
 fn resource_path(kind: &str, name: &str) -> String {

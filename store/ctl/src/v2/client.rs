@@ -105,7 +105,9 @@ impl Client {
         body: &str,
     ) -> Result<(u16, String), Failure> {
         self.with_timeout(async {
-            let response = self.send_to_any(&method, path, "application/json", body).await?;
+            let response = self
+                .send_to_any(&method, path, "application/json", body)
+                .await?;
             let status = response.status().as_u16();
             Ok((status, text(response).await?))
         })

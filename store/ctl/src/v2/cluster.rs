@@ -71,7 +71,12 @@ impl Member {
     }
 }
 
-async fn change_member(client: &Client, method: Method, id: &str, body: &str) -> Result<(), Failure> {
+async fn change_member(
+    client: &Client,
+    method: Method,
+    id: &str,
+    body: &str,
+) -> Result<(), Failure> {
     let (status, text) = client
         .send_raw(method, &format!("/v2/members/{id}"), body)
         .await?;
@@ -84,7 +89,9 @@ fn parse_response(status: u16, text: &str) -> Result<Value, Failure> {
     if (200..300).contains(&status) {
         Ok(value)
     } else {
-        Err(plain_error(value["message"].as_str().unwrap_or(text.trim())))
+        Err(plain_error(
+            value["message"].as_str().unwrap_or(text.trim()),
+        ))
     }
 }
 

@@ -62,7 +62,8 @@ impl Output {
                 } else {
                     to_go_json(prev)
                 };
-                let response = json!({ "action": action, "node": to_go_json(node), "prevNode": prev });
+                let response =
+                    json!({ "action": action, "node": to_go_json(node), "prevNode": prev });
                 response
                     .to_string()
                     .replace('<', "\\u003c")

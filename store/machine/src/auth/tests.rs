@@ -570,7 +570,12 @@ fn commands_are_judged_when_they_are_applied() {
     let refused = machine.apply(Index(26), write().with_actor(judged(&enabled())));
     assert_eq!(refused.reply, Err(Refusal::AuthOldRevision));
     let now = judged(machine.auth());
-    assert!(machine.apply(Index(27), write().with_actor(now)).reply.is_ok());
+    assert!(
+        machine
+            .apply(Index(27), write().with_actor(now))
+            .reply
+            .is_ok()
+    );
 }
 
 /// These bytes stand in logs: a row may be added but never changed.

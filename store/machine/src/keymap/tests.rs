@@ -56,7 +56,10 @@ fn check_node(
                 assert!(low.is_none_or(|low| *key >= *low) && high.is_none_or(|high| *key < *high));
                 assert!(position == 0 || leaf.keys.key(position - 1) < key);
             }
-            assert_eq!(leaf.values.iter().map(Weighted::weight).sum::<u64>(), weight);
+            assert_eq!(
+                leaf.values.iter().map(Weighted::weight).sum::<u64>(),
+                weight
+            );
             1
         }
         Node::Inner(inner) => {

@@ -1,6 +1,6 @@
 //! Stores all records in revision order, at stable addresses.
 //!
-//! New ("young") records share the buffer of the log entry or request they arrived in. Once 64 KiB have accumulated,
+//! New (unpacked) records share the buffer of the log entry or request they arrived in. Once 64 KiB have accumulated,
 //! they are copied into a packed [`Segment`]. As a result a small long-lived record never pins a large buffer, the
 //! overhead per record is about 12 bytes, and a put needs no allocation.
 
@@ -121,7 +121,7 @@ impl History {
         address
     }
 
-    /// Packs the young records.
+    /// Packs the new records into a segment.
     fn seal(&mut self) {
         let unpacked = std::mem::take(&mut self.unpacked);
         if unpacked.dropped.len() == unpacked.records.len() {
@@ -232,7 +232,7 @@ impl History {
         self.segments.len()
     }
 
-    /// Returns an immutable view of the history: the shared segments in order, then the young records packed into a
+    /// Returns an immutable view of the history: the shared segments in order, then the new records packed into a
     /// final one.
     pub(super) fn freeze(&self) -> Vec<Arc<Segment>> {
         let packed = self

@@ -6,10 +6,10 @@ use std::ops::ControlFlow;
 use super::Keyspace;
 use super::index::Version;
 use crate::error::Refusal;
+use crate::estimate::SizeCounter;
 use crate::reply::{KeyValue, RangeReply};
 use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
-use crate::estimate::SizeCounter;
 
 /// The result of scanning a range.
 struct Collected {

@@ -113,7 +113,7 @@ pub(super) struct PartialMachine {
     revision: Revision,
     /// Revision of the last record.
     last: i64,
-    /// A trail or records frame has been read, so no trail frame may follow.
+    /// A checksum or records frame has been read, so no checksum frame may follow.
     body_started: bool,
 }
 
@@ -216,13 +216,17 @@ impl Restore {
                 Some(state) => self.building = Some(PartialMachine::new(self.limits, state)),
                 None => return Err(self.damaged("valid revisions, leases, alarms and members")),
             },
-            (kind::RUNNING_CHECKSUM, Some(building)) if !building.body_started => match RunningChecksum::decode(content) {
-                Some(running_checksum) if running_checksum.point().revision == building.revision => {
-                    building.machine.running_checksum = running_checksum;
-                    building.body_started = true;
+            (kind::RUNNING_CHECKSUM, Some(building)) if !building.body_started => {
+                match RunningChecksum::decode(content) {
+                    Some(running_checksum)
+                        if running_checksum.point().revision == building.revision =>
+                    {
+                        building.machine.running_checksum = running_checksum;
+                        building.body_started = true;
+                    }
+                    _ => return Err(self.damaged("a running checksum for the snapshot's revision")),
                 }
-                _ => return Err(self.damaged("a running checksum for the snapshot's revision")),
-            },
+            }
             (kind::RECORDS, Some(building)) => {
                 building.body_started = true;
                 if let Err(expected) = building.records(&content) {

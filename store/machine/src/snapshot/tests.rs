@@ -202,7 +202,10 @@ fn golden_bytes() {
 fn golden_bytes_of_version_1() {
     let restored = restored(&golden(1, &[])).unwrap();
     assert_eq!(dump(&restored), dump(&golden_machine()));
-    assert_eq!(restored.running_checksum(), RunningChecksum::new(Revision(3)).point());
+    assert_eq!(
+        restored.running_checksum(),
+        RunningChecksum::new(Revision(3)).point()
+    );
 }
 
 /// What the member had not scrubbed yet comes along, and the restored one scrubs it.

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::{MarksRequest, Mismatch, Round, send};
+use crate::divergence::{Aspect, first_differing};
 use crate::effects::{Effects, Notice};
 use crate::limits::CHECK_RESPONSE_TIMEOUT_MS;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::check::{CheckMessage, Difference};
-use crate::divergence::{Aspect, first_differing};
 
 impl Member {
     /// Requests the checksum marks that show where `member` diverged from the leader. If the leader itself diverged,
@@ -22,7 +22,10 @@ impl Member {
         named: &BTreeSet<u64>,
         out: &mut Effects,
     ) {
-        let own = round.reports.get(&self.config.id).map(|point| point.running_checksum);
+        let own = round
+            .reports
+            .get(&self.config.id)
+            .map(|point| point.running_checksum);
         let differs = |id: &u64| round.reports.get(id).map(|point| point.running_checksum) != own;
         let mut others = round.reports.keys().copied().filter(differs);
         let from = if member == self.config.id {

@@ -9,12 +9,12 @@ use store_machine::command::Command;
 use store_machine::revision::Revision;
 
 use super::{MarksRequest, Round, send};
+use crate::divergence::{Aspect, find_diverged};
 use crate::effects::{Effects, Notice};
 use crate::limits::{CHECK_CONTENTS_TIMEOUT_MS, CHECK_RESPONSE_TIMEOUT_MS, CHECK_ROUND_MS};
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::peer::check::{CheckMessage, StateSummary, CheckRequest, Difference};
-use crate::divergence::{Aspect, find_diverged};
+use crate::peer::check::{CheckMessage, CheckRequest, Difference, StateSummary};
 
 impl Member {
     /// Starts and finishes rounds. Call once per turn, before the turn's entries are sent to peers.

@@ -1,7 +1,7 @@
 //! Corruption check messages and their encoding.
 //! The protocol is described in `checks.rs`.
 
-use store_machine::checksum::{RevisionRange, ChecksumMark, ChecksumPoint};
+use store_machine::checksum::{ChecksumMark, ChecksumPoint, RevisionRange};
 use store_machine::revision::Revision;
 
 use super::decode::{Decoded, Reader};
@@ -89,7 +89,8 @@ impl CheckMessage {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Report {
-                summary: Some(summary), ..
+                summary: Some(summary),
+                ..
             } => size_of_val(&*summary.sums),
             Self::Marks { marks, .. } => size_of_val(&**marks),
             _ => 0,
@@ -98,7 +99,9 @@ impl CheckMessage {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::RoundRequest { contents } => out.extend([tag::ROUND_REQUEST, u8::from(*contents)]),
+            Self::RoundRequest { contents } => {
+                out.extend([tag::ROUND_REQUEST, u8::from(*contents)]);
+            }
             Self::ReportRequest(request) => {
                 out.push(tag::REPORT_REQUEST);
                 put_u64(request.round, out);

@@ -10,10 +10,13 @@ use store_machine::revision::LeaseId;
 use super::admission::AdmissionMessage;
 use super::check::CheckMessage;
 use super::encode::VERSION;
-use super::{LeaseResponse, LeaseQuery, Declined, Forward, Incarnation, PeerMessage, SnapshotAck, SnapshotPart};
-use crate::response::{Body, Failure, Forbidden, LeaseTtl};
+use super::{
+    Declined, Forward, Incarnation, LeaseQuery, LeaseResponse, PeerMessage, SnapshotAck,
+    SnapshotPart,
+};
 use crate::input::Read;
 use crate::record::{Mark, Voters};
+use crate::response::{Body, Failure, Forbidden, LeaseTtl};
 
 /// Message tags. Never reuse a number.
 pub(super) mod kind {

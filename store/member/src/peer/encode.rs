@@ -5,9 +5,9 @@ use protobuf::Message as _;
 use store_machine::error::Refusal;
 
 use super::decode::{failure_tag, kind, outcome, read};
-use super::{LeaseResponse, LeaseQuery, Declined, Forward, PeerMessage, SnapshotPart};
-use crate::response::{Body, Failure, Forbidden};
+use super::{Declined, Forward, LeaseQuery, LeaseResponse, PeerMessage, SnapshotPart};
 use crate::input::Read;
+use crate::response::{Body, Failure, Forbidden};
 
 /// The first byte; increment it for any layout change. Members reject messages of another version.
 pub(super) const VERSION: u8 = 1;

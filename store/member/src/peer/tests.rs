@@ -4,17 +4,17 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use raft::eraftpb::{Entry, Message, MessageType};
 use store_machine::auth::Actor;
-use store_machine::checksum::{RevisionRange, ChecksumMark, ChecksumPoint};
+use store_machine::checksum::{ChecksumMark, ChecksumPoint, RevisionRange};
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
 
 use super::admission::{AdmissionState, Promise};
-use super::check::{StateSummary, CheckRequest, Difference};
+use super::check::{CheckRequest, Difference, StateSummary};
 use super::*;
-use crate::response::{Forbidden, LeaseTtl};
-use crate::record::Voters;
 use crate::divergence::Aspect;
+use crate::record::Voters;
+use crate::response::{Forbidden, LeaseTtl};
 
 fn raft_message() -> PeerMessage {
     let entry = Entry {
@@ -229,7 +229,10 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
         sums: vec![6],
     };
     let rows = [
-        (CheckMessage::RoundRequest { contents: true }, bytes(&[&[1, 1]])),
+        (
+            CheckMessage::RoundRequest { contents: true },
+            bytes(&[&[1, 1]]),
+        ),
         (
             CheckMessage::ReportRequest(CheckRequest {
                 round: 1,

@@ -1,9 +1,9 @@
 //! The life of a cluster of one.
 
 use store_machine::reply::Reply;
-use store_member::response::{Body, Consistency, Failure};
 use store_member::effects::Notice;
 use store_member::input::{Input, Read};
+use store_member::response::{Body, Consistency, Failure};
 
 use crate::world::{World, put, range, value_of};
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use store_machine::revision::Revision;
 use store_member::Member;
-use store_member::response::{Body, Consistency, Failure};
 use store_member::effects::Notice;
 use store_member::input::{Read, Token};
+use store_member::response::{Body, Consistency, Failure};
 
 use crate::world::{World, put, range};
 

@@ -8,11 +8,11 @@ use store_machine::command::{Command, MemberChange};
 use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
 use store_member::Config;
-use store_member::response::{Body, Consistency, Failure};
+use store_member::divergence::Aspect;
 use store_member::effects::{Notice, TransferReason};
 use store_member::input::{Input, Read, StreamEvent};
 use store_member::peer::check::Difference;
-use store_member::divergence::Aspect;
+use store_member::response::{Body, Consistency, Failure};
 use store_watch::batch::StreamId;
 
 use crate::world::{World, put, put_leased, range};

@@ -1,9 +1,9 @@
 //! The lead goes from one member to another when it is wanted, and nothing is lost by it.
 
 use store_machine::error::Refusal;
-use store_member::response::{Body, Failure, Forbidden};
 use store_member::effects::Notice;
 use store_member::input::{Input, Token};
+use store_member::response::{Body, Failure, Forbidden};
 
 use crate::world::{World, put};
 

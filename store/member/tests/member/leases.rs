@@ -4,8 +4,8 @@ use store_machine::command::Command;
 use store_machine::error::Refusal;
 use store_machine::request::{DeleteRequest, KeyRange};
 use store_machine::revision::LeaseId;
-use store_member::response::{Body, Consistency, Failure};
 use store_member::input::{Input, Read, Token};
+use store_member::response::{Body, Consistency, Failure};
 
 use crate::world::{World, put_leased};
 

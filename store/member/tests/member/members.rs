@@ -7,8 +7,8 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::revision::Revision;
 use store_member::PeerMessage;
-use store_member::response::{Body, Consistency, Failure, Forbidden};
 use store_member::input::{Input, Read};
+use store_member::response::{Body, Consistency, Failure, Forbidden};
 
 use crate::world::{World, put, range};
 
@@ -321,7 +321,9 @@ fn a_former_member_is_named_only_by_who_knows_it_after_a_power_cut() {
     world.start(leader);
     world.sync(leader);
     assert!(world.member(leader).machine().is_removed(gone));
-    world.pass_until(5_000, |world| world.member(leader).removed_members().contains(&gone));
+    world.pass_until(5_000, |world| {
+        world.member(leader).removed_members().contains(&gone)
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Linearizable reads: fresh, or not at all.
 
-use store_member::response::{Consistency, Failure};
 use store_member::input::{Input, Read};
+use store_member::response::{Consistency, Failure};
 
 use crate::world::{World, put, range, value_of};
 

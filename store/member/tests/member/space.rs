@@ -7,9 +7,9 @@ use store_machine::command::{Command, MemberChange};
 use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::request::{DeleteRequest, KeyRange, RangeEnd};
-use store_member::response::{Body, Failure};
 use store_member::effects::Notice;
 use store_member::input::Input;
+use store_member::response::{Body, Failure};
 
 use crate::world::{World, put};
 

@@ -14,9 +14,9 @@ use store_machine::reply::Reply;
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::{LeaseId, Revision};
 use store_member::Effects;
-use store_member::response::{Body, Consistency};
 use store_member::input::{Input, Read, StreamEvent};
 use store_member::record::EntryKind;
+use store_member::response::{Body, Consistency};
 use store_watch::batch::{Batch, StreamId};
 use store_watch::watcher::WatchSpec;
 

@@ -8,10 +8,10 @@ use store_machine::request::{KeyRange, PutRequest, RangeEnd, RangeRequest};
 use store_machine::revision::LeaseId;
 use store_machine::snapshot::Restore;
 use store_machine::{Limits, Machine, MemberRecord};
-use store_member::response::{Body, Consistency, Failure, MemberInfo};
 use store_member::effects::{Append, Effects, Envelope, Fatal, Notice, Reply};
 use store_member::input::{Input, Read, Token};
 use store_member::record::{Entry, Mark, Recovered, Vote};
+use store_member::response::{Body, Consistency, Failure, MemberInfo};
 use store_member::{Config, Member, Moment, PeerMessage};
 use store_watch::batch::{Batch, StreamId};
 

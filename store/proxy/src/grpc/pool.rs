@@ -76,12 +76,10 @@ impl Pool {
     }
 
     pub(crate) fn with_endpoints<T>(&self, f: impl FnOnce(&mut Endpoints) -> T) -> T {
-        f(
-            &mut self
-                .endpoints
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        f(&mut self
+            .endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the client URLs of the voting members. Omits TLS URLs if the pool has no TLS configuration, which is the
@@ -120,7 +118,8 @@ impl Pool {
         }
         let mut tried = BTreeSet::new();
         let mut last_error = String::from("there is no endpoint");
-        while let Some(url) = self.with_endpoints(|all| all.pick(self.started_at.elapsed(), &tried)) {
+        while let Some(url) = self.with_endpoints(|all| all.pick(self.started_at.elapsed(), &tried))
+        {
             match self.connect(&url).await {
                 Ok(connection) => {
                     self.with_endpoints(|all| all.record_success(&url));
@@ -128,7 +127,8 @@ impl Pool {
                     return Ok(current.insert(connection).clone());
                 }
                 Err(error) => {
-                    let rest = self.with_endpoints(|all| all.record_failure(&url, self.started_at.elapsed()));
+                    let rest = self
+                        .with_endpoints(|all| all.record_failure(&url, self.started_at.elapsed()));
                     tracing::warn!(endpoint = url, %error, ?rest, "member is unreachable; backing off");
                     last_error = format!("{url}: {error}");
                     tried.insert(url);
@@ -156,7 +156,8 @@ impl Pool {
             .keep_alive_timeout(self.keep_alive.1);
         let handshake = builder.handshake(TokioIo::new(stream));
         // Safe to cancel: the pending connection is dropped.
-        let (sender, connection) = tokio::time::timeout(upstream::DIAL_TIMEOUT, handshake).await??;
+        let (sender, connection) =
+            tokio::time::timeout(upstream::DIAL_TIMEOUT, handshake).await??;
         let name = url.to_owned();
         // The task ends once the pool and all calls have dropped the connection.
         tokio::spawn(async move {

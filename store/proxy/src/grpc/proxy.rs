@@ -202,9 +202,11 @@ impl Proxy {
                 .map_err(|error| damaged(&error))?,
             false => message,
         };
-        let range_request = RangeRequest::decode(message.clone()).map_err(|error| damaged(&error))?;
+        let range_request =
+            RangeRequest::decode(message.clone()).map_err(|error| damaged(&error))?;
         let request = Request::from_parts(parts, frames::unary_body(&message));
-        if !range_request.serializable || range_request.revision > 0 || range_request.key.is_empty() {
+        if !range_request.serializable || range_request.revision > 0 || range_request.key.is_empty()
+        {
             return Ok(self.strip_namespace(RANGE, self.pool.send(request).await?));
         }
         let cache_key = CacheKey {
@@ -254,10 +256,15 @@ impl Proxy {
     ) {
         let identity_key = cache_key.identity.clone();
         let range = (range_request.key.clone(), range_request.range_end.clone());
-        let (kept, evicted) = self.with_cache(|cache| cache.insert(sent_at, cache_key, range, frame));
+        let (kept, evicted) =
+            self.with_cache(|cache| cache.insert(sent_at, cache_key, range, frame));
         if let Some(number) = kept {
             let (key, end) = (range_request.key.clone(), range_request.range_end.clone());
-            self.send_input(&identity_key, headers, Input::Follow(number, key, end, revision + 1));
+            self.send_input(
+                &identity_key,
+                headers,
+                Input::Follow(number, key, end, revision + 1),
+            );
         }
         self.unfollow(&evicted);
     }
@@ -308,7 +315,9 @@ impl Proxy {
         let request = Request::from_parts(parts, frames::unary_body(&message));
         let response = self.pool.send(request).await;
         let evicted: Vec<u64> = self.with_cache(|cache| {
-            let evicted = written.iter().map(|(key, end)| cache.invalidate_range(key, end));
+            let evicted = written
+                .iter()
+                .map(|(key, end)| cache.invalidate_range(key, end));
             evicted.flatten().collect()
         });
         self.unfollow(&evicted);
@@ -347,7 +356,11 @@ impl Proxy {
         let client = self.next_client.fetch_add(1, Relaxed);
         let identity_key = identity::identity(headers);
         let (outbox, responses) = Outbox::new();
-        let sender = self.send_input(&identity_key, headers, Input::WatchOpened(client, outbox.clone()));
+        let sender = self.send_input(
+            &identity_key,
+            headers,
+            Input::WatchOpened(client, outbox.clone()),
+        );
         let guard = DisconnectGuard(sender.clone(), Some(Input::WatchClosed(client)));
         let (namespace, inputs) = (self.namespace.clone(), sender.clone());
         tokio::spawn(async move {
@@ -409,7 +422,11 @@ impl Proxy {
         let client = self.next_client.fetch_add(1, Relaxed);
         let identity_key = identity::identity(headers);
         let (sender, responses) = unbounded_channel();
-        let inputs = self.send_input(&identity_key, headers, Input::KeepAliveOpened(client, sender));
+        let inputs = self.send_input(
+            &identity_key,
+            headers,
+            Input::KeepAliveOpened(client, sender),
+        );
         let guard = DisconnectGuard(inputs.clone(), Some(Input::KeepAliveClosed(client)));
         tokio::spawn(async move {
             while let Ok(Some(request)) = requests.message().await {

@@ -8,9 +8,7 @@ use std::time::Duration;
 use clap::ArgAction;
 use diagnostics::chain;
 use store_transport::tls::certificate::Certificate;
-use store_transport::tls::{
-    CertificateFiles, SelfSigned, Policy, Settings, TlsError, TlsReloader,
-};
+use store_transport::tls::{CertificateFiles, Policy, SelfSigned, Settings, TlsError, TlsReloader};
 
 use crate::outcome::{StartError, go_duration};
 use crate::upstream::{UpstreamArgs, UpstreamTls};

@@ -56,7 +56,12 @@ impl AuthConfig {
         let tokens = match kind {
             "simple" | "" => TokenConfig::Simple(ttl),
             "jwt" => TokenConfig::Jwt(jwt(options)?),
-            _ => return Err(invalid_value(token, "simple, or jwt,sign-method=…,priv-key=FILE")),
+            _ => {
+                return Err(invalid_value(
+                    token,
+                    "simple, or jwt,sign-method=…,priv-key=FILE",
+                ));
+            }
         };
         let bcrypt_cost = if COSTS.contains(&bcrypt_cost) {
             bcrypt_cost
@@ -80,7 +85,9 @@ fn jwt(options: &str) -> Result<JwtConfig, ConfigError> {
     let mut seen = std::collections::BTreeSet::new();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         const KNOWN: &str = "sign-method=…, pub-key=FILE, priv-key=FILE, ttl=DURATION, each once";
-        let (name, value) = option.split_once('=').ok_or_else(|| invalid_value(option, KNOWN))?;
+        let (name, value) = option
+            .split_once('=')
+            .ok_or_else(|| invalid_value(option, KNOWN))?;
         if !seen.insert(name) {
             return Err(invalid_value(option, KNOWN));
         }
@@ -97,7 +104,10 @@ fn jwt(options: &str) -> Result<JwtConfig, ConfigError> {
         }
     }
     if config.method.is_empty() {
-        return Err(invalid_value(options, "sign-method=… among the options of jwt"));
+        return Err(invalid_value(
+            options,
+            "sign-method=… among the options of jwt",
+        ));
     }
     Ok(config)
 }

@@ -27,7 +27,11 @@ impl IgnoredFlag {
     }
 }
 
-const fn value(name: &'static str, default: &'static str, alternative: &'static str) -> IgnoredFlag {
+const fn value(
+    name: &'static str,
+    default: &'static str,
+    alternative: &'static str,
+) -> IgnoredFlag {
     IgnoredFlag {
         name,
         switch: false,

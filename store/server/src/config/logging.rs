@@ -96,11 +96,12 @@ impl LoggingArgs {
             });
         }
         let text = &self.log_rotation_config_json;
-        let rotation: Rotation = serde_json::from_str(text).map_err(|_| ConfigError::InvalidValue {
-            flag: "log-rotation-config-json",
-            value: text.clone(),
-            expected: r#"{"maxsize": MiB, "maxage": days, "maxbackups": files}"#,
-        })?;
+        let rotation: Rotation =
+            serde_json::from_str(text).map_err(|_| ConfigError::InvalidValue {
+                flag: "log-rotation-config-json",
+                value: text.clone(),
+                expected: r#"{"maxsize": MiB, "maxage": days, "maxbackups": files}"#,
+            })?;
         if rotation.maxsize == 0 {
             return Err(ConfigError::Zero {
                 flag: "log-rotation-config-json maxsize",

@@ -13,10 +13,10 @@ pub(crate) mod file;
 mod gates;
 pub(crate) mod help;
 pub mod ignored_flags;
-pub mod sources;
 mod listen;
 pub mod logging;
 pub mod security;
+pub mod sources;
 pub mod traces;
 
 use std::net::IpAddr;
@@ -285,7 +285,11 @@ impl Config {
                 Protocols::Grpc
             },
             extra_listeners: (listen_http.into_iter().map(|url| (url, Protocols::Http)))
-                .chain(listen_metrics.into_iter().map(|url| (url, Protocols::Metrics)))
+                .chain(
+                    listen_metrics
+                        .into_iter()
+                        .map(|url| (url, Protocols::Metrics)),
+                )
                 .collect(),
             hosts: allow_list(&args.host_whitelist),
             origins: allow_list(&args.cors),

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use store_transport::tls::{Allowed, CertificateFiles, SelfSigned, Policy, Settings};
+use store_transport::tls::{Allowed, CertificateFiles, Policy, SelfSigned, Settings};
 
 use super::address::Address;
 use super::args::go_bool;
@@ -354,11 +354,17 @@ impl Ports<'_> {
             outbound: self.outbound,
             policy: policy.clone(),
         };
-        Ok(Some(Tls { settings, self_signed }))
+        Ok(Some(Tls {
+            settings,
+            self_signed,
+        }))
     }
 
     fn allowed(&self) -> Result<Allowed, ConfigError> {
-        let (names, hosts) = (split_list(self.allowed_names), split_list(self.allowed_hosts));
+        let (names, hosts) = (
+            split_list(self.allowed_names),
+            split_list(self.allowed_hosts),
+        );
         match (names.is_empty(), hosts.is_empty()) {
             (true, true) => Ok(Allowed::All),
             (false, true) => Ok(Allowed::CommonNames(names)),

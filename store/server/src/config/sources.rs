@@ -102,7 +102,8 @@ impl ParsedSettings {
             // An empty value means unset, as in the environment.
             for (name, value) in settings.into_iter().filter(|(_, value)| !value.is_empty()) {
                 let setting = format!("{path}: {name}");
-                let Some((name, value)) = resolve_setting(&name, &value, &setting, &mut warnings)? else {
+                let Some((name, value)) = resolve_setting(&name, &value, &setting, &mut warnings)?
+                else {
                     continue;
                 };
                 sources.insert(name.clone(), Source::File);
@@ -234,7 +235,9 @@ fn flags_from_args(
         };
         if let Some(ignored) = ignored {
             check_ignored(ignored, &value, &format!("--{stable}={value}"))?;
-        } else if let Some((name, value)) = ignored_flags::translate_deprecated(stable, &value, warnings) {
+        } else if let Some((name, value)) =
+            ignored_flags::translate_deprecated(stable, &value, warnings)
+        {
             explicit.insert(name.to_owned());
             from_deprecated.push(format!("--{name}={value}").into());
         }
@@ -273,7 +276,9 @@ fn flags_from_env(
         } else if ignored_flags::DEPRECATED.contains(&name) {
             let replacement = ignored_flags::translate_deprecated(name, &value, warnings);
             let replacement = replacement.filter(|(name, _)| !explicit.contains(*name));
-            line.extend(replacement.map(|(name, value)| (variable, name.to_owned(), value.to_owned())));
+            line.extend(
+                replacement.map(|(name, value)| (variable, name.to_owned(), value.to_owned())),
+            );
         } else if let Some(ignored) = ignored_flags::find(name) {
             check_ignored(ignored, &value, &format!("{variable}={value}"))?;
         } else if is_flag(name) {

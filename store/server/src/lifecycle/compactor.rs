@@ -211,7 +211,11 @@ mod tests {
             (u64::MAX, 3 << 30, 3 << 30, Small),
             (u64::MAX, 4 << 30, 3 << 30, Excessive),
         ] {
-            assert_eq!(History::classify(quota, size, in_use), wanted, "{size} {in_use}");
+            assert_eq!(
+                History::classify(quota, size, in_use),
+                wanted,
+                "{size} {in_use}"
+            );
         }
     }
 

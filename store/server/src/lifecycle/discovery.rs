@@ -199,7 +199,11 @@ async fn same_host(url: &Address, endpoint: &SrvEndpoint, addresses: Option<&Vec
         return true;
     }
     let endpoint_addresses = resolve(&endpoint.host).await;
-    addresses.is_some_and(|addresses| addresses.iter().any(|address| endpoint_addresses.contains(address)))
+    addresses.is_some_and(|addresses| {
+        addresses
+            .iter()
+            .any(|address| endpoint_addresses.contains(address))
+    })
 }
 
 /// Resolves a host. Returns no addresses if the lookup fails.
@@ -243,7 +247,9 @@ async fn from_v2_service(args: &Args) -> Result<String, DiscoveryError> {
     };
     let service = Service::new(&flags.discovery, tls)?;
     let registration = registration(args, &flags.discovery)?;
-    let joined = service.join(&registration, |reason| tracing::warn!("discovery: {reason}"));
+    let joined = service.join(&registration, |reason| {
+        tracing::warn!("discovery: {reason}");
+    });
     Ok(joined.await?)
 }
 
@@ -286,7 +292,9 @@ async fn from_cluster(args: &Args) -> Result<String, DiscoveryError> {
         ),
         user,
     };
-    let joined = registry.join(&registration, |reason| tracing::warn!("discovery: {reason}"));
+    let joined = registry.join(&registration, |reason| {
+        tracing::warn!("discovery: {reason}");
+    });
     Ok(joined.await?)
 }
 

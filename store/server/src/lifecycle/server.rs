@@ -417,8 +417,7 @@ fn serve(bound: Bound, address: &Address) -> Result<Listener, StartError> {
 fn listen_error(flag: &'static str, address: &Address, source: io::Error) -> StartError {
     let address = address.clone();
     if source.kind() == io::ErrorKind::AddrInUse && address.file().is_none() {
-        let owner =
-            store_transport::port_owner::find(address.port).map(|found| found.to_string());
+        let owner = store_transport::port_owner::find(address.port).map(|found| found.to_string());
         return StartError::PortInUse {
             flag,
             address,

@@ -54,7 +54,8 @@ impl Logging {
         let sinks = self.outputs.iter().map(|output| self.sink(output));
         let sinks = Sinks(sinks.collect::<io::Result<_>>()?);
         let is_terminal = self.outputs == [Output::Stderr] && io::stderr().is_terminal();
-        let colours = is_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+        let colours =
+            is_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let lines = tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::new(directives))
             .with_writer(Mutex::new(sinks));

@@ -52,7 +52,7 @@ pub(crate) struct DiskQueue {
 }
 
 impl DiskQueue {
-    /// Queues the orders; wakes the thread once, if it sleeps.
+    /// Queues the tasks; wakes the thread once, if it sleeps.
     pub(crate) fn submit(&self, tasks: impl IntoIterator<Item = DiskTask>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.tasks.extend(tasks);
@@ -75,7 +75,7 @@ impl DiskQueue {
             .any(|task| matches!(task, DiskTask::Stop))
     }
 
-    /// Moves all queued orders into `batch`, which must be empty. Waits up to `wait_timeout` for the first one, or
+    /// Moves all queued tasks into `batch`, which must be empty. Waits up to `wait_timeout` for the first one, or
     /// indefinitely for `None`.
     fn recv_many(&self, batch: &mut Vec<DiskTask>, wait_timeout: Option<Duration>) {
         let until = wait_timeout.map(|wait_timeout| Instant::now() + wait_timeout);
@@ -180,7 +180,7 @@ impl<D: Disk> DiskThread<D> {
         }
     }
 
-    /// How long to wait for orders before doing background work.
+    /// How long to wait for tasks before doing background work.
     fn wait_timeout(&self) -> Option<Duration> {
         match self.reserve {
             Reserve::Ready => None,

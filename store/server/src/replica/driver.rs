@@ -16,9 +16,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::channel::mpsc;
 use store_machine::auth::Auth;
-use store_member::response::{Failure, Header};
 use store_member::effects::{Effects, Fatal};
 use store_member::input::{Input, StreamEvent, Token};
+use store_member::response::{Failure, Header};
 use store_member::{Member, Moment};
 use store_watch::batch::{Batch, StreamId};
 use tokio::sync::oneshot;

@@ -15,14 +15,16 @@ use store_machine::reply::{RangeReply, Reply, TxnReply};
 use store_machine::request::{RangeRequest, TxnRequest};
 use store_machine::revision::{LeaseId, Revision};
 use store_machine::snapshot::SnapshotCursor;
-use store_member::response::Body;
 use store_member::command_bytes;
 use store_member::input::{Read, StreamEvent};
+use store_member::response::Body;
 use store_watch::batch::{Batch, StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 use tokio::sync::oneshot;
 
-pub use store_member::response::{Consistency, Failure, Header, LeaseTtl, MemberInfo, StatusReport};
+pub use store_member::response::{
+    Consistency, Failure, Header, LeaseTtl, MemberInfo, StatusReport,
+};
 
 use crate::process::counters::Counters;
 use crate::replica::auth_view::AuthView;

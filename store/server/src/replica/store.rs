@@ -279,7 +279,8 @@ impl Store {
             false => None,
         };
         let (mut wal, found) = Wal::open(disk, wal_config, identity)?;
-        if bootstrap.joining && has_identity && found.snapshot.is_none() && found.entries.is_empty() {
+        if bootstrap.joining && has_identity && found.snapshot.is_none() && found.entries.is_empty()
+        {
             // The previous run ended before it received any data, so fetch the member list again.
             let joined = joining::join(config, Some(identity));
             bootstrap = joined.map_err(BootstrapError::from)?;

@@ -15,7 +15,7 @@ use store_transport::Stream;
 use store_transport::dial::{self, Destination};
 use store_transport::tls::rustls::ClientConfig;
 use store_transport::tls::{
-    Allowed, CertificateFiles, Material, SelfSigned, Policy, Settings, TlsReloader,
+    Allowed, CertificateFiles, Material, Policy, SelfSigned, Settings, TlsReloader,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -81,7 +81,13 @@ async fn secured(change: impl FnOnce(&mut Settings, &mut Authority)) -> Secured 
 }
 
 fn demanding(settings: &mut Settings, _: &mut Authority) {
-    let folder = settings.certificate.as_ref().unwrap().certificate.parent().unwrap();
+    let folder = settings
+        .certificate
+        .as_ref()
+        .unwrap()
+        .certificate
+        .parent()
+        .unwrap();
     settings.authorities = Some(folder.join("authority.pem"));
 }
 

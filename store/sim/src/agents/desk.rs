@@ -5,8 +5,8 @@ use store_machine::command::Command;
 use store_machine::request::{Compare, CompareTarget, KeyRange, Relation, TxnRequest};
 use store_machine::revision::LeaseId;
 use store_member::Input;
-use store_member::response::Consistency;
 use store_member::input::{Read, Token};
+use store_member::response::Consistency;
 use store_watch::batch::StreamId;
 
 use super::plan::Plan;

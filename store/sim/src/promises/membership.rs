@@ -8,8 +8,8 @@ use store_machine::MemberRecord;
 use store_machine::command::MemberChange;
 use store_machine::error::Refusal;
 use store_machine::reply::Reply;
-use store_member::response::{Body, Failure, MemberInfo};
 use store_member::record::{EntryKind, Mark};
+use store_member::response::{Body, Failure, MemberInfo};
 
 use crate::host::Shadow;
 use crate::model::Members;

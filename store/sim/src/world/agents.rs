@@ -1,7 +1,7 @@
 //! What passes between the agents and the members.
 
-use store_member::response::{Body, Failure, Header};
 use store_member::input::Token;
+use store_member::response::{Body, Failure, Header};
 
 use crate::agents::{Agents, Happening, ask_of};
 use crate::host::Fate;

@@ -1,8 +1,8 @@
 //! What clients and watchers do, and what they are told.
 
 use store_member::Member;
-use store_member::response::{Body, Consistency, Failure};
 use store_member::input::StreamEvent;
+use store_member::response::{Body, Consistency, Failure};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::agents::Happening;

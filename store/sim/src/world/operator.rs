@@ -3,8 +3,8 @@
 
 use store_machine::MemberRecord;
 use store_machine::command::{Command, MemberChange};
-use store_member::response::{Body, Consistency, Failure};
 use store_member::input::{Input, Read, Token};
+use store_member::response::{Body, Consistency, Failure};
 use store_wal::sim::SimDisk;
 
 use crate::bugs::Bug;

@@ -3,9 +3,9 @@
 
 use store_machine::command::Command;
 use store_machine::reply::{EventKind, Reply};
-use store_member::response::{Body, Failure, Header};
 use store_member::effects::{Effects, Envelope, Fatal};
 use store_member::input::Token;
+use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::bugs::Bug;

@@ -70,7 +70,10 @@ impl World {
 
     /// A bug: what this member believes to have ended is revoked through whoever leads now.
     pub(super) fn revoke_as_old_leader(&mut self, place: usize) {
-        let Some(member) = self.hosts[place].member().filter(|member| member.is_leader()) else {
+        let Some(member) = self.hosts[place]
+            .member()
+            .filter(|member| member.is_leader())
+        else {
             return;
         };
         let leases = member.machine().leases();

@@ -201,8 +201,9 @@ fn load_crls(path: &Path) -> Result<(BTreeSet<Vec<u8>>, Option<i64>), TlsError> 
     let mut numbers = BTreeSet::new();
     let mut next: Option<i64> = None;
     for list in pem::crls(PURPOSE, path)? {
-        let (_, list) = CertificateRevocationList::from_der(&list)
-            .map_err(|error| pem::content_error(PURPOSE, path, format!("not a revocation list: {error}")))?;
+        let (_, list) = CertificateRevocationList::from_der(&list).map_err(|error| {
+            pem::content_error(PURPOSE, path, format!("not a revocation list: {error}"))
+        })?;
         numbers.extend(
             list.iter_revoked_certificates()
                 .map(|revoked| revoked.raw_serial().to_vec()),
@@ -266,7 +267,11 @@ fn client_config(
             rules,
         }))
     };
-    let config = match settings.client_certificate.as_ref().or(settings.certificate.as_ref()) {
+    let config = match settings
+        .client_certificate
+        .as_ref()
+        .or(settings.certificate.as_ref())
+    {
         Some(files) => {
             let (chain, key) = load_pair(files)?;
             builder

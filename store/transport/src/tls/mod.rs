@@ -9,10 +9,10 @@ mod allow;
 pub mod certificate;
 mod error;
 mod material;
-mod self_signed;
 mod pem;
 mod policy;
 mod reloader;
+mod self_signed;
 mod settings;
 mod trust;
 
@@ -20,9 +20,9 @@ pub use self::address::{AddressMismatch, check_address};
 pub use self::allow::Allowed;
 pub use self::error::TlsError;
 pub use self::material::{Expiry, FileKind, Material, for_http2};
-pub use self::self_signed::{SelfSigned, SelfSignedPaths};
 pub use self::policy::{Policy, PolicyError};
 pub use self::reloader::TlsReloader;
+pub use self::self_signed::{SelfSigned, SelfSignedPaths};
 pub use self::settings::{CertificateFiles, Settings};
 
 pub use tokio_rustls::rustls;

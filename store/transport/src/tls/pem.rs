@@ -20,7 +20,11 @@ pub(super) fn read(purpose: &'static str, path: &Path) -> Result<Vec<u8>, TlsErr
     };
     let bytes = std::fs::metadata(path).map_err(failed)?.len();
     if bytes > FILE_BYTES_MAX {
-        return Err(content_error(purpose, path, "the file is larger than 16 MiB"));
+        return Err(content_error(
+            purpose,
+            path,
+            "the file is larger than 16 MiB",
+        ));
     }
     std::fs::read(path).map_err(failed)
 }
@@ -33,9 +37,11 @@ pub(super) fn certificates(
     let bytes = read(purpose, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     match found {
-        Ok(found) if found.is_empty() => {
-            Err(content_error(purpose, path, "the file contains no certificate"))
-        }
+        Ok(found) if found.is_empty() => Err(content_error(
+            purpose,
+            path,
+            "the file contains no certificate",
+        )),
         Ok(found) => Ok(found),
         Err(error) => Err(content_error(purpose, path, error.to_string())),
     }
@@ -71,7 +77,11 @@ pub(super) fn crls(
     }
 }
 
-pub(super) fn content_error(purpose: &'static str, path: &Path, reason: impl Into<String>) -> TlsError {
+pub(super) fn content_error(
+    purpose: &'static str,
+    path: &Path,
+    reason: impl Into<String>,
+) -> TlsError {
     TlsError::Content {
         purpose,
         path: path.to_owned(),

@@ -76,7 +76,8 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
 /// Returns the files in order, starting with the last one that begins at or before `index`. Names are
 /// `<number>-<index>.wal` with 16 hex digits each.
 fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
-    let failed = |cause: std::io::Error| Failure::from_error(&format!("read {}", dir.display()), &cause);
+    let failed =
+        |cause: std::io::Error| Failure::from_error(&format!("read {}", dir.display()), &cause);
     let mut named = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();

@@ -111,7 +111,11 @@ fn a_frame_is_valid_only_at_its_offset_of_its_segment_of_its_member() {
     );
     for offset in (8..4096).step_by(8) {
         let moved = [vec![0; offset], out.clone()].concat();
-        assert_eq!(FrameHeader::parse_at(&moved, seed, offset), None, "offset {offset}");
+        assert_eq!(
+            FrameHeader::parse_at(&moved, seed, offset),
+            None,
+            "offset {offset}"
+        );
     }
 }
 

@@ -67,7 +67,9 @@ impl<D: Disk> Wal<D> {
             return Ok(None);
         };
         let locks = folder.create_and_lock(disk)?;
-        let LogScan { replay, torn_tail, .. } = recovery::read(disk, &folder, identity)?;
+        let LogScan {
+            replay, torn_tail, ..
+        } = recovery::read(disk, &folder, identity)?;
         let (snapshot, snapshots_refused) = choose_snapshot(disk, &folder, identity, &replay)?;
         let above = snapshot.as_ref().map_or(0, |s| s.index);
         let entries = replay.entries.into_iter();

@@ -181,7 +181,8 @@ async fn query_stage(globals: &Globals, id: u64) -> Option<Stage> {
     let mut probe_flags = globals.clone();
     probe_flags.command_timeout = STATUS_TIMEOUT;
     let status = async {
-        let mut client = MaintenanceClient::new(to_endpoints(&member.client_ur_ls, &probe_flags).await?);
+        let mut client =
+            MaintenanceClient::new(to_endpoints(&member.client_ur_ls, &probe_flags).await?);
         with_timeout(&probe_flags, client.status(StatusRequest {})).await
     };
     Some(Stage::Learning(

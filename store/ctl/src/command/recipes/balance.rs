@@ -1,8 +1,8 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
 //! The selection algorithms are in `crate::coordination::choice`.
 
-use crate::coordination::strategy;
 use crate::coordination::name::Name;
+use crate::coordination::strategy;
 use crate::coordination::table::eligible;
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
@@ -11,7 +11,7 @@ use super::service::{PrefixArgs, print_record};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipe::instances::{Registry, no_instance_error, host_port};
+use crate::recipe::instances::{Registry, host_port, no_instance_error};
 use crate::recipe::link::{Link, Retry};
 use crate::recipe::{as_json, ops, print_line};
 
@@ -117,7 +117,9 @@ impl Pick {
         for _ in 0..self.count {
             let chosen = match self.by {
                 Strategy::Weighted => strategy::weighted(rand::random(), &weights),
-                Strategy::RoundRobin => strategy::round_robin(next_counter(&key, &link).await?, eligible.len()),
+                Strategy::RoundRobin => {
+                    strategy::round_robin(next_counter(&key, &link).await?, eligible.len())
+                }
                 Strategy::WeightedRoundRobin => {
                     strategy::weighted_round_robin(next_counter(&key, &link).await?, &weights)
                 }

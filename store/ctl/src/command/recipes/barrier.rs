@@ -9,7 +9,9 @@ use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, expired_error, wait_lost, run_while_held, acquire_key, with_lease};
+use crate::command::lock::{
+    HeldKey, acquire_key, expired_error, run_while_held, wait_lost, with_lease,
+};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;

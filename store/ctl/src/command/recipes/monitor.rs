@@ -10,7 +10,7 @@ use store_client::mirror::{Change, Event, KeyRange};
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, wait_lost, run_while_held, acquire_key, with_lease};
+use crate::command::lock::{HeldKey, acquire_key, run_while_held, wait_lost, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
@@ -200,7 +200,10 @@ impl Watch {
             entry.as_ref().map(|entry| entry.create_revision)
         };
         let id = String::from_utf8_lossy(&change.key[root.len()..]).into_owned();
-        for event in membership_events(create_revision(&change.before), create_revision(&change.after)) {
+        for event in membership_events(
+            create_revision(&change.before),
+            create_revision(&change.after),
+        ) {
             let (entry, only) = match event {
                 MembershipEvent::Joined => (&change.after, Only::Joined),
                 MembershipEvent::Left => (&change.before, Only::Left),

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, expired_error, run_while_held, acquire_key, with_lease};
+use crate::command::lock::{HeldKey, acquire_key, expired_error, run_while_held, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;

@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipe::follow::Follow;
-use crate::recipe::instances::{Registry, no_instance_error, host_port};
+use crate::recipe::instances::{Registry, host_port, no_instance_error};
 use crate::recipe::link::Link;
 use crate::recipe::{as_json, print_line};
 

@@ -64,7 +64,8 @@ pub(super) async fn run(
                 watches.push(progress_tx);
                 let sender = sender.clone();
                 tokio::spawn(async move {
-                    if let Err(failure) = watch.follow(source, request, progress_rx, &printer).await {
+                    if let Err(failure) = watch.follow(source, request, progress_rx, &printer).await
+                    {
                         // The receiver is gone if the command is already exiting.
                         let _ = sender.send(failure);
                     }

@@ -48,12 +48,24 @@ fn altered(store: &Store, old: &str, new: &str) -> Store {
 #[test]
 fn the_same_changes_give_the_same_checksums_and_others_do_not() {
     let (one, mut other) = (busy(), busy());
-    assert_eq!(one.machine.running_checksum(), other.machine.running_checksum());
-    assert_eq!(one.machine.metadata_checksum(), other.machine.metadata_checksum());
+    assert_eq!(
+        one.machine.running_checksum(),
+        other.machine.running_checksum()
+    );
+    assert_eq!(
+        one.machine.metadata_checksum(),
+        other.machine.metadata_checksum()
+    );
     assert_eq!(audit(&one.machine), audit(&other.machine));
     other.grant(2).unwrap();
-    assert_eq!(one.machine.running_checksum(), other.machine.running_checksum());
-    assert_ne!(one.machine.metadata_checksum(), other.machine.metadata_checksum());
+    assert_eq!(
+        one.machine.running_checksum(),
+        other.machine.running_checksum()
+    );
+    assert_ne!(
+        one.machine.metadata_checksum(),
+        other.machine.metadata_checksum()
+    );
 }
 
 #[test]
@@ -66,7 +78,10 @@ fn once_different_always_different() {
         one.put(key, "same");
         other.put(key, "same");
     }
-    assert_ne!(one.machine.running_checksum().digest, other.machine.running_checksum().digest);
+    assert_ne!(
+        one.machine.running_checksum().digest,
+        other.machine.running_checksum().digest
+    );
     let span = crate::checksum::first_difference(
         Revision::FIRST,
         &one.machine.checksum_marks(),
@@ -80,7 +95,10 @@ fn a_changed_byte_in_memory_is_found_and_its_revision_named() {
     let store = busy();
     // "b9" was written at revision 48; it is the current value.
     let faulty = altered(&store, "b9", "b8");
-    assert_eq!(store.machine.running_checksum(), faulty.machine.running_checksum());
+    assert_eq!(
+        store.machine.running_checksum(),
+        faulty.machine.running_checksum()
+    );
     assert_eq!(
         store.machine.metadata_checksum(),
         faulty.machine.metadata_checksum()
@@ -135,7 +153,10 @@ fn what_happens_during_an_audit_does_not_matter_but_for_a_compaction() {
     let mut audit = store
         .machine
         .audit_begin(Revision::FIRST, store.machine.revision());
-    assert_eq!(store.machine.audit(&mut audit, 2, 1_000), AuditStep::InProgress);
+    assert_eq!(
+        store.machine.audit(&mut audit, 2, 1_000),
+        AuditStep::InProgress
+    );
     store.compact(store.machine.revision().0).unwrap();
     let step = store.machine.audit(&mut audit, 2, 1_000);
     assert_eq!(step, AuditStep::Compacted);

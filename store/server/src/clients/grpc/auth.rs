@@ -101,7 +101,10 @@ pub(crate) async fn authenticate(
         let generation = user.map(|user| user.generation);
         let hash = user.and_then(|user| user.password.clone());
         let no_password = user.is_some_and(|user| user.password.is_none());
-        let matches = call.authenticator.passwords.verify(request.password.clone(), hash);
+        let matches = call
+            .authenticator
+            .passwords
+            .verify(request.password.clone(), hash);
         if !matches.await.map_err(ApiError::from)? {
             call.authenticator.refused_password(&request.name);
             return Err(if no_password {
@@ -112,7 +115,10 @@ pub(crate) async fn authenticate(
             .into());
         }
         response = read_auth(&call).await?;
-        let now = response.body.user(&request.name).map(|user| user.generation);
+        let now = response
+            .body
+            .user(&request.name)
+            .map(|user| user.generation);
         if now == generation && response.body.enabled() {
             break;
         }

@@ -184,12 +184,12 @@ pub(crate) async fn observe(
 impl Observer {
     /// Reads the current leader and starts a watch at the next revision.
     async fn read_leader(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
-        let response = wait_queue::read(&self.call, wait_queue::oldest_request(&self.prefix)).await?;
+        let response =
+            wait_queue::read(&self.call, wait_queue::oldest_request(&self.prefix)).await?;
         let next = Revision(response.header.revision.0 + 1);
         let Some(pair) = response.body.kvs.into_iter().next() else {
             let keys = wait_queue::prefix_range(&self.prefix);
-            self.state =
-                ObserveState::Empty(wait_queue::EventStream::new(&self.call, keys, next));
+            self.state = ObserveState::Empty(wait_queue::EventStream::new(&self.call, keys, next));
             return Ok(None);
         };
         let keys = KeyRange::single(pair.key.clone());

@@ -21,9 +21,7 @@ pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Bytes, Statu
     let limit = u64::try_from(bytes_max)
         .unwrap_or(u64::MAX)
         .saturating_add(1);
-    let read = GzDecoder::new(packed)
-        .take(limit)
-        .read_to_end(&mut message);
+    let read = GzDecoder::new(packed).take(limit).read_to_end(&mut message);
     read.map_err(|error| {
         Status::internal(format!(
             "grpc: failed to decompress the received message {error}"

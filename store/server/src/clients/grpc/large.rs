@@ -140,7 +140,11 @@ async fn read_in_one_turn(
         success: vec![TxnOp::Range(request.clone())],
         ..TxnRequest::default()
     };
-    let weight = call.handle().estimate_size(txn, u64::MAX).await.map_err(status)?;
+    let weight = call
+        .handle()
+        .estimate_size(txn, u64::MAX)
+        .await
+        .map_err(status)?;
     let reservation = call.ranges.reserve(weight, RESERVE_TIMEOUT).await?;
     let full = call.handle().range(request, consistency).await;
     Ok(range_result(full.map_err(status)?, Some(reservation)))
@@ -321,9 +325,9 @@ fn estimate(request: &RangeRequest, first: &RangeReply) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use store_machine::estimate::PAIR_BYTES;
     use store_machine::request::SortOrder;
     use store_machine::revision::Revision;
-    use store_machine::estimate::PAIR_BYTES;
 
     use super::*;
 

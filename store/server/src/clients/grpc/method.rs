@@ -171,7 +171,8 @@ mod tests {
                         (true, false) => panic!("{}: not in the contract", method.name()),
                     };
                     let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    let found = Method::from_path(&path).unwrap_or_else(|| panic!("{path} is missing"));
+                    let found =
+                        Method::from_path(&path).unwrap_or_else(|| panic!("{path} is missing"));
                     assert_eq!(found.kind(), kind, "{path}");
                     assert_eq!(path, format!("/{}/{}", found.service(), found.name()));
                     wanted.push(found as usize);

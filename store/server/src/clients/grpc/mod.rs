@@ -46,7 +46,7 @@ use self::method::Method;
 use self::reflection::Reflection;
 use self::services::{CallTransport, StreamMessage};
 use self::stream::{Messages, bidi, refuse, server};
-use self::unary::{unary, unary_with_encoder, encode_body};
+use self::unary::{encode_body, unary, unary_with_encoder};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;

@@ -113,7 +113,10 @@ impl SnapshotStream {
         }
         let blob = if self.ready.is_empty() {
             self.ended = true;
-            self.api.call_stats.snapshots.observe(self.started_at.elapsed());
+            self.api
+                .call_stats
+                .snapshots
+                .observe(self.started_at.elapsed());
             std::mem::take(&mut self.digest)
         } else {
             self.ready.split_to(BLOB_BYTES.min(self.ready.len()))

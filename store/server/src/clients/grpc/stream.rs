@@ -105,7 +105,9 @@ fn stream_response<A: StreamMessage>(
     responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
     stats: StreamStats,
 ) -> Response<Body> {
-    let mut response = Response::new(Body::Stream(Box::new(ResponseStream::new(responses, stats))));
+    let mut response = Response::new(Body::Stream(Box::new(ResponseStream::new(
+        responses, stats,
+    ))));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
 }

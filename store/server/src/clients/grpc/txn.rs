@@ -108,7 +108,9 @@ fn compare(compare: pb::Compare) -> Result<Compare, ApiError> {
     let target = match (target, compare.target_union) {
         (Target::Version, Some(TargetUnion::Version(operand))) => CompareTarget::Version(operand),
         (Target::Version, _) => CompareTarget::Version(0),
-        (Target::Create, Some(TargetUnion::CreateRevision(operand))) => CompareTarget::Create(operand),
+        (Target::Create, Some(TargetUnion::CreateRevision(operand))) => {
+            CompareTarget::Create(operand)
+        }
         (Target::Create, _) => CompareTarget::Create(0),
         (Target::Mod, Some(TargetUnion::ModRevision(operand))) => CompareTarget::Mod(operand),
         (Target::Mod, _) => CompareTarget::Mod(0),

@@ -64,14 +64,27 @@ where
     M: Message + Default,
     F: Future<Output = Result<R, Status>>,
 {
-    api.call_stats.for_method(method).started.fetch_add(1, Relaxed);
+    api.call_stats
+        .for_method(method)
+        .started
+        .fetch_add(1, Relaxed);
     let precondition = metadata::precondition(request.headers());
     let admission = Admission::check(&api, method, request.headers(), request.extensions());
     let body = request.into_body();
     async move {
         let mut watch = Stopwatch::start();
         let outcome = match precondition {
-            Ok(precondition) => handle(&api, method, (precondition, admission), body, &mut watch, serve).await,
+            Ok(precondition) => {
+                handle(
+                    &api,
+                    method,
+                    (precondition, admission),
+                    body,
+                    &mut watch,
+                    serve,
+                )
+                .await
+            }
             Err(status) => Err(status),
         };
         match outcome.and_then(write) {

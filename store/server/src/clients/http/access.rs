@@ -40,7 +40,10 @@ impl Access {
             .and_then(|host| host.to_str().ok());
         let named = header.or_else(|| request.uri().authority().map(|host| host.as_str()));
         let host = without_port(named.unwrap_or_default());
-        if hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host)) {
+        if hosts
+            .iter()
+            .any(|allowed| allowed.eq_ignore_ascii_case(host))
+        {
             return None;
         }
         Some(text(

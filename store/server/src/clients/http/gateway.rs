@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use self::call::GatewayCall;
 use self::head::Deadline;
-use super::{not_found, error_response};
+use super::{error_response, not_found};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::caller::Caller;

@@ -61,7 +61,11 @@ async fn reason(api: &Api, excluded: &[&str], consistency: Consistency) -> Optio
 }
 
 /// Checks the status report for alarms and a missing leader.
-fn unhealthy_reason(report: &StatusReport, excluded: &[&str], consistency: Consistency) -> Option<String> {
+fn unhealthy_reason(
+    report: &StatusReport,
+    excluded: &[&str],
+    consistency: Consistency,
+) -> Option<String> {
     // Another member's CORRUPT alarm does not make this member unhealthy.
     let is_relevant = |alarm: &&Alarm| alarm.kind != AlarmKind::Corrupt || report.corrupt;
     let kinds = report.alarms.iter().filter(is_relevant);

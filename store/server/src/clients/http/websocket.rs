@@ -65,7 +65,9 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
             "Bad Request: not a WebSocket of version 13\n",
         );
         let supported = HeaderValue::from_static("13");
-        refused.headers_mut().insert(SEC_WEBSOCKET_VERSION, supported);
+        refused
+            .headers_mut()
+            .insert(SEC_WEBSOCKET_VERSION, supported);
         return refused;
     };
     let accept_key = Sha1::new().chain_update(key).chain_update(ACCEPT_GUID);
@@ -217,7 +219,11 @@ async fn lines(
 }
 
 fn fragment(bytes: Bytes, is_continuation: bool, last: bool) -> Message {
-    let kind = if is_continuation { Data::Continue } else { Data::Text };
+    let kind = if is_continuation {
+        Data::Continue
+    } else {
+        Data::Text
+    };
     Message::Frame(Piece::message(bytes, OpCode::Data(kind), last))
 }
 

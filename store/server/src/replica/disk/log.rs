@@ -105,7 +105,9 @@ impl<D: Disk> Log<D> {
         let counters = &self.counters;
         counters.wal_write.observe(written - started);
         counters.wal_sync.observe(written.elapsed());
-        counters.delays.record(Cause::Disk, started, started.elapsed());
+        counters
+            .delays
+            .record(Cause::Disk, started, started.elapsed());
         counters.wal_bytes.add(durable.bytes as u64);
         counters.wal_entries.add(entries as u64);
         Some(durable)

@@ -58,7 +58,7 @@ impl DriverDisk {
         self.durable = number;
     }
 
-    /// Gives the orders to the disk thread.
+    /// Submits the tasks to the disk thread.
     pub(crate) fn submit(&mut self, tasks: impl IntoIterator<Item = DiskTask>) {
         let ordered = &mut self.submitted;
         let cooldown = &mut self.cooldown;

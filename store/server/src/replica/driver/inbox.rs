@@ -12,9 +12,9 @@ use futures::channel::mpsc;
 use store_machine::auth::Actor;
 use store_machine::command::Command;
 use store_machine::revision::LeaseId;
-use store_member::response::{Body, Consistency, Failure, Header};
 use store_member::input::{Read, StreamEvent};
 use store_member::peer::PeerMessage;
+use store_member::response::{Body, Consistency, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 use tokio::sync::{Notify, oneshot};
 
@@ -163,7 +163,9 @@ impl Inbox {
         }
         state.requests += 1;
         state.bytes += bytes;
-        state.queue.push(DriverMessage::Request { request, reply_tx });
+        state
+            .queue
+            .push(DriverMessage::Request { request, reply_tx });
         self.wake_driver(state);
         Ok(())
     }
@@ -245,7 +247,8 @@ impl Inbox {
     pub(crate) fn drain_into(&self, batch: &mut Vec<DriverMessage>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.recent_peak = state.queue.len().max(state.recent_peak / 2);
-        self.low_traffic.store(state.recent_peak <= 1, Ordering::Relaxed);
+        self.low_traffic
+            .store(state.recent_peak <= 1, Ordering::Relaxed);
         state.requests = 0;
         state.bytes = 0;
         state.peer_bytes = 0;

@@ -106,7 +106,10 @@ impl DriverLock {
         if self.is_only_request().await
             && let Some(driver_lock) = self.try_lock()
         {
-            self.turn_inline(driver_lock, vec![DriverMessage::Request { request, reply_tx }]);
+            self.turn_inline(
+                driver_lock,
+                vec![DriverMessage::Request { request, reply_tx }],
+            );
             return Ok(());
         }
         self.inbox.submit(request, bytes, reply_tx)

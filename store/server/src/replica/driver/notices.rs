@@ -1,9 +1,9 @@
 //! Logs the member's notices.
 //! The level, text and hint of each notice are defined here.
 
+use store_member::divergence::Aspect;
 use store_member::effects::{Notice, Shortfall, TransferReason};
 use store_member::peer::check::Difference;
-use store_member::divergence::Aspect;
 
 pub(super) fn log(notice: Notice) {
     match notice {
@@ -68,7 +68,10 @@ fn log_shortfall(left: &Shortfall) {
         active,
         inactive,
     } = left;
-    let inactive: Vec<String> = inactive.iter().map(|member| id(*member).to_string()).collect();
+    let inactive: Vec<String> = inactive
+        .iter()
+        .map(|member| id(*member).to_string())
+        .collect();
     tracing::warn!(
         voters,
         quorum,
@@ -93,7 +96,11 @@ fn log_divergence(difference: &Difference) {
     match difference.since {
         Some(span) => match span.exact() {
             Some(revision) => {
-                tracing::error!(member, first_revision = revision.0, "a member {description}");
+                tracing::error!(
+                    member,
+                    first_revision = revision.0,
+                    "a member {description}"
+                );
             }
             None => tracing::error!(
                 member,

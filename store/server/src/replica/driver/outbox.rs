@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store_member::response::MemberInfo;
 use store_member::effects::Envelope;
+use store_member::response::MemberInfo;
 
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
 use crate::replica::peers::directory::Directory;

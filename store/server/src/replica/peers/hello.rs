@@ -90,7 +90,9 @@ impl HandshakeError {
                 "check that each URL in --initial-cluster points to the member it names, and that each member \
                  uses its own data folder"
             }
-            Self::SelfConnection(_) => "two members use copies of the same data folder: give each its own",
+            Self::SelfConnection(_) => {
+                "two members use copies of the same data folder: give each its own"
+            }
             Self::Removed(_) => {
                 "the removed member exits automatically; to rejoin, add it as a new member and start it with \
                  an empty data folder and --initial-cluster-state=existing"
@@ -295,7 +297,10 @@ mod tests {
             ),
             (
                 hello(1, 3, 4),
-                Err(HandshakeError::WrongRecipient { expected: 4, ours: 2 }),
+                Err(HandshakeError::WrongRecipient {
+                    expected: 4,
+                    ours: 2,
+                }),
                 Err(HandshakeError::WrongResponder {
                     found: 2,
                     expected: 4,

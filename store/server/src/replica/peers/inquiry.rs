@@ -48,7 +48,10 @@ pub(crate) enum InquiryError {
 }
 
 /// Requests the member list from the peer at `url`.
-pub(crate) async fn fetch_members(url: &Address, dialer: &Dialer) -> Result<MemberList, InquiryError> {
+pub(crate) async fn fetch_members(
+    url: &Address,
+    dialer: &Dialer,
+) -> Result<MemberList, InquiryError> {
     let request = async {
         let mut stream = dialer.dial(url).await?;
         stream.write_all(&Hello::INQUIRY.encode()).await?;
@@ -62,7 +65,8 @@ pub(crate) async fn fetch_members(url: &Address, dialer: &Dialer) -> Result<Memb
             Err(error) => return Err(error.into()),
         }
         let responder = HelloReply::decode(&response, &Hello::INQUIRY)?;
-        let (members, supports_admission) = read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
+        let (members, supports_admission) =
+            read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
         Ok(MemberList {
             responder,
             members,

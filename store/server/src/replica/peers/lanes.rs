@@ -115,7 +115,7 @@ impl Lanes {
         }
     }
 
-    /// Waits for a nudge. Safe to cancel.
+    /// Waits for a reconnect request. Safe to cancel.
     pub(super) async fn reconnect_requested(&self) {
         self.wake.notified().await;
     }

@@ -111,7 +111,7 @@ impl Link {
             tokio::select! {
                 // Safe to cancel: only a pause.
                 () = sleep(pause) => {}
-                // Safe to cancel: a missed nudge stays pending. Ignored after a rejection, which needs an operator: the
+                // Safe to cancel: a missed request stays pending. Ignored after a rejection, which needs an operator: the
                 // peer's own retries would cause a busy loop.
                 () = peer.lanes.reconnect_requested(), if !refused => {}
             }

@@ -3,9 +3,9 @@
 
 use protobuf::Message as _;
 use raft::eraftpb::MessageType;
-use store_member::response::Body;
 use store_member::command_bytes;
 use store_member::peer::PeerMessage;
+use store_member::response::Body;
 
 /// Maximum size of a message that may overtake others, such as a vote, heartbeat or response.
 const URGENT_BYTES_MAX: usize = 1 << 10;
@@ -24,7 +24,9 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
         PeerMessage::LeaseResponse(response) => {
             REST + match &response.outcome {
                 Ok(Body::Leases(leases)) => size_of_val(&**leases),
-                Ok(Body::LeaseTtl(Some(lease_ttl))) => lease_ttl.keys.iter().map(bytes::Bytes::len).sum(),
+                Ok(Body::LeaseTtl(Some(lease_ttl))) => {
+                    lease_ttl.keys.iter().map(bytes::Bytes::len).sum()
+                }
                 _ => 0,
             }
         }

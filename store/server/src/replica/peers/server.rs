@@ -184,14 +184,19 @@ impl PeerServer {
     ) -> Result<(Stream, Hello), AcceptError> {
         let mut stream = match tls {
             Some(reloader) => accept::secure(socket, remote, reloader).await?.0,
-            None if Preamble::peek(&socket).await? == Preamble::Tls => return Err(AcceptError::Tls),
+            None if Preamble::peek(&socket).await? == Preamble::Tls => {
+                return Err(AcceptError::Tls);
+            }
             None => Stream::Plain(socket),
         };
         let hello = self.exchange_hello(&mut stream).await??;
         Ok((stream, hello))
     }
 
-    async fn exchange_hello(&self, stream: &mut Stream) -> io::Result<Result<Hello, HandshakeError>> {
+    async fn exchange_hello(
+        &self,
+        stream: &mut Stream,
+    ) -> io::Result<Result<Hello, HandshakeError>> {
         let mut bytes = [0; HELLO_BYTES];
         stream.read_exact(&mut bytes).await?;
         let hello = Hello::decode(&bytes);
@@ -307,10 +312,9 @@ impl PeerServer {
             .last_logged
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if last_logged
-            .as_ref()
-            .is_some_and(|(before, logged_at)| *before == text && logged_at.elapsed() < LOG_INTERVAL)
-        {
+        if last_logged.as_ref().is_some_and(|(before, logged_at)| {
+            *before == text && logged_at.elapsed() < LOG_INTERVAL
+        }) {
             return;
         }
         tracing::warn!(hint = error.hint(), "{text}");

@@ -6,9 +6,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use end_to_end::authority::{Authority, Holder, Pair};
-use store_member::response::MemberInfo;
 use store_member::effects::Envelope;
 use store_member::peer::PeerMessage;
+use store_member::response::MemberInfo;
 
 use store_transport::tls::{Allowed, CertificateFiles, Settings, TlsReloader};
 
@@ -56,7 +56,10 @@ fn end_over(
     let peers = Peers::start(
         own,
         vec![listener],
-        Dialer { tls, source_ip: None },
+        Dialer {
+            tls,
+            source_ip: None,
+        },
         known,
         Arc::clone(&inbox),
     )
@@ -326,14 +329,18 @@ async fn who_is_to_join_is_told_who_is_there() {
     let (here, there) = (listener(), listener());
     let url = Address::http(here.local_addr().unwrap());
     let end = end(id(7, 1), here, 2, &there);
-    let member_list = inquiry::fetch_members(&url, &Dialer::default()).await.unwrap();
+    let member_list = inquiry::fetch_members(&url, &Dialer::default())
+        .await
+        .unwrap();
     assert_eq!(member_list.responder, id(7, 1));
     assert_eq!(member_list.members, [member(2, &there)]);
     drop(end);
     // Something else listens there.
     let url = Address::http(there.local_addr().unwrap());
     let stranger = std::thread::spawn(move || drop(there.accept()));
-    let error = inquiry::fetch_members(&url, &Dialer::default()).await.unwrap_err();
+    let error = inquiry::fetch_members(&url, &Dialer::default())
+        .await
+        .unwrap_err();
     stranger.join().unwrap();
     let refused = matches!(
         error,

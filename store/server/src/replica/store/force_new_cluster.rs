@@ -14,15 +14,13 @@ pub(super) struct Plan {
 }
 
 /// Reads a stopped member's data folder. Returns `None` if there are no other members to remove.
-pub(super) fn plan<D: Disk>(
-    disk: &D,
-    config: &WalConfig,
-) -> Result<Option<Plan>, StartError> {
+pub(super) fn plan<D: Disk>(disk: &D, config: &WalConfig) -> Result<Option<Plan>, StartError> {
     let Some((identity, machine, recovered)) = recovery::read_with_log(disk, config)? else {
         tracing::warn!("--force-new-cluster has no effect on an empty data folder");
         return Ok(None);
     };
-    let Some((entries, vote)) = store_member::force_new_cluster(identity.member, &machine, &recovered)
+    let Some((entries, vote)) =
+        store_member::force_new_cluster(identity.member, &machine, &recovered)
     else {
         return Err(StartError::MemberRemoved {
             dir: config.dir.clone(),

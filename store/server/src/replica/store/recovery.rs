@@ -74,7 +74,8 @@ pub(super) fn recover<D: Disk>(
             index,
             part,
         };
-        let voters = Voters::decode(&snapshot.meta).ok_or_else(|| invalid_mark("the list of voters"))?;
+        let voters =
+            Voters::decode(&snapshot.meta).ok_or_else(|| invalid_mark("the list of voters"))?;
         mark = Some(Mark {
             index: snapshot.index,
             term: snapshot.term,

@@ -15,8 +15,8 @@ use store_machine::request::{
     TxnRequest,
 };
 use store_machine::revision::LeaseId;
-use store_member::response::{Body, Failure};
 use store_member::input::Read;
+use store_member::response::{Body, Failure};
 
 use super::{Fact, Registrar, micros};
 use crate::agents::desk::{Caller, Desk, Wish};

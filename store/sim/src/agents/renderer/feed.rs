@@ -14,8 +14,8 @@ use store_machine::reply::{EventKind, KeyValue};
 use store_machine::request::{KeyRange as Keys, RangeEnd, RangeRequest};
 use store_machine::revision::Revision;
 use store_member::Moment;
-use store_member::response::{Body, Failure};
 use store_member::input::{Read, StreamEvent};
+use store_member::response::{Body, Failure};
 use store_watch::batch::{Batch, StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 

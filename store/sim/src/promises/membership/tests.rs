@@ -1,8 +1,8 @@
 //! Histories of changes: one at a time, as they were told, and only who was removed ends.
 
 use store_machine::MemberRecord;
-use store_member::response::Forbidden;
 use store_member::record::Voters;
+use store_member::response::Forbidden;
 
 use super::*;
 use crate::promises::example::{Expected, expect, member, members, slot};

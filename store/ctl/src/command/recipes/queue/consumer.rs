@@ -279,7 +279,10 @@ impl Consumer {
                 if response.succeeded || ops::key_of(&response, 0).is_none() {
                     return Ok(());
                 }
-                let line = format!("the claim on {} was lost before it was confirmed", claimed.id);
+                let line = format!(
+                    "the claim on {} was lost before it was confirmed",
+                    claimed.id
+                );
                 Err(Failure::error(line).hint("the item will be processed again"))
             }
             Err(failure) => {

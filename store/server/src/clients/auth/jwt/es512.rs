@@ -36,7 +36,8 @@ struct Head<'t> {
 impl Es512 {
     pub(super) fn load(config: &JwtConfig) -> Result<Self, JwtError> {
         let private = config.private_key.as_ref();
-        let signing_key = private.map(|path| key(config, path, |pem| to_signing_key(&curve_key(P521, pem)?)));
+        let signing_key =
+            private.map(|path| key(config, path, |pem| to_signing_key(&curve_key(P521, pem)?)));
         let public = config.public_key.as_ref();
         let configured = public.map(|path| {
             key(config, path, |pem| {
@@ -52,7 +53,10 @@ impl Es512 {
             (Some(verifying_key), _) | (None, Some(verifying_key)) => verifying_key,
             (None, None) => return Err(JwtError::Missing),
         };
-        Ok(Self { signing_key, verifying_key })
+        Ok(Self {
+            signing_key,
+            verifying_key,
+        })
     }
 
     pub(super) fn sign(&self, claims: &impl Serialize) -> Option<String> {
@@ -78,7 +82,9 @@ impl Es512 {
             return None;
         }
         let signature = Signature::from_slice(&BASE64.decode(signature).ok()?).ok()?;
-        self.verifying_key.verify(signed.as_bytes(), &signature).ok()?;
+        self.verifying_key
+            .verify(signed.as_bytes(), &signature)
+            .ok()?;
         serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()
     }
 }

@@ -39,15 +39,13 @@ impl Keys {
             None => None,
         };
         let derived = match &signing_key {
-            Some(signing_key) => {
-                Some(
-                    Jwk::from_encoding_key(signing_key, method).map_err(|source| JwtError::Key {
-                        path: config.private_key.clone().unwrap_or_default(),
-                        method: config.method.clone(),
-                        source,
-                    })?,
-                )
-            }
+            Some(signing_key) => Some(Jwk::from_encoding_key(signing_key, method).map_err(
+                |source| JwtError::Key {
+                    path: config.private_key.clone().unwrap_or_default(),
+                    method: config.method.clone(),
+                    source,
+                },
+            )?),
             None => None,
         };
         let public = match &config.public_key {
@@ -82,9 +80,11 @@ impl Keys {
     /// A signed token; `None` without a private key.
     pub(super) fn sign(&self, claims: &impl Serialize) -> Option<String> {
         match self {
-            Self::Common { method, signing_key, .. } => {
-                jsonwebtoken::encode(&Header::new(*method), claims, signing_key.as_ref()?).ok()
-            }
+            Self::Common {
+                method,
+                signing_key,
+                ..
+            } => jsonwebtoken::encode(&Header::new(*method), claims, signing_key.as_ref()?).ok(),
             Self::Es512(keys) => keys.sign(claims),
         }
     }
@@ -92,7 +92,11 @@ impl Keys {
     /// Returns the claims if the signature is valid. The caller checks the validity period.
     pub(super) fn claims<C: DeserializeOwned>(&self, token: &str) -> Option<C> {
         match self {
-            Self::Common { method, verifying_key, .. } => {
+            Self::Common {
+                method,
+                verifying_key,
+                ..
+            } => {
                 let mut validation = Validation::new(*method);
                 validation.validate_exp = false;
                 validation.required_spec_claims.clear();

@@ -117,7 +117,11 @@ mod tests {
     async fn a_part_becomes_what_is_needed() {
         let budget = Budget::new(100 * PERMIT_BYTES);
         let free = || budget.permits.available_permits();
-        let mut reservation = budget.reserve(10 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
+        let mut reservation = budget
+            .reserve(10 * PERMIT_BYTES, AT_ONCE)
+            .await
+            .ok()
+            .unwrap();
         assert_eq!(free(), 90);
         for (bytes, left) in [(1, 90), (20 * PERMIT_BYTES - 1, 80), (u64::MAX, 0), (1, 0)] {
             let grown = budget.grow(&mut reservation, bytes, AT_ONCE).await;
@@ -127,7 +131,11 @@ mod tests {
         assert_eq!(free(), 70);
         budget.shrink(&mut reservation, 31 * PERMIT_BYTES);
         assert_eq!(free(), 70);
-        let other = budget.reserve(70 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
+        let other = budget
+            .reserve(70 * PERMIT_BYTES, AT_ONCE)
+            .await
+            .ok()
+            .unwrap();
         let refused = budget
             .grow(&mut reservation, 31 * PERMIT_BYTES, AT_ONCE)
             .await;

@@ -124,6 +124,9 @@ mod tests {
             assert!(pairs == 1 || pieces > 10);
         }
         let small = RangeResult::unreserved(pb::RangeResponse::default());
-        assert!(matches!(small.into_encoding().unwrap(), RangeEncoding::Whole(_)));
+        assert!(matches!(
+            small.into_encoding().unwrap(),
+            RangeEncoding::Whole(_)
+        ));
     }
 }

@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::clients::api::Api;
 use crate::clients::body_reader::BodyError;
 use crate::clients::grpc::stats::{MessageCount, RequestCounter};
-use crate::clients::grpc::unary::{PREFIX_BYTES, decode, unframe, frame_len};
+use crate::clients::grpc::unary::{PREFIX_BYTES, decode, frame_len, unframe};
 
 pub(super) struct RequestStream<M> {
     source: Source,

@@ -184,7 +184,11 @@ fn spliced_events_decode_as_encoded_by_prost() {
             prev_kv,
             fragment: false,
         };
-        assert_eq!(batch_message(HEADER, batch).decoded(), wanted, "prev_kv {prev_kv}");
+        assert_eq!(
+            batch_message(HEADER, batch).decoded(),
+            wanted,
+            "prev_kv {prev_kv}"
+        );
     }
 }
 

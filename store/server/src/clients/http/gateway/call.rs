@@ -81,7 +81,8 @@ impl GatewayCall {
     async fn admit(&self) -> Result<(Precondition, Call), Status> {
         let headers = self.request.headers();
         let precondition = metadata::precondition(headers)?;
-        let admission = Admission::check(&self.api, self.method, headers, self.request.extensions());
+        let admission =
+            Admission::check(&self.api, self.method, headers, self.request.extensions());
         precondition.check(&self.api).await?;
         let call = admission.call(&self.api, self.method).await?;
         Ok((precondition, call))
@@ -231,8 +232,9 @@ impl CallTransport for GatewayCall {
         let opened = match call {
             Ok((precondition, call)) => {
                 let opened = deadline.unary(open(call.into(), message)).await;
-                opened
-                    .map(|responses| require_leader(precondition, api.leader_loss.clone(), responses).boxed())
+                opened.map(|responses| {
+                    require_leader(precondition, api.leader_loss.clone(), responses).boxed()
+                })
             }
             Err(status) => Err(status),
         };

@@ -116,7 +116,9 @@ mod tests {
             };
             let whole = serde_json::to_value(&response).unwrap();
             let text = serde_json::to_string(&response).unwrap();
-            let pieces: Vec<Bytes> = Chunks::new(RangeResult::unreserved(response)).unwrap().collect();
+            let pieces: Vec<Bytes> = Chunks::new(RangeResult::unreserved(response))
+                .unwrap()
+                .collect();
             let joined = pieces.concat();
             if pairs == 0 {
                 // An empty list is equivalent to an omitted one.

@@ -85,7 +85,9 @@ fn error_response(denied: &Denied) -> Response<Body> {
 /// Requires the root role and returns a handle that acts as the caller.
 async fn root(api: &Api, request: &Request<Upload>) -> Result<Handle, Denied> {
     let unauthorized = |_| denied(401, "Insufficient credentials");
-    let caller = V2Caller::authenticate(api, request).await.map_err(unauthorized)?;
+    let caller = V2Caller::authenticate(api, request)
+        .await
+        .map_err(unauthorized)?;
     caller.require(api, &Need::Root).map_err(unauthorized)?;
     Ok(match caller.actor() {
         Some(actor) => api.handle.with_actor(actor),
@@ -141,7 +143,9 @@ async fn change(
             user.change(&*read_auth(&handle).await?, hash)?
         }
         AuthResource::User(name) => users::delete_user(&*read_auth(&handle).await?, name)?,
-        AuthResource::Role(name) if puts => users::put_role(&*read_auth(&handle).await?, name, &body)?,
+        AuthResource::Role(name) if puts => {
+            users::put_role(&*read_auth(&handle).await?, name, &body)?
+        }
         AuthResource::Role(name) => users::delete_role(&*read_auth(&handle).await?, name)?,
         _ if puts => users::enable(&*read_auth(&handle).await?, rand::random())?,
         _ => users::disable(&*read_auth(&handle).await?)?,
@@ -180,7 +184,10 @@ async fn hash(api: &Api, password: String) -> Result<String, Denied> {
 
 async fn read(api: &Api, request: Request<Upload>) -> Result<Bytes, Denied> {
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.body_reader.read_to_end(request.into_body(), bytes_max).await;
+    let body = api
+        .body_reader
+        .read_to_end(request.into_body(), bytes_max)
+        .await;
     body.map_err(|_| denied(400, "Invalid JSON in request body."))
 }
 

@@ -14,7 +14,7 @@ use store_proto::etcdserverpb as pb;
 use store_v2::Expiration;
 use tonic::Status;
 
-use super::{V2Caller, to_v2_error, is_read, not_allowed, error_response};
+use super::{V2Caller, error_response, is_read, not_allowed, to_v2_error};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::cluster;
@@ -113,7 +113,9 @@ async fn members(
         change(api, method, member, peer_ur_ls).await
     };
     match changed {
-        Ok((status, Some(member))) => value(status, &entry(&crate::replica::member_info::info(member))),
+        Ok((status, Some(member))) => {
+            value(status, &entry(&crate::replica::member_info::info(member)))
+        }
         Ok((status, None)) => {
             let mut empty = Response::new(Body::Empty);
             *empty.status_mut() = status;
@@ -164,7 +166,10 @@ async fn peer_urls(api: &Api, request: Request<Upload>) -> Result<Vec<String>, R
     let unread =
         |cause: &dyn std::fmt::Display| message(StatusCode::BAD_REQUEST, &cause.to_string());
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.body_reader.read_to_end(request.into_body(), bytes_max).await;
+    let body = api
+        .body_reader
+        .read_to_end(request.into_body(), bytes_max)
+        .await;
     let parsed = serde_json::from_slice::<PeerUrls>(&body.map_err(|cause| unread(&cause))?);
     Ok(parsed.map_err(|cause| unread(&cause))?.urls)
 }

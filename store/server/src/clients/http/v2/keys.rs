@@ -16,7 +16,9 @@ use store_v2::{
     RawKeys, Verb, decide,
 };
 
-use super::{V2Caller, to_v2_error, is_read, not_allowed, now_ms, error_response, watch, with_index};
+use super::{
+    V2Caller, error_response, is_read, not_allowed, now_ms, to_v2_error, watch, with_index,
+};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::large::{
@@ -111,7 +113,10 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
     }
     let unread = |cause: String| Error::without_index(Code::InvalidForm, cause);
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.body_reader.read_to_end(request.into_body(), bytes_max).await;
+    let body = api
+        .body_reader
+        .read_to_end(request.into_body(), bytes_max)
+        .await;
     let body = body.map_err(|cause| unread(cause.to_string()))?;
     String::from_utf8(body.into()).map_err(|cause| unread(cause.to_string()))
 }
@@ -122,7 +127,10 @@ fn authorize(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error>
         // Keys without a v2 path can be anywhere in the keyspace, and are read-only.
         return match params.verb {
             Verb::Get => caller.require(api, &Need::Read(b"\0", &RangeEnd::Open)),
-            _ => Err(Error::without_index(Code::RootReadOnly, params.path.as_str())),
+            _ => Err(Error::without_index(
+                Code::RootReadOnly,
+                params.path.as_str(),
+            )),
         };
     }
     match params.verb {

@@ -15,7 +15,7 @@ use store_watch::batch::Batch;
 use store_watch::watcher::WatchSpec;
 use tokio_util::sync::CancellationToken;
 
-use super::{V2Caller, to_v2_error, now_ms, with_index};
+use super::{V2Caller, now_ms, to_v2_error, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::http::{JSON, response};
@@ -57,7 +57,11 @@ pub(super) async fn serve(
         prev_kv: true,
         ..WatchSpec::plain(
             scope.keys(),
-            Revision(if wait_index == 0 { revision + 1 } else { wait_index }),
+            Revision(if wait_index == 0 {
+                revision + 1
+            } else {
+                wait_index
+            }),
         )
     });
     let waiting = V2Watch {
@@ -114,7 +118,9 @@ impl V2Watch {
                 if self.once {
                     responses.truncate(1);
                 }
-                let lines = responses.iter().map(|response| Bytes::from(response.json()));
+                let lines = responses
+                    .iter()
+                    .map(|response| Bytes::from(response.json()));
                 self.lines.extend(lines);
                 Some(())
             }
