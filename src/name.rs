@@ -112,7 +112,7 @@ pub(crate) fn translated(arguments: &mut Vec<OsString>) -> Vec<String> {
     if called(arguments) == Some("confd") {
         arguments.push("--as-original".into());
     }
-    arguments.extend(translated.words);
+    arguments.extend(translated.args);
     translated.notes
 }
 

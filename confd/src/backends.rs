@@ -32,7 +32,7 @@ pub use self::consul::Consul;
 pub use self::discovered::Discovered;
 pub use self::env::Environment;
 pub(crate) use self::env::environment;
-pub use self::file::{FileFault, Files};
+pub use self::file::{FileError, Files};
 pub(crate) use self::overlays::Overlays;
 pub use self::redis::Redis;
 pub use self::store::Store;
@@ -72,7 +72,7 @@ impl BackendKind {
     }
 }
 
-pub(crate) fn of(kind: &BackendKind) -> Box<dyn Backend> {
+pub(crate) fn from_kind(kind: &BackendKind) -> Box<dyn Backend> {
     match kind {
         BackendKind::Store(connect) => Box::new(Store {
             connect: connect.clone(),

@@ -45,7 +45,7 @@ impl Scene {
     fn with(confdir: Confdir, keys: &str, template: &str, flags: &str) -> Self {
         confdir.add("out", keys, template, "");
         let words = flags.split_whitespace().map(OsString::from);
-        let words = confd::settings::dialect::translate(words).words;
+        let words = confd::settings::dialect::translate(words).args;
         let words = std::iter::once("confd".into()).chain(words);
         let args = Args {
             confdir: Some(confdir.path().to_owned()),

@@ -357,8 +357,8 @@ fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
     });
     for one in &status.resources {
         let state = match &one.stale {
-            Some(stale) => format!("{}: {} failed", one.state.word(), stale.step),
-            None => one.state.word().to_owned(),
+            Some(stale) => format!("{}: {} failed", one.state.as_str(), stale.step),
+            None => one.state.as_str().to_owned(),
         };
         board.resources.push(Resource {
             name: one.name.clone(),

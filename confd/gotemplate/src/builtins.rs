@@ -6,9 +6,9 @@ use std::fmt::Write;
 use crate::characters::is_printable;
 use crate::comparison::{equals_any, order};
 use crate::evaluation::TypedValue;
-use crate::format::formatted;
-use crate::printer::{joined, type_name};
-use crate::quoted::first;
+use crate::format::sprintf;
+use crate::printer::{sprint, type_name};
+use crate::quoted::decode_char;
 use crate::value::{Type, Value, Width};
 
 type Result<T = TypedValue> = std::result::Result<T, String>;
@@ -17,7 +17,7 @@ type Result<T = TypedValue> = std::result::Result<T, String>;
 pub(crate) struct Builtin {
     pub(crate) name: &'static str,
     /// Number of required arguments.
-    pub(crate) fixed: usize,
+    pub(crate) required_args: usize,
     /// Whether further arguments may follow.
     pub(crate) is_variadic: bool,
     call: fn(&[TypedValue]) -> Result,
@@ -25,13 +25,13 @@ pub(crate) struct Builtin {
 
 const fn builtin(
     name: &'static str,
-    fixed: usize,
+    required_args: usize,
     is_variadic: bool,
     call: fn(&[TypedValue]) -> Result,
 ) -> Builtin {
     Builtin {
         name,
-        fixed,
+        required_args,
         is_variadic,
         call,
     }
@@ -41,52 +41,52 @@ const fn builtin(
 const BUILTINS: &[Builtin] = &[
     builtin("and", 1, true, last),
     builtin("call", 1, true, last),
-    builtin("eq", 1, true, |held| {
-        let values = values(held);
+    builtin("eq", 1, true, |typed| {
+        let values = values(typed);
         ok_value(Value::Bool(equals_any(&values[0], &values[1..])?))
     }),
-    builtin("ge", 2, false, |held| {
-        ordered(held, |order| order != Ordering::Less)
+    builtin("ge", 2, false, |typed| {
+        compare(typed, |order| order != Ordering::Less)
     }),
-    builtin("gt", 2, false, |held| {
-        ordered(held, |order| order == Ordering::Greater)
+    builtin("gt", 2, false, |typed| {
+        compare(typed, |order| order == Ordering::Greater)
     }),
-    builtin("html", 0, true, |held| ok_value(html(&text(held)).into())),
+    builtin("html", 0, true, |typed| ok_value(html(&text(typed)).into())),
     builtin("index", 1, true, index),
-    builtin("js", 0, true, |held| ok_value(js(&text(held)).into())),
-    builtin("le", 2, false, |held| {
-        ordered(held, |order| order != Ordering::Greater)
+    builtin("js", 0, true, |typed| ok_value(js(&text(typed)).into())),
+    builtin("le", 2, false, |typed| {
+        compare(typed, |order| order != Ordering::Greater)
     }),
     builtin("len", 1, false, length),
-    builtin("lt", 2, false, |held| {
-        ordered(held, |order| order == Ordering::Less)
+    builtin("lt", 2, false, |typed| {
+        compare(typed, |order| order == Ordering::Less)
     }),
-    builtin("ne", 2, false, |held| {
-        let values = values(held);
+    builtin("ne", 2, false, |typed| {
+        let values = values(typed);
         ok_value(Value::Bool(!equals_any(&values[0], &values[1..])?))
     }),
-    builtin("not", 1, false, |held| {
-        ok_value(Value::Bool(!held[0].value.is_true()))
+    builtin("not", 1, false, |typed| {
+        ok_value(Value::Bool(!typed[0].value.is_true()))
     }),
     builtin("or", 1, true, last),
-    builtin("print", 0, true, |held| {
-        ok_value(joined(&values(held)).into())
+    builtin("print", 0, true, |typed| {
+        ok_value(sprint(&values(typed)).into())
     }),
-    builtin("printf", 1, true, |held| {
-        let values = values(held);
+    builtin("printf", 1, true, |typed| {
+        let values = values(typed);
         let Value::String(format) = &values[0] else {
             return Err("the format must be a string".to_owned());
         };
-        ok_value(formatted(format, &values[1..]).into())
+        ok_value(sprintf(format, &values[1..]).into())
     }),
-    builtin("println", 0, true, |held| {
-        let values = values(held);
+    builtin("println", 0, true, |typed| {
+        let values = values(typed);
         let format = vec!["%v"; values.len()].join(" ") + "\n";
-        ok_value(formatted(format.as_bytes(), &values).into())
+        ok_value(sprintf(format.as_bytes(), &values).into())
     }),
     builtin("slice", 1, true, slice),
-    builtin("urlquery", 0, true, |held| {
-        ok_value(urlquery(&text(held)).into())
+    builtin("urlquery", 0, true, |typed| {
+        ok_value(urlquery(&text(typed)).into())
     }),
 ];
 
@@ -111,29 +111,29 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 
 #[expect(clippy::unnecessary_wraps, reason = "most functions can fail")]
 fn ok_value(value: Value) -> Result {
-    Ok(TypedValue::of(value))
+    Ok(TypedValue::new(value))
 }
 
-fn last(held: &[TypedValue]) -> Result {
-    Ok(held.last().cloned().unwrap_or_default())
+fn last(typed: &[TypedValue]) -> Result {
+    Ok(typed.last().cloned().unwrap_or_default())
 }
 
-fn values(held: &[TypedValue]) -> Vec<Value> {
-    held.iter().map(|held| held.value.clone()).collect()
+fn values(typed: &[TypedValue]) -> Vec<Value> {
+    typed.iter().map(|typed| typed.value.clone()).collect()
 }
 
-fn ordered(held: &[TypedValue], wanted: fn(Ordering) -> bool) -> Result {
-    let order = order(&held[0].value, &held[1].value)?;
+fn compare(typed: &[TypedValue], wanted: fn(Ordering) -> bool) -> Result {
+    let order = order(&typed[0].value, &typed[1].value)?;
     ok_value(Value::Bool(order.is_some_and(wanted)))
 }
 
-fn length(held: &[TypedValue]) -> Result {
-    let value = held[0].value.pointee();
+fn length(typed: &[TypedValue]) -> Result {
+    let value = typed[0].value.pointee();
     let length = match &value {
         Value::String(text) => text.len(),
         Value::List(list) => list.items().len(),
         Value::Map(map) => map.entries().len(),
-        Value::Nil if held[0].is_boxed => return Err("len of nil pointer".to_owned()),
+        Value::Nil if typed[0].is_boxed => return Err("len of nil pointer".to_owned()),
         Value::Nil => {
             return Err("reflect: call of reflect.Value.Type on zero Value".to_owned());
         }
@@ -143,35 +143,35 @@ fn length(held: &[TypedValue]) -> Result {
 }
 
 /// Converts a value to an index in `0..=length`.
-fn place(held: &TypedValue, length: usize) -> Result<usize> {
-    let number = match &held.value {
-        Value::Nil if !held.is_boxed => return Err("cannot index slice/array with nil".to_owned()),
+fn to_index(typed: &TypedValue, length: usize) -> Result<usize> {
+    let number = match &typed.value {
+        Value::Nil if !typed.is_boxed => return Err("cannot index slice/array with nil".to_owned()),
         value => value
             .integer()
-            .ok_or_else(|| format!("cannot index slice/array with type {}", held.type_name()))?,
+            .ok_or_else(|| format!("cannot index slice/array with type {}", typed.type_name()))?,
     };
-    let place = usize::try_from(number).ok();
-    place
-        .filter(|place| *place <= length)
+    let index = usize::try_from(number).ok();
+    index
+        .filter(|index| *index <= length)
         .ok_or_else(|| format!("index out of range: {number}"))
 }
 
-fn index(held: &[TypedValue]) -> Result {
-    if let Value::Nil = held[0].value {
+fn index(typed: &[TypedValue]) -> Result {
+    if let Value::Nil = typed[0].value {
         return Err("index of untyped nil".to_owned());
     }
-    let mut item = held[0].clone();
-    for at in &held[1..] {
-        let at = &TypedValue::of(at.value.clone());
+    let mut item = typed[0].clone();
+    for at in &typed[1..] {
+        let at = &TypedValue::new(at.value.clone());
         item = match &item.value.pointee() {
             Value::Nil => return Err("index of nil pointer".to_owned()),
             Value::String(text) => {
-                let byte = text.get(place(at, text.len())?);
+                let byte = text.get(to_index(at, text.len())?);
                 let byte = byte.ok_or("reflect: string index out of range")?;
-                TypedValue::of(Value::Sized(Width::Uint8, i64::from(*byte)))
+                TypedValue::new(Value::Sized(Width::Uint8, i64::from(*byte)))
             }
             Value::List(list) => {
-                let item = list.items().get(place(at, list.items().len())?);
+                let item = list.items().get(to_index(at, list.items().len())?);
                 let item = item.ok_or("reflect: slice index out of range")?;
                 TypedValue::element(item.clone(), list.element)
             }
@@ -192,52 +192,52 @@ fn index(held: &[TypedValue]) -> Result {
     Ok(item)
 }
 
-fn slice(held: &[TypedValue]) -> Result {
-    let item = held[0].value.pointee();
+fn slice(typed: &[TypedValue]) -> Result {
+    let item = typed[0].value.pointee();
     let length = match &item {
         Value::Nil => return Err("slice of untyped nil".to_owned()),
-        _ if held.len() > 4 => {
-            return Err(format!("too many slice indexes: {}", held.len() - 1));
+        _ if typed.len() > 4 => {
+            return Err(format!("too many slice indexes: {}", typed.len() - 1));
         }
-        Value::String(_) if held.len() == 4 => {
+        Value::String(_) if typed.len() == 4 => {
             return Err("cannot 3-index slice a string".to_owned());
         }
         Value::String(text) => text.len(),
         Value::List(list) => list.capacity(),
         other => return Err(format!("can't slice item of type {}", type_name(other))),
     };
-    let places: Vec<usize> = held[1..]
+    let indexes: Vec<usize> = typed[1..]
         .iter()
-        .map(|held| place(held, length))
+        .map(|typed| to_index(typed, length))
         .collect::<Result<_>>()?;
     let end = match &item {
         Value::List(list) => list.items().len(),
         _ => length,
     };
     let (from, to) = (
-        places.first().copied().unwrap_or(0),
-        places.get(1).copied().unwrap_or(end),
+        indexes.first().copied().unwrap_or(0),
+        indexes.get(1).copied().unwrap_or(end),
     );
-    for (one, next) in [(from, to), (to, places.get(2).copied().unwrap_or(length))] {
+    for (one, next) in [(from, to), (to, indexes.get(2).copied().unwrap_or(length))] {
         if one > next {
             return Err(format!("invalid slice index: {one} > {next}"));
         }
     }
     ok_value(match item {
-        Value::List(list) => Value::List(list.part(from, to)),
+        Value::List(list) => Value::List(list.slice(from, to)),
         Value::String(text) => text[from..to].into(),
         other => other,
     })
 }
 
 /// Joins the arguments of an escaping function as `print` does.
-fn text(held: &[TypedValue]) -> Vec<u8> {
-    let shown = |value: &Value| match value {
+fn text(typed: &[TypedValue]) -> Vec<u8> {
+    let describe = |value: &Value| match value {
         Value::Nil => "<no value>".into(),
         other => other.pointee(),
     };
-    let values: Vec<Value> = held.iter().map(|held| shown(&held.value)).collect();
-    joined(&values)
+    let values: Vec<Value> = typed.iter().map(|typed| describe(&typed.value)).collect();
+    sprint(&values)
 }
 
 fn html(text: &[u8]) -> Vec<u8> {
@@ -260,7 +260,7 @@ fn js(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
     while !rest.is_empty() {
-        let (char, length) = first(rest);
+        let (char, length) = decode_char(rest);
         match char {
             Some(char @ ('\\' | '\'' | '"')) => out.extend([b'\\', char as u8]),
             Some(char @ ('<' | '>' | '&' | '=' | '\0'..' ')) => {

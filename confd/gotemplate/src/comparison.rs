@@ -3,11 +3,11 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use crate::format::formatted;
+use crate::format::sprintf;
 use crate::value::{Type, Value};
 
 /// A value reduced to its basic kind. Comparisons ignore type names and the signedness of integers.
-enum Basic {
+enum BasicValue {
     Bool(bool),
     Integer(i64),
     Float(f64),
@@ -16,8 +16,8 @@ enum Basic {
     Other,
 }
 
-impl Basic {
-    fn of(value: &Value) -> Self {
+impl BasicValue {
+    fn from_value(value: &Value) -> Self {
         match value {
             Value::Bool(flag) => Self::Bool(*flag),
             Value::Int(number) | Value::Sized(_, number) => Self::Integer(*number),
@@ -26,7 +26,7 @@ impl Basic {
             Value::String(text) => Self::String(text.clone()),
             Value::Object(object) => match object.underlying() {
                 Value::Object(_) => Self::Other,
-                inner => Self::of(&inner),
+                inner => Self::from_value(&inner),
             },
             _ => Self::Other,
         }
@@ -54,16 +54,18 @@ pub(crate) fn equals_any(one: &Value, others: &[Value]) -> Result<bool, String> 
 
 #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
 fn equals(one: &Value, other: &Value) -> Result<bool, String> {
-    Ok(match (Basic::of(one), Basic::of(other)) {
-        (Basic::Bool(one), Basic::Bool(other)) => one == other,
-        (Basic::Integer(one), Basic::Integer(other)) => one == other,
-        (Basic::Float(one), Basic::Float(other)) => one == other,
-        (Basic::Complex(a, b), Basic::Complex(c, d)) => a == c && b == d,
-        (Basic::String(one), Basic::String(other)) => one == other,
-        (Basic::Other, Basic::Other) => others_equal(one, other)?,
-        _ if matches!(one, Value::Nil) || matches!(other, Value::Nil) => false,
-        _ => return equals_text(one, other).ok_or_else(|| incompatible(one, other)),
-    })
+    Ok(
+        match (BasicValue::from_value(one), BasicValue::from_value(other)) {
+            (BasicValue::Bool(one), BasicValue::Bool(other)) => one == other,
+            (BasicValue::Integer(one), BasicValue::Integer(other)) => one == other,
+            (BasicValue::Float(one), BasicValue::Float(other)) => one == other,
+            (BasicValue::Complex(a, b), BasicValue::Complex(c, d)) => a == c && b == d,
+            (BasicValue::String(one), BasicValue::String(other)) => one == other,
+            (BasicValue::Other, BasicValue::Other) => composites_equal(one, other)?,
+            _ if matches!(one, Value::Nil) || matches!(other, Value::Nil) => false,
+            _ => return equals_text(one, other).ok_or_else(|| incompatible(one, other)),
+        },
+    )
 }
 
 /// Compares an object with a string, in either order.
@@ -91,14 +93,14 @@ fn same_kind(one: Option<Type>, other: Option<Type>) -> bool {
 }
 
 /// Structs and pointers are comparable with values of the same kind; slices and maps only with `nil`.
-fn others_equal(one: &Value, other: &Value) -> Result<bool, String> {
+fn composites_equal(one: &Value, other: &Value) -> Result<bool, String> {
     let is_same_kind = same_kind(one.type_of(), other.type_of());
     if is_same_kind && (is_nil(one) || is_nil(other)) {
         return Ok(is_nil(one) && is_nil(other));
     }
     let values = [one.clone(), other.clone()];
     let message = |format: &str, values: &[Value]| {
-        String::from_utf8_lossy(&formatted(format.as_bytes(), values)).into_owned()
+        String::from_utf8_lossy(&sprintf(format.as_bytes(), values)).into_owned()
     };
     let (kind, other_kind) = (one.type_of(), other.type_of());
     if !is_same_kind {
@@ -129,16 +131,17 @@ fn others_equal(one: &Value, other: &Value) -> Result<bool, String> {
 
 /// Orders two numbers or two strings. Returns `None` if either is NaN.
 pub(crate) fn order(one: &Value, other: &Value) -> Result<Option<Ordering>, String> {
-    let (basic, other_basic) = (Basic::of(one), Basic::of(other));
-    let invalid = |basic: &Basic| matches!(basic, Basic::Other);
+    let (basic, other_basic) = (BasicValue::from_value(one), BasicValue::from_value(other));
+    let invalid = |basic: &BasicValue| matches!(basic, BasicValue::Other);
     if invalid(&basic) || invalid(&other_basic) {
         return Err("invalid type for comparison".to_owned());
     }
     Ok(match (basic, other_basic) {
-        (Basic::Integer(one), Basic::Integer(other)) => Some(one.cmp(&other)),
-        (Basic::Float(one), Basic::Float(other)) => one.partial_cmp(&other),
-        (Basic::String(one), Basic::String(other)) => Some(one.cmp(&other)),
-        (Basic::Bool(_), Basic::Bool(_)) | (Basic::Complex(..), Basic::Complex(..)) => {
+        (BasicValue::Integer(one), BasicValue::Integer(other)) => Some(one.cmp(&other)),
+        (BasicValue::Float(one), BasicValue::Float(other)) => one.partial_cmp(&other),
+        (BasicValue::String(one), BasicValue::String(other)) => Some(one.cmp(&other)),
+        (BasicValue::Bool(_), BasicValue::Bool(_))
+        | (BasicValue::Complex(..), BasicValue::Complex(..)) => {
             return Err("invalid type for comparison".to_owned());
         }
         _ => return Err(incompatible(one, other)),

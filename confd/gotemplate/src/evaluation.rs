@@ -19,7 +19,7 @@ pub(crate) struct TypedValue {
 }
 
 impl TypedValue {
-    pub(crate) fn of(value: Value) -> Self {
+    pub(crate) fn new(value: Value) -> Self {
         Self {
             value,
             is_boxed: false,
@@ -48,7 +48,7 @@ type Result<T = TypedValue> = std::result::Result<T, Fault>;
 #[derive(Clone, Copy)]
 pub(crate) struct ErrorContext<'t> {
     offset: usize,
-    shown: &'t dyn Display,
+    source: &'t dyn Display,
 }
 
 impl<'t> From<&'t Expression> for ErrorContext<'t> {
@@ -64,8 +64,8 @@ impl<'t> From<&'t Command> for ErrorContext<'t> {
 }
 
 impl<'t> ErrorContext<'t> {
-    pub(crate) fn new(offset: usize, shown: &'t dyn Display) -> Self {
-        Self { offset, shown }
+    pub(crate) fn new(offset: usize, source: &'t dyn Display) -> Self {
+        Self { offset, source }
     }
 }
 
@@ -77,10 +77,10 @@ enum Callee<'f> {
 }
 
 impl Callee<'_> {
-    fn fixed(self) -> usize {
+    fn required_args(self) -> usize {
         match self {
-            Self::Function(function) => function.fixed(),
-            Self::Builtin(builtin) => builtin.fixed,
+            Self::Function(function) => function.required_args(),
+            Self::Builtin(builtin) => builtin.required_args,
         }
     }
 
@@ -126,32 +126,35 @@ pub(crate) struct Scope<'t> {
     /// The variable stack, innermost last.
     pub(crate) variables: Vec<(&'t str, TypedValue)>,
     /// Index in `variables` of the current template's first variable.
-    pub(crate) own: usize,
+    pub(crate) variables_start: usize,
     /// The node evaluated last. Errors are reported at this position.
-    pub(crate) at: ErrorContext<'t>,
+    pub(crate) error_context: ErrorContext<'t>,
 }
 
 impl<'t> Scope<'t> {
     pub(crate) fn fault(&self, message: impl Display) -> Fault {
-        let (line, column) = self.template.place(self.at.offset);
+        let (line, column) = self.template.line_and_column(self.error_context.offset);
         let name = crate::quoted::quote(self.name);
         Fault {
             stage: Stage::Running,
             file: self.template.file.clone(),
             line,
             column,
-            message: format!("executing {name} at <{}>: {message}", self.at.shown),
+            message: format!(
+                "executing {name} at <{}>: {message}",
+                self.error_context.source
+            ),
             hint: None,
             unknown_function: None,
         }
     }
 
     fn variable(&mut self, name: &str) -> Result<&mut TypedValue> {
-        let own = self.variables[self.own..]
+        let local = self.variables[self.variables_start..]
             .iter()
             .rposition(|(known, _)| *known == name);
-        match own {
-            Some(at) => Ok(&mut self.variables[self.own + at].1),
+        match local {
+            Some(at) => Ok(&mut self.variables[self.variables_start + at].1),
             None => Err(self.fault(format!("undefined variable: {name}"))),
         }
     }
@@ -163,12 +166,12 @@ impl<'t> Scope<'t> {
     }
 
     /// Evaluates a pipeline, binds the result to its variables and returns it.
-    pub(crate) fn pipe(&mut self, dot: &TypedValue, pipe: &'t Pipe) -> Result {
-        self.at = ErrorContext::new(pipe.offset, pipe);
+    pub(crate) fn eval_pipe(&mut self, dot: &TypedValue, pipe: &'t Pipe) -> Result {
+        self.error_context = ErrorContext::new(pipe.offset, pipe);
         let mut value = None;
         for command in &pipe.commands {
             let next = self.command(dot, command, value.take())?;
-            value = Some(TypedValue::of(next.value));
+            value = Some(TypedValue::new(next.value));
         }
         let value = value.unwrap_or_default();
         for name in &pipe.variables {
@@ -187,61 +190,63 @@ impl<'t> Scope<'t> {
         command: &'t Command,
         last: Option<TypedValue>,
     ) -> Result {
-        let (word, operands) = match command.operands.split_first() {
+        let (head, operands) = match command.operands.split_first() {
             Some(split) => split,
             None => return Ok(TypedValue::default()),
         };
-        let given = CallArgs { operands, last };
-        match &word.kind {
+        let call_args = CallArgs { operands, last };
+        match &head.kind {
             Operand::Field(_)
             | Operand::Chain(..)
             | Operand::Variable(..)
-            | Operand::Identifier(_) => self.called(dot, word, command.into(), &given),
+            | Operand::Identifier(_) => self.eval_operand(dot, head, command.into(), &call_args),
             Operand::Pipe(pipe) => {
-                self.refuse_arguments(word, &given)?;
-                self.pipe(dot, pipe)
+                self.reject_arguments(head, &call_args)?;
+                self.eval_pipe(dot, pipe)
             }
             constant => {
-                self.at = word.into();
-                self.refuse_arguments(word, &given)?;
+                self.error_context = head.into();
+                self.reject_arguments(head, &call_args)?;
                 match constant {
                     Operand::Nil => Err(self.fault("nil is not a command")),
                     Operand::Dot => Ok(dot.clone()),
-                    _ => self.constant(word, Type::Any).map(TypedValue::of),
+                    _ => self.eval_constant(head, Type::Any).map(TypedValue::new),
                 }
             }
         }
     }
 
-    fn refuse_arguments(&self, word: &Expression, given: &CallArgs<'_>) -> Result<()> {
-        match given.count() {
+    fn reject_arguments(&self, operand: &Expression, call_args: &CallArgs<'_>) -> Result<()> {
+        match call_args.count() {
             0 => Ok(()),
-            _ => Err(self.fault(format!("can't give argument to non-function {word}"))),
+            _ => Err(self.fault(format!("can't give argument to non-function {operand}"))),
         }
     }
 
-    /// Evaluates an operand that may take arguments. A function's error is reported at `whole`.
-    fn called(
+    /// Evaluates an operand that may take arguments. A function's error is reported at `call_context`.
+    fn eval_operand(
         &mut self,
         dot: &TypedValue,
-        word: &'t Expression,
-        whole: ErrorContext<'t>,
-        given: &CallArgs<'t>,
+        operand: &'t Expression,
+        call_context: ErrorContext<'t>,
+        call_args: &CallArgs<'t>,
     ) -> Result {
-        self.at = word.into();
-        match &word.kind {
-            Operand::Field(names) => self.fields(dot, dot.clone(), names, word.into(), given),
+        self.error_context = operand.into();
+        match &operand.kind {
+            Operand::Field(names) => {
+                self.eval_fields(dot, dot.clone(), names, operand.into(), call_args)
+            }
             Operand::Variable(name, names) => {
                 let value = self.variable(name)?.clone();
                 if names.is_empty() {
-                    self.refuse_arguments(word, given)?;
+                    self.reject_arguments(operand, call_args)?;
                     return Ok(value);
                 }
-                self.fields(dot, value, names, word.into(), given)
+                self.eval_fields(dot, value, names, operand.into(), call_args)
             }
             Operand::Chain(inner, names) => {
-                let value = self.argument(dot, inner, None)?;
-                self.fields(dot, value, names, word.into(), given)
+                let value = self.eval_argument(dot, inner, None)?;
+                self.eval_fields(dot, value, names, operand.into(), call_args)
             }
             Operand::Identifier(name) => {
                 let template = self.template;
@@ -250,7 +255,7 @@ impl<'t> Scope<'t> {
                     None => builtins::find(name).map(Callee::Builtin),
                 };
                 match callee {
-                    Some(callee) => self.call(dot, callee, name, whole, given),
+                    Some(callee) => self.call(dot, callee, name, call_context, call_args),
                     None => Err(self.fault(format!("{name:?} is not a defined function"))),
                 }
             }
@@ -259,32 +264,32 @@ impl<'t> Scope<'t> {
     }
 
     /// Evaluates a chain of fields. The last one may be a method with arguments.
-    fn fields(
+    fn eval_fields(
         &mut self,
         dot: &TypedValue,
         mut value: TypedValue,
         names: &'t [String],
         at: ErrorContext<'t>,
-        given: &CallArgs<'t>,
+        call_args: &CallArgs<'t>,
     ) -> Result {
         let Some((last, names)) = names.split_last() else {
             return Ok(value);
         };
         for name in names {
-            value = self.field(dot, &value, name, at, &CallArgs::NONE)?;
+            value = self.eval_field(dot, &value, name, at, &CallArgs::NONE)?;
         }
-        self.field(dot, &value, last, at, given)
+        self.eval_field(dot, &value, last, at, call_args)
     }
 
-    fn field(
+    fn eval_field(
         &mut self,
         dot: &TypedValue,
         owner: &TypedValue,
         name: &'t str,
         at: ErrorContext<'t>,
-        given: &CallArgs<'t>,
+        call_args: &CallArgs<'t>,
     ) -> Result {
-        let has_arguments = given.count() > 0;
+        let has_arguments = call_args.count() > 0;
         match &owner.value {
             Value::Nil if owner.is_boxed => {
                 let owner = owner.type_name();
@@ -293,7 +298,7 @@ impl<'t> Scope<'t> {
             Value::Nil => return Ok(TypedValue::default()),
             Value::Object(object) => {
                 if let Some(method) = object.method(name) {
-                    return self.call(dot, Callee::Function(&method), name, at, given);
+                    return self.call(dot, Callee::Function(&method), name, at, call_args);
                 }
             }
             Value::Struct(one) => {
@@ -302,7 +307,7 @@ impl<'t> Scope<'t> {
                         let message = "has arguments but cannot be invoked as function";
                         return Err(self.fault(format!("{name} {message}")));
                     }
-                    return Ok(TypedValue::of(value.clone()));
+                    return Ok(TypedValue::new(value.clone()));
                 }
             }
             Value::Map(map) => {
@@ -325,17 +330,18 @@ impl<'t> Scope<'t> {
         dot: &TypedValue,
         callee: Callee<'_>,
         name: &str,
-        whole: ErrorContext<'t>,
-        given: &CallArgs<'t>,
+        call_context: ErrorContext<'t>,
+        call_args: &CallArgs<'t>,
     ) -> Result {
-        let (fixed, got) = (callee.fixed(), given.count());
+        let (fixed, got) = (callee.required_args(), call_args.count());
         if got < fixed || (got > fixed && !callee.is_variadic()) {
-            let least = if callee.is_variadic() {
+            let qualifier = if callee.is_variadic() {
                 "at least "
             } else {
                 ""
             };
-            let message = format!("wrong number of args for {name}: want {least}{fixed} got {got}");
+            let message =
+                format!("wrong number of args for {name}: want {qualifier}{fixed} got {got}");
             return Err(self.fault(message));
         }
         let stops_at = match (callee, name) {
@@ -344,21 +350,23 @@ impl<'t> Scope<'t> {
             _ => None,
         };
         let mut arguments = Vec::with_capacity(got);
-        for (at, word) in given.operands.iter().enumerate() {
-            let argument = self.argument(dot, word, callee.parameter(at))?;
+        for (at, operand) in call_args.operands.iter().enumerate() {
+            let argument = self.eval_argument(dot, operand, callee.parameter(at))?;
             if stops_at == Some(argument.value.is_true()) {
                 return Ok(argument);
             }
             arguments.push(argument);
         }
-        if let Some(last) = &given.last {
+        if let Some(last) = &call_args.last {
             arguments.push(self.check_type(last.clone(), callee.parameter(got - 1))?);
         }
         let result = match callee {
-            Callee::Builtin(_) if name == "call" => Err(no_function(given, &arguments).into()),
+            Callee::Builtin(_) if name == "call" => {
+                Err(not_callable_message(call_args, &arguments).into())
+            }
             Callee::Builtin(builtin) => builtin.call(&arguments).map_err(Failure::from),
             Callee::Function(function) => {
-                let values: Vec<Value> = arguments.into_iter().map(|held| held.value).collect();
+                let values: Vec<Value> = arguments.into_iter().map(|typed| typed.value).collect();
                 function.call(&values).map(|value| TypedValue {
                     value,
                     is_boxed: function.returns_any,
@@ -366,7 +374,7 @@ impl<'t> Scope<'t> {
             }
         };
         result.map_err(|failure| {
-            self.at = whole;
+            self.error_context = call_context;
             let mut fault = self.fault(format!("error calling {name}: {}", failure.message));
             fault.hint = failure.hint;
             fault
@@ -374,44 +382,49 @@ impl<'t> Scope<'t> {
     }
 
     /// Evaluates an argument and checks it against the type `wanted`, if given.
-    fn argument(&mut self, dot: &TypedValue, word: &'t Expression, wanted: Option<Type>) -> Result {
-        self.at = word.into();
-        let value = match &word.kind {
+    fn eval_argument(
+        &mut self,
+        dot: &TypedValue,
+        operand: &'t Expression,
+        wanted: Option<Type>,
+    ) -> Result {
+        self.error_context = operand.into();
+        let value = match &operand.kind {
             Operand::Dot => dot.clone(),
             Operand::Nil => {
                 return match wanted {
                     Some(wanted) if !wanted.has_nil() => {
                         Err(self.fault(format!("cannot assign nil to {wanted}")))
                     }
-                    wanted => Ok(TypedValue::of(nil(wanted))),
+                    wanted => Ok(TypedValue::new(nil(wanted))),
                 };
             }
-            Operand::Pipe(pipe) => self.pipe(dot, pipe)?,
+            Operand::Pipe(pipe) => self.eval_pipe(dot, pipe)?,
             constant if constant.is_constant() => {
                 return self
-                    .constant(word, wanted.unwrap_or(Type::Any))
-                    .map(TypedValue::of);
+                    .eval_constant(operand, wanted.unwrap_or(Type::Any))
+                    .map(TypedValue::new);
             }
-            _ => self.called(dot, word, word.into(), &CallArgs::NONE)?,
+            _ => self.eval_operand(dot, operand, operand.into(), &CallArgs::NONE)?,
         };
         self.check_type(value, wanted)
     }
 
     /// Checks that a value has the type `wanted`, dereferencing a pointer if needed.
-    fn check_type(&self, held: TypedValue, wanted: Option<Type>) -> Result {
+    fn check_type(&self, typed: TypedValue, wanted: Option<Type>) -> Result {
         let Some(wanted) = wanted.filter(|wanted| *wanted != Type::Any) else {
-            return Ok(held);
+            return Ok(typed);
         };
-        let message = match held.value.type_of() {
-            Some(found) if found == wanted => return Ok(held),
-            None if !held.is_boxed && wanted.has_nil() => {
-                return Ok(TypedValue::of(nil(Some(wanted))));
+        let message = match typed.value.type_of() {
+            Some(found) if found == wanted => return Ok(typed),
+            None if !typed.is_boxed && wanted.has_nil() => {
+                return Ok(TypedValue::new(nil(Some(wanted))));
             }
-            None if !held.is_boxed => format!("invalid value; expected {wanted}"),
+            None if !typed.is_boxed => format!("invalid value; expected {wanted}"),
             found => {
-                let pointee = held.value.pointee();
+                let pointee = typed.value.pointee();
                 if pointee.type_of() == Some(wanted) {
-                    return Ok(TypedValue::of(pointee));
+                    return Ok(TypedValue::new(pointee));
                 }
                 let found = found.unwrap_or(Type::Any);
                 format!("wrong type for value; expected {wanted}; got {found}")
@@ -421,8 +434,8 @@ impl<'t> Scope<'t> {
     }
 
     /// Converts a constant to the type `wanted`.
-    fn constant(&self, word: &Expression, wanted: Type) -> Result<Value> {
-        let expected = match (wanted, &word.kind) {
+    fn eval_constant(&self, operand: &Expression, wanted: Type) -> Result<Value> {
+        let expected = match (wanted, &operand.kind) {
             (Type::Any | Type::Bool, Operand::Bool(flag)) => return Ok(Value::Bool(*flag)),
             (Type::Any | Type::String, Operand::Text(text, _)) => {
                 return Ok(Value::String(text.clone()));
@@ -443,9 +456,9 @@ impl<'t> Scope<'t> {
             (Type::Int | Type::Sized(_), _) => "integer",
             (Type::Float, _) => "float",
             (Type::String, _) => "string",
-            _ => return Err(self.fault(format!("can't handle {word} for arg of type {wanted}"))),
+            _ => return Err(self.fault(format!("can't handle {operand} for arg of type {wanted}"))),
         };
-        Err(self.fault(format!("expected {expected}; found {word}")))
+        Err(self.fault(format!("expected {expected}; found {operand}")))
     }
 }
 
@@ -459,11 +472,11 @@ fn nil(wanted: Option<Type>) -> Value {
 }
 
 /// The error message of `call`. It always fails, because template values are never functions.
-fn no_function(given: &CallArgs<'_>, arguments: &[TypedValue]) -> String {
-    let value = arguments.first().map(|held| &held.value);
-    let name = match (given.operands.first(), value) {
+fn not_callable_message(call_args: &CallArgs<'_>, arguments: &[TypedValue]) -> String {
+    let value = arguments.first().map(|typed| &typed.value);
+    let name = match (call_args.operands.first(), value) {
         (_, None | Some(Value::Nil)) => return "call of nil".to_owned(),
-        (Some(word), _) => word.to_string(),
+        (Some(operand), _) => operand.to_string(),
         (None, Some(Value::String(text))) => String::from_utf8_lossy(text).into_owned(),
         (None, Some(value)) => format!("<{} Value>", crate::printer::type_name(value)),
     };

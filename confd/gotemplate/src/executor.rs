@@ -6,7 +6,7 @@
 use crate::evaluation::{ErrorContext, Scope, TypedValue};
 use crate::fault::Fault;
 use crate::node::{Branch, Invocation, Node, Nodes};
-use crate::printer::{printed, shown};
+use crate::printer::{print_action, print_value};
 use crate::template::Template;
 use crate::value::{Text, Type, Value};
 
@@ -22,10 +22,10 @@ struct Frame<'t> {
     dot: TypedValue,
     /// Length of the variable stack to restore when the frame ends.
     variables: usize,
-    kind: Kind<'t>,
+    kind: FrameKind<'t>,
 }
 
-enum Kind<'t> {
+enum FrameKind<'t> {
     Block,
     Loop(Loop<'t>),
     /// The name of the calling template and the index of its first variable.
@@ -63,20 +63,20 @@ impl Items {
         let number = i64::try_from(at).unwrap_or(i64::MAX);
         match self {
             Self::List(items, element) => (
-                TypedValue::of(Value::Int(number)),
+                TypedValue::new(Value::Int(number)),
                 TypedValue::element(items[at].clone(), element),
             ),
             Self::Map(items, element) => (
-                TypedValue::of(Value::String(items[at].0.clone())),
+                TypedValue::new(Value::String(items[at].0.clone())),
                 TypedValue::element(items[at].1.clone(), element),
             ),
-            Self::Count(_, like) => {
-                let value = match like {
+            Self::Count(_, prototype) => {
+                let value = match prototype {
                     Value::Sized(width, _) => Value::Sized(*width, number),
                     Value::Object(object) => object.with_number(number),
                     _ => Value::Int(number),
                 };
-                (TypedValue::of(value.clone()), TypedValue::of(value))
+                (TypedValue::new(value.clone()), TypedValue::new(value))
             }
         }
     }
@@ -86,21 +86,21 @@ impl Items {
 pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
     let name = template.file.as_bytes();
     let nodes: &[Node] = template.trees.get(name).map_or(&[], Nodes::as_slice);
-    let data = TypedValue::of(data);
+    let data = TypedValue::new(data);
     let mut executor = Executor {
         scope: Scope {
             template,
             name,
             variables: vec![("$", data.clone())],
-            own: 0,
-            at: ErrorContext::new(0, &""),
+            variables_start: 0,
+            error_context: ErrorContext::new(0, &""),
         },
         frames: vec![Frame {
             nodes,
             next: 0,
             dot: data,
             variables: 0,
-            kind: Kind::Block,
+            kind: FrameKind::Block,
         }],
         depth: 0,
         out: Vec::new(),
@@ -128,20 +128,20 @@ impl<'t> Executor<'t> {
                 return Ok(Some(node));
             }
             if !self.next_iteration()? {
-                self.end();
+                self.pop_frame();
             }
         }
         Ok(None)
     }
 
     /// Pops the innermost frame.
-    fn end(&mut self) {
+    fn pop_frame(&mut self) {
         let Some(frame) = self.frames.pop() else {
             return;
         };
         self.scope.variables.truncate(frame.variables);
-        if let Kind::Template(name, own) = frame.kind {
-            (self.scope.name, self.scope.own) = (name, own);
+        if let FrameKind::Template(name, variables_start) = frame.kind {
+            (self.scope.name, self.scope.variables_start) = (name, variables_start);
             self.depth -= 1;
         }
     }
@@ -151,23 +151,23 @@ impl<'t> Executor<'t> {
         let Some(frame) = self.frames.last_mut() else {
             return Ok(false);
         };
-        let Kind::Loop(turns) = &mut frame.kind else {
+        let FrameKind::Loop(range_loop) = &mut frame.kind else {
             return Ok(false);
         };
-        self.scope.variables.truncate(turns.variables);
-        if turns.next == turns.items.len() {
+        self.scope.variables.truncate(range_loop.variables);
+        if range_loop.next == range_loop.items.len() {
             return Ok(false);
         }
-        let (key, element) = turns.items.get(turns.next);
-        turns.next += 1;
+        let (key, element) = range_loop.items.get(range_loop.next);
+        range_loop.next += 1;
         frame.next = 0;
         frame.dot = element.clone();
-        let pipe = &turns.branch.pipe;
+        let pipe = &range_loop.branch.pipe;
         let values = match pipe.variables.len() {
             2 => vec![key, element],
             _ => vec![element],
         };
-        let first = turns.variables - pipe.variables.len().min(turns.variables);
+        let first = range_loop.variables - pipe.variables.len().min(range_loop.variables);
         for (at, (name, value)) in pipe.variables.iter().zip(values).enumerate() {
             if pipe.assigns {
                 self.scope.assign(name, value)?;
@@ -178,7 +178,7 @@ impl<'t> Executor<'t> {
         Ok(true)
     }
 
-    fn push(&mut self, nodes: &'t [Node], dot: TypedValue, variables: usize, kind: Kind<'t>) {
+    fn push(&mut self, nodes: &'t [Node], dot: TypedValue, variables: usize, kind: FrameKind<'t>) {
         self.frames.push(Frame {
             nodes,
             next: 0,
@@ -197,49 +197,49 @@ impl<'t> Executor<'t> {
         match node {
             Node::Text(text) => self.out.extend(&**text),
             Node::Action(pipe) => {
-                let value = self.scope.pipe(&dot, pipe)?;
+                let value = self.scope.eval_pipe(&dot, pipe)?;
                 if pipe.variables.is_empty() {
-                    self.out.extend(printed(&value.value));
+                    self.out.extend(print_action(&value.value));
                 }
             }
             Node::If(branch) => {
-                let value = self.scope.pipe(&dot, &branch.pipe)?;
+                let value = self.scope.eval_pipe(&dot, &branch.pipe)?;
                 let nodes = match value.value.is_true() {
                     true => &branch.body,
-                    false => &branch.otherwise,
+                    false => &branch.else_body,
                 };
-                self.push(nodes, dot, variables, Kind::Block);
+                self.push(nodes, dot, variables, FrameKind::Block);
             }
             Node::With(branch) => {
-                let value = self.scope.pipe(&dot, &branch.pipe)?;
+                let value = self.scope.eval_pipe(&dot, &branch.pipe)?;
                 let (nodes, dot) = match value.value.is_true() {
                     true => (&branch.body, value),
-                    false => (&branch.otherwise, dot),
+                    false => (&branch.else_body, dot),
                 };
-                self.push(nodes, dot, variables, Kind::Block);
+                self.push(nodes, dot, variables, FrameKind::Block);
             }
             Node::Range(branch) => self.range(branch, dot, variables)?,
             Node::Template(invocation) => self.invoke(invocation, &dot)?,
-            Node::Break => self.leave(true),
-            Node::Continue => self.leave(false),
+            Node::Break => self.exit_iteration(true),
+            Node::Continue => self.exit_iteration(false),
         }
         Ok(())
     }
 
     fn range(&mut self, branch: &'t Branch, dot: TypedValue, variables: usize) -> Result<()> {
-        let value = self.scope.pipe(&dot, &branch.pipe)?.value.pointee();
+        let value = self.scope.eval_pipe(&dot, &branch.pipe)?.value.pointee();
         let items = self.items(&value, branch.pipe.variables.len())?;
         if items.len() == 0 {
-            self.push(&branch.otherwise, dot, variables, Kind::Block);
+            self.push(&branch.else_body, dot, variables, FrameKind::Block);
             return Ok(());
         }
-        let turns = Loop {
+        let range_loop = Loop {
             branch,
             items,
             next: 0,
             variables: self.scope.variables.len(),
         };
-        self.push(&branch.body, dot, variables, Kind::Loop(turns));
+        self.push(&branch.body, dot, variables, FrameKind::Loop(range_loop));
         self.next_iteration().map(|_| ())
     }
 
@@ -262,12 +262,12 @@ impl<'t> Executor<'t> {
             Some(_) => "can't use % to iterate over more than one variable",
             None => "range can't iterate over %",
         };
-        let value = String::from_utf8_lossy(&shown(value)).into_owned();
+        let value = String::from_utf8_lossy(&print_value(value)).into_owned();
         Err(self.scope.fault(message.replacen('%', &value, 1)))
     }
 
     fn invoke(&mut self, invocation: &'t Invocation, dot: &TypedValue) -> Result<()> {
-        self.scope.at = ErrorContext::new(invocation.offset, invocation);
+        self.scope.error_context = ErrorContext::new(invocation.offset, invocation);
         let Some((name, nodes)) = self.scope.template.trees.get_key_value(&invocation.name) else {
             let name = crate::quoted::quote(&invocation.name);
             return Err(self.scope.fault(format!("template {name} not defined")));
@@ -277,30 +277,30 @@ impl<'t> Executor<'t> {
             return Err(self.scope.fault(message));
         }
         let dot = match &invocation.pipe {
-            Some(pipe) => self.scope.pipe(dot, pipe)?,
+            Some(pipe) => self.scope.eval_pipe(dot, pipe)?,
             None => TypedValue::default(),
         };
         // Variables declared by the pipeline belong to the calling template.
         let variables = self.scope.variables.len();
-        let kind = Kind::Template(self.scope.name, self.scope.own);
+        let kind = FrameKind::Template(self.scope.name, self.scope.variables_start);
         self.depth += 1;
         self.scope.variables.push(("$", dot.clone()));
-        (self.scope.name, self.scope.own) = (name, variables);
+        (self.scope.name, self.scope.variables_start) = (name, variables);
         self.push(nodes, dot, variables, kind);
         Ok(())
     }
 
-    /// Ends the current iteration of the innermost loop (`continue`), or with `whole` the loop itself (`break`).
-    fn leave(&mut self, whole: bool) {
+    /// Ends the current iteration of the innermost loop (`continue`), or with `is_break` the loop itself (`break`).
+    fn exit_iteration(&mut self, is_break: bool) {
         while let Some(frame) = self.frames.last_mut() {
-            if let Kind::Loop(turns) = &mut frame.kind {
+            if let FrameKind::Loop(range_loop) = &mut frame.kind {
                 frame.next = frame.nodes.len();
-                if whole {
-                    turns.next = turns.items.len();
+                if is_break {
+                    range_loop.next = range_loop.items.len();
                 }
                 return;
             }
-            self.end();
+            self.pop_frame();
         }
     }
 }

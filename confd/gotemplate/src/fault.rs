@@ -63,7 +63,7 @@ impl Display for Fault {
 impl std::error::Error for Fault {}
 
 /// Converts a byte offset to a 1-based line and a 0-based byte column.
-pub(crate) fn place(text: &[u8], offset: usize) -> (usize, usize) {
+pub(crate) fn line_and_column(text: &[u8], offset: usize) -> (usize, usize) {
     let head = &text[..offset.min(text.len())];
     let breaks = head.iter().filter(|byte| **byte == b'\n').count();
     let start = head.iter().rposition(|byte| *byte == b'\n');

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Upper bound on the decimal places of a `float64`; all further digits are zero.
-const PLACES_MAX: usize = 1100;
+const PRECISION_MAX: usize = 1100;
 
 /// The significant digits without trailing zeros, and the exponent of the first digit.
 struct Decimal {
@@ -13,10 +13,10 @@ struct Decimal {
 
 impl Decimal {
     /// Rounds to `digits` digits. `None` gives the shortest form that round-trips.
-    fn of(number: f64, digits: Option<usize>) -> Self {
+    fn new(number: f64, digits: Option<usize>) -> Self {
         let text = match digits {
             None => format!("{number:e}"),
-            Some(digits) => format!("{number:.*e}", digits.clamp(1, PLACES_MAX) - 1),
+            Some(digits) => format!("{number:.*e}", digits.clamp(1, PRECISION_MAX) - 1),
         };
         let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
         let digits = mantissa.replace('.', "");
@@ -29,7 +29,7 @@ impl Decimal {
 }
 
 /// Formats a non-negative number with one of the verbs `befgxEGX`.
-pub(crate) fn formatted(number: f64, verb: char, precision: Option<usize>) -> String {
+pub(crate) fn format_float(number: f64, verb: char, precision: Option<usize>) -> String {
     if number.is_nan() {
         return "NaN".to_owned();
     }
@@ -49,25 +49,28 @@ pub(crate) fn formatted(number: f64, verb: char, precision: Option<usize>) -> St
     }
 }
 
-/// Appends a zero for each place beyond `PLACES_MAX`.
-fn pad_zeros(mut text: String, places: usize) -> String {
-    let missing = places.saturating_sub(PLACES_MAX);
+/// Appends a zero for each place beyond `PRECISION_MAX`.
+fn pad_zeros(mut text: String, precision: usize) -> String {
+    let missing = precision.saturating_sub(PRECISION_MAX);
     text.extend(std::iter::repeat_n('0', missing));
     text
 }
 
-fn fixed(number: f64, places: usize) -> String {
-    pad_zeros(format!("{number:.*}", places.min(PLACES_MAX)), places)
+fn fixed(number: f64, precision: usize) -> String {
+    pad_zeros(
+        format!("{number:.*}", precision.min(PRECISION_MAX)),
+        precision,
+    )
 }
 
-fn scientific(number: f64, places: Option<usize>) -> String {
-    let text = match places {
+fn scientific(number: f64, precision: Option<usize>) -> String {
+    let text = match precision {
         None => format!("{number:e}"),
-        Some(places) => format!("{number:.*e}", places.min(PLACES_MAX)),
+        Some(precision) => format!("{number:.*e}", precision.min(PRECISION_MAX)),
     };
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let mantissa = pad_zeros(mantissa.to_owned(), places.unwrap_or(0));
+    let mantissa = pad_zeros(mantissa.to_owned(), precision.unwrap_or(0));
     with_exponent(mantissa, 'e', exponent)
 }
 
@@ -79,27 +82,31 @@ fn with_exponent(mut mantissa: String, mark: char, exponent: i32) -> String {
 
 /// `%g`: uses scientific notation if the exponent is below -4 or reaches the precision (default 6).
 fn general(number: f64, precision: Option<usize>) -> String {
-    let decimal = Decimal::of(number, precision);
+    let decimal = Decimal::new(number, precision);
     let digits = decimal.digits.len().max(1);
     let limit = precision.map_or(6, |precision| precision.max(1));
     let limit = i32::try_from(limit).unwrap_or(i32::MAX);
     if decimal.exponent < -4 || decimal.exponent >= limit {
         return scientific(number, Some(digits - 1));
     }
-    let whole = usize::try_from(decimal.exponent + 1).unwrap_or(0);
+    let integer_part = usize::try_from(decimal.exponent + 1).unwrap_or(0);
     let zeros = usize::try_from(-decimal.exponent - 1).unwrap_or(0);
-    if digits <= whole {
+    if digits <= integer_part {
         // The significant digits end before the decimal point, so pad with zeros.
-        return format!("{:0<whole$}", decimal.digits);
+        return format!("{:0<integer_part$}", decimal.digits);
     }
-    match whole {
+    match integer_part {
         0 => format!("0.{}{}", "0".repeat(zeros), decimal.digits),
-        whole => format!("{}.{}", &decimal.digits[..whole], &decimal.digits[whole..]),
+        integer_part => format!(
+            "{}.{}",
+            &decimal.digits[..integer_part],
+            &decimal.digits[integer_part..]
+        ),
     }
 }
 
 /// Splits a float into its integer mantissa and binary exponent.
-fn parts(number: f64) -> (u64, i32) {
+fn decompose(number: f64) -> (u64, i32) {
     let bits = number.to_bits();
     let mantissa = bits & ((1 << 52) - 1);
     let exponent = i32::try_from(bits >> 52 & 0x7ff).unwrap_or(0);
@@ -110,13 +117,13 @@ fn parts(number: f64) -> (u64, i32) {
 }
 
 fn binary(number: f64) -> String {
-    let (mantissa, exponent) = parts(number);
+    let (mantissa, exponent) = decompose(number);
     let sign = if exponent < 0 { '-' } else { '+' };
     format!("{mantissa}p{sign}{}", exponent.unsigned_abs())
 }
 
-fn hexadecimal(number: f64, places: Option<usize>) -> String {
-    let (mut mantissa, mut exponent) = parts(number);
+fn hexadecimal(number: f64, precision: Option<usize>) -> String {
+    let (mut mantissa, mut exponent) = decompose(number);
     if mantissa == 0 {
         exponent = 0;
     } else {
@@ -125,8 +132,8 @@ fn hexadecimal(number: f64, places: Option<usize>) -> String {
         mantissa <<= shift;
         exponent += 60 - i32::try_from(shift).unwrap_or(0);
     }
-    if let Some(places) = places.filter(|places| *places < 15) {
-        let dropped = 60 - 4 * u32::try_from(places).unwrap_or(0);
+    if let Some(precision) = precision.filter(|precision| *precision < 15) {
+        let dropped = 60 - 4 * u32::try_from(precision).unwrap_or(0);
         let rest = mantissa & ((1 << dropped) - 1);
         let half = 1 << (dropped - 1);
         mantissa >>= dropped;
@@ -140,9 +147,9 @@ fn hexadecimal(number: f64, places: Option<usize>) -> String {
         }
     }
     let digits = format!("{:015x}", mantissa & ((1 << 60) - 1));
-    let digits = match places {
+    let digits = match precision {
         None => digits.trim_end_matches('0').to_owned(),
-        Some(places) => format!("{digits:0<places$}")[..places].to_owned(),
+        Some(precision) => format!("{digits:0<precision$}")[..precision].to_owned(),
     };
     let point = if digits.is_empty() { "" } else { "." };
     with_exponent(

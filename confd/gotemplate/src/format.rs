@@ -1,21 +1,21 @@
 //! Parses a `printf` format string and passes each argument to the printer.
 
 use crate::printer::{Flags, Printer, type_name};
-use crate::quoted::first;
+use crate::quoted::decode_char;
 use crate::value::Value;
 
 /// Largest width and precision, as in Go.
 const NUMBER_MAX: usize = 1_000_000;
 
 /// Go's `fmt.Sprintf`.
-pub(crate) fn formatted(format: &[u8], values: &[Value]) -> Vec<u8> {
+pub(crate) fn sprintf(format: &[u8], values: &[Value]) -> Vec<u8> {
     let mut format = Format {
         text: format,
-        at: 0,
+        position: 0,
         values,
         next: 0,
         is_reordered: false,
-        is_good_index: true,
+        is_index_valid: true,
         printer: Printer::default(),
     };
     format.run();
@@ -24,30 +24,30 @@ pub(crate) fn formatted(format: &[u8], values: &[Value]) -> Vec<u8> {
 
 struct Format<'a> {
     text: &'a [u8],
-    at: usize,
+    position: usize,
     values: &'a [Value],
     /// Index of the next argument.
     next: usize,
     /// The format has an explicit argument index, so unused arguments are not an error.
     is_reordered: bool,
-    is_good_index: bool,
+    is_index_valid: bool,
     printer: Printer,
 }
 
 impl Format<'_> {
     fn peek(&self) -> Option<u8> {
-        self.text.get(self.at).copied()
+        self.text.get(self.position).copied()
     }
 
     fn run(&mut self) {
-        while self.at < self.text.len() {
-            let rest = &self.text[self.at..];
+        while self.position < self.text.len() {
+            let rest = &self.text[self.position..];
             let text = rest.iter().position(|byte| *byte == b'%');
             let text = &rest[..text.unwrap_or(rest.len())];
             self.printer.out.extend(text);
-            self.at += text.len();
+            self.position += text.len();
             if self.peek().is_some() {
-                self.at += 1;
+                self.position += 1;
                 self.directive();
             }
         }
@@ -72,12 +72,12 @@ impl Format<'_> {
 
     /// Parses and prints the directive after a `%`.
     fn directive(&mut self) {
-        self.is_good_index = true;
+        self.is_index_valid = true;
         let mut flags = self.flags();
         let mut has_index = self.index();
         if self.peek() == Some(b'*') {
-            self.at += 1;
-            match self.number_of_value() {
+            self.position += 1;
+            match self.star_argument() {
                 Some(width) => {
                     flags.minus |= width < 0;
                     flags.width = usize::try_from(width.unsigned_abs()).ok();
@@ -87,17 +87,17 @@ impl Format<'_> {
             has_index = false;
         } else {
             flags.width = self.number();
-            self.is_good_index &= !(has_index && flags.width.is_some());
+            self.is_index_valid &= !(has_index && flags.width.is_some());
         }
         // A dot at the very end is treated as the verb.
-        if self.peek() == Some(b'.') && self.at + 1 < self.text.len() {
-            self.at += 1;
-            self.is_good_index &= !has_index;
+        if self.peek() == Some(b'.') && self.position + 1 < self.text.len() {
+            self.position += 1;
+            self.is_index_valid &= !has_index;
             has_index = self.index();
             if self.peek() == Some(b'*') {
-                self.at += 1;
+                self.position += 1;
                 flags.precision = self
-                    .number_of_value()
+                    .star_argument()
                     .and_then(|precision| usize::try_from(precision).ok());
                 if flags.precision.is_none() {
                     self.printer.text("%!(BADPREC)");
@@ -110,21 +110,21 @@ impl Format<'_> {
         if !has_index {
             self.index();
         }
-        if self.at >= self.text.len() {
+        if self.position >= self.text.len() {
             self.printer.text("%!(NOVERB)");
             return;
         }
-        let (verb, length) = first(&self.text[self.at..]);
-        self.at += length;
-        self.show(verb.unwrap_or(char::REPLACEMENT_CHARACTER), flags);
+        let (verb, length) = decode_char(&self.text[self.position..]);
+        self.position += length;
+        self.print_next(verb.unwrap_or(char::REPLACEMENT_CHARACTER), flags);
     }
 
-    fn show(&mut self, verb: char, mut flags: Flags) {
+    fn print_next(&mut self, verb: char, mut flags: Flags) {
         if verb == '%' {
             self.printer.text("%");
             return;
         }
-        if !self.is_good_index {
+        if !self.is_index_valid {
             self.printer.text(&format!("%!{verb}(BADINDEX)"));
             return;
         }
@@ -151,7 +151,7 @@ impl Format<'_> {
                 b' ' => flags.space = true,
                 _ => break,
             }
-            self.at += 1;
+            self.position += 1;
         }
         flags
     }
@@ -161,17 +161,17 @@ impl Format<'_> {
         let mut number = None;
         while let Some(digit) = self.peek().filter(u8::is_ascii_digit) {
             if number > Some(NUMBER_MAX) {
-                self.at = self.text.len();
+                self.position = self.text.len();
                 return None;
             }
             number = Some(number.unwrap_or(0) * 10 + usize::from(digit - b'0'));
-            self.at += 1;
+            self.position += 1;
         }
         number
     }
 
     /// Handles `*`: consumes the next argument as a width or precision.
-    fn number_of_value(&mut self) -> Option<i64> {
+    fn star_argument(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;
         let limit = i64::try_from(NUMBER_MAX).ok()?;
@@ -185,13 +185,13 @@ impl Format<'_> {
             return false;
         }
         self.is_reordered = true;
-        let rest = &self.text[self.at..];
+        let rest = &self.text[self.position..];
         let Some(close) = rest.iter().position(|byte| *byte == b']') else {
-            self.at += 1;
-            self.is_good_index = false;
+            self.position += 1;
+            self.is_index_valid = false;
             return false;
         };
-        self.at += close + 1;
+        self.position += close + 1;
         let digits = std::str::from_utf8(&rest[1..close]).ok();
         let number = digits
             .filter(|digits| !digits.starts_with('+'))
@@ -202,7 +202,7 @@ impl Format<'_> {
                 true
             }
             _ => {
-                self.is_good_index = false;
+                self.is_index_valid = false;
                 false
             }
         }

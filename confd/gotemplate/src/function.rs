@@ -46,13 +46,13 @@ impl Function {
 
     /// Declares the result type as `interface {}`.
     #[must_use]
-    pub fn any(mut self) -> Self {
+    pub fn returning_any(mut self) -> Self {
         self.returns_any = true;
         self
     }
 
     /// Number of required parameters.
-    pub(crate) fn fixed(&self) -> usize {
+    pub(crate) fn required_args(&self) -> usize {
         self.parameters.len() - usize::from(self.is_variadic)
     }
 

@@ -1,10 +1,10 @@
 //! Splits a template into tokens: literal text, and the contents of the actions between `{{` and `}}`.
 
 use crate::characters::{is_printable, is_word};
-use crate::quoted::{code_point, first, quote};
+use crate::quoted::{code_point, decode_char, quote};
 
-const LEFT: &[u8] = b"{{";
-const RIGHT: &[u8] = b"}}";
+const LEFT_DELIMITER: &[u8] = b"{{";
+const RIGHT_DELIMITER: &[u8] = b"}}";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Token {
@@ -20,8 +20,8 @@ pub(crate) struct Token {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
-    Left,
-    Right,
+    LeftDelimiter,
+    RightDelimiter,
     Space,
     /// `true` or `false`.
     Bool,
@@ -44,10 +44,10 @@ pub(crate) enum Kind {
     /// `:=`.
     Declare,
     Pipe,
-    Open,
-    Close,
+    LeftParen,
+    RightParen,
     /// Any other printable ASCII character, such as a comma.
-    Mark,
+    Punctuation,
     Dot,
     /// `if`, `nil` and such.
     Keyword,
@@ -71,10 +71,10 @@ const KEYWORDS: &[&[u8]] = &[
 ];
 
 /// Tokenizes a template. The last token is `End` or `Fault`.
-pub(crate) fn tokens(text: &[u8]) -> Vec<Token> {
+pub(crate) fn tokenize(text: &[u8]) -> Vec<Token> {
     let mut lexer = Lexer {
         text,
-        at: 0,
+        position: 0,
         start: 0,
         line: 1,
         parentheses: 0,
@@ -88,7 +88,7 @@ pub(crate) fn tokens(text: &[u8]) -> Vec<Token> {
 
 struct Lexer<'a> {
     text: &'a [u8],
-    at: usize,
+    position: usize,
     /// Start offset of the current token.
     start: usize,
     /// Line of `start`.
@@ -104,41 +104,41 @@ fn is_space(byte: u8) -> bool {
 impl<'a> Lexer<'a> {
     fn run(&mut self) -> Result<(), String> {
         while self.text()? {
-            while !self.inside()? {}
+            while !self.action_token()? {}
         }
         self.push(Kind::End);
         Ok(())
     }
 
     fn rest(&self) -> &'a [u8] {
-        &self.text[self.at..]
+        &self.text[self.position..]
     }
 
     /// The next character; U+FFFD for a byte that is not UTF-8.
     fn peek(&self) -> Option<char> {
         let rest = self.rest();
-        let char = || first(rest).0.unwrap_or(char::REPLACEMENT_CHARACTER);
+        let char = || decode_char(rest).0.unwrap_or(char::REPLACEMENT_CHARACTER);
         (!rest.is_empty()).then(char)
     }
 
     fn next(&mut self) -> Option<char> {
         let char = self.peek()?;
-        self.at += first(self.rest()).1;
+        self.position += decode_char(self.rest()).1;
         Some(char)
     }
 
     /// Discards the input consumed since the last token.
     fn skip(&mut self) {
-        let passed = &self.text[self.start..self.at];
+        let passed = &self.text[self.start..self.position];
         self.line += passed.iter().filter(|byte| **byte == b'\n').count();
-        self.start = self.at;
+        self.start = self.position;
     }
 
     fn push(&mut self, kind: Kind) {
         self.tokens.push(Token {
             kind,
             start: self.start,
-            end: self.at,
+            end: self.position,
             line: self.line,
         });
         self.skip();
@@ -146,23 +146,23 @@ impl<'a> Lexer<'a> {
 
     fn skip_spaces(&mut self) {
         let spaces = self.rest().iter().take_while(|byte| is_space(**byte));
-        self.at += spaces.count();
+        self.position += spaces.count();
         self.skip();
     }
 
     /// Lexes text up to the next action, skipping comments. Returns false at the end of the input.
     fn text(&mut self) -> Result<bool, String> {
         let rest = self.rest();
-        let Some(length) = rest.windows(2).position(|pair| pair == LEFT) else {
-            self.at = self.text.len();
-            if self.at > self.start {
+        let Some(length) = rest.windows(2).position(|pair| pair == LEFT_DELIMITER) else {
+            self.position = self.text.len();
+            if self.position > self.start {
                 self.push(Kind::Text);
             }
             return Ok(false);
         };
-        let left = self.at + length;
-        let behind = &self.text[left + LEFT.len()..];
-        let trims = matches!(behind, [b'-', space, ..] if is_space(*space));
+        let left = self.position + length;
+        let suffix = &self.text[left + LEFT_DELIMITER.len()..];
+        let trims = matches!(suffix, [b'-', space, ..] if is_space(*space));
         let kept = match trims {
             true => rest[..length]
                 .iter()
@@ -170,22 +170,22 @@ impl<'a> Lexer<'a> {
                 .map_or(0, |last| last + 1),
             false => length,
         };
-        self.at += kept;
+        self.position += kept;
         if kept > 0 {
             self.push(Kind::Text);
         }
-        self.at = left;
+        self.position = left;
         self.skip();
         let marker = if trims { 2 } else { 0 };
-        if behind[marker..].starts_with(b"/*") {
-            self.at += LEFT.len() + marker;
+        if suffix[marker..].starts_with(b"/*") {
+            self.position += LEFT_DELIMITER.len() + marker;
             self.skip();
             self.comment()?;
             return self.text();
         }
-        self.at += LEFT.len();
-        self.push(Kind::Left);
-        self.at += marker;
+        self.position += LEFT_DELIMITER.len();
+        self.push(Kind::LeftDelimiter);
+        self.position += marker;
         self.skip();
         self.parentheses = 0;
         Ok(true)
@@ -193,8 +193,8 @@ impl<'a> Lexer<'a> {
 
     fn comment(&mut self) -> Result<(), String> {
         let end = self.rest().windows(2).position(|pair| pair == b"*/");
-        self.at += end.ok_or("unclosed comment")? + 2;
-        match self.right() {
+        self.position += end.ok_or("unclosed comment")? + 2;
+        match self.right_delimiter() {
             Some(trims) => {
                 self.close(trims);
                 self.skip();
@@ -208,51 +208,55 @@ impl<'a> Lexer<'a> {
     }
 
     /// If the action ends here, returns whether its closing delimiter has a trim marker.
-    fn right(&self) -> Option<bool> {
+    fn right_delimiter(&self) -> Option<bool> {
         match self.rest() {
-            [space, b'-', behind @ ..] if is_space(*space) && behind.starts_with(RIGHT) => {
+            [space, b'-', suffix @ ..]
+                if is_space(*space) && suffix.starts_with(RIGHT_DELIMITER) =>
+            {
                 Some(true)
             }
-            rest => rest.starts_with(RIGHT).then_some(false),
+            rest => rest.starts_with(RIGHT_DELIMITER).then_some(false),
         }
     }
 
     /// Advances past the closing delimiter.
     fn close(&mut self, trims: bool) {
         if trims {
-            self.at += 2;
+            self.position += 2;
         }
         self.skip();
-        self.at += RIGHT.len();
+        self.position += RIGHT_DELIMITER.len();
     }
 
     /// Lexes one token inside an action. Returns true at the end of the action.
-    fn inside(&mut self) -> Result<bool, String> {
-        if let Some(trims) = self.right() {
+    fn action_token(&mut self) -> Result<bool, String> {
+        if let Some(trims) = self.right_delimiter() {
             if self.parentheses > 0 {
                 return Err("unclosed left paren".to_owned());
             }
             self.close(trims);
-            self.push(Kind::Right);
+            self.push(Kind::RightDelimiter);
             if trims {
                 self.skip_spaces();
             }
             return Ok(true);
         }
-        let next = self.text.get(self.at + 1).copied();
+        let next = self.text.get(self.position + 1).copied();
         let Some(char) = self.next() else {
             return Err("unclosed action".to_owned());
         };
         let kind = match char {
             ' ' | '\t' | '\r' | '\n' => {
-                while self.right().is_none() && self.rest().first().is_some_and(|b| is_space(*b)) {
-                    self.at += 1;
+                while self.right_delimiter().is_none()
+                    && self.rest().first().is_some_and(|b| is_space(*b))
+                {
+                    self.position += 1;
                 }
                 Kind::Space
             }
             '=' => Kind::Assign,
             ':' if next == Some(b'=') => {
-                self.at += 1;
+                self.position += 1;
                 Kind::Declare
             }
             ':' => return Err("expected :=".to_owned()),
@@ -261,7 +265,7 @@ impl<'a> Lexer<'a> {
             '\'' => self.quoted('\'', "unterminated character constant")?,
             '`' => {
                 let end = self.rest().iter().position(|byte| *byte == b'`');
-                self.at += end.ok_or("unterminated raw quoted string")? + 1;
+                self.position += end.ok_or("unterminated raw quoted string")? + 1;
                 Kind::Raw
             }
             '$' => self.name(Kind::Variable, Kind::Variable)?,
@@ -269,23 +273,23 @@ impl<'a> Lexer<'a> {
                 self.name(Kind::Field, Kind::Dot)?
             }
             '.' | '+' | '-' | '0'..='9' => {
-                self.at = self.start;
+                self.position = self.start;
                 self.number()?
             }
             char if is_word(char) => self.identifier()?,
             '(' => {
                 self.parentheses += 1;
-                Kind::Open
+                Kind::LeftParen
             }
             ')' => {
                 let left = self.parentheses.checked_sub(1);
                 self.parentheses = left.ok_or("unexpected right paren")?;
-                Kind::Close
+                Kind::RightParen
             }
-            char if char.is_ascii() && is_printable(char) => Kind::Mark,
+            char if char.is_ascii() && is_printable(char) => Kind::Punctuation,
             char => {
-                let shown = code_point(u64::from(u32::from(char)), 4, true);
-                return Err(format!("unrecognized character in action: {shown}"));
+                let display_text = code_point(u64::from(u32::from(char)), 4, true);
+                return Err(format!("unrecognized character in action: {display_text}"));
             }
         };
         self.push(kind);
@@ -301,7 +305,7 @@ impl<'a> Lexer<'a> {
             };
             match char {
                 None => return Err(unterminated.to_owned()),
-                Some(char) if char == mark && self.text[self.at - 1] == mark as u8 => break,
+                Some(char) if char == mark && self.text[self.position - 1] == mark as u8 => break,
                 Some(_) => {}
             }
         }
@@ -317,10 +321,10 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Lexes a field or variable. `alone` is the kind of a bare `.` or `$`.
-    fn name(&mut self, named: Kind, alone: Kind) -> Result<Kind, String> {
+    /// Lexes a field or variable. `bare` is the kind of a bare `.` or `$`.
+    fn name(&mut self, named: Kind, bare: Kind) -> Result<Kind, String> {
         if self.is_at_end_of_name() {
-            return Ok(alone);
+            return Ok(bare);
         }
         self.word();
         self.end_of_name().map(|()| named)
@@ -329,7 +333,7 @@ impl<'a> Lexer<'a> {
     fn identifier(&mut self) -> Result<Kind, String> {
         self.word();
         self.end_of_name()?;
-        Ok(match &self.text[self.start..self.at] {
+        Ok(match &self.text[self.start..self.position] {
             b"true" | b"false" => Kind::Bool,
             word if KEYWORDS.contains(&word) => Kind::Keyword,
             _ => Kind::Identifier,
@@ -344,14 +348,14 @@ impl<'a> Lexer<'a> {
                 ' ' | '\t' | '\r' | '\n' | '.' | ',' | '|' | ':' | ')' | '('
             )
         };
-        self.peek().is_none_or(separates) || self.rest().starts_with(RIGHT)
+        self.peek().is_none_or(separates) || self.rest().starts_with(RIGHT_DELIMITER)
     }
 
     fn end_of_name(&self) -> Result<(), String> {
         match self.peek() {
             Some(char) if !self.is_at_end_of_name() => {
-                let shown = code_point(u64::from(u32::from(char)), 4, true);
-                Err(format!("bad character {shown}"))
+                let display_text = code_point(u64::from(u32::from(char)), 4, true);
+                Err(format!("bad character {display_text}"))
             }
             _ => Ok(()),
         }
@@ -359,7 +363,7 @@ impl<'a> Lexer<'a> {
 
     fn accept(&mut self, set: &[u8]) -> bool {
         let found = self.rest().first().is_some_and(|byte| set.contains(byte));
-        self.at += usize::from(found);
+        self.position += usize::from(found);
         found
     }
 
@@ -368,15 +372,17 @@ impl<'a> Lexer<'a> {
             true => byte.is_ascii_hexdigit() || *byte == b'_',
             false => byte.is_ascii_digit() || *byte == b'_',
         };
-        self.at += self.rest().iter().take_while(|byte| is_digit(byte)).count();
+        self.position += self.rest().iter().take_while(|byte| is_digit(byte)).count();
     }
 
     fn number(&mut self) -> Result<Kind, String> {
-        let is_good = self.scan_number();
+        let is_valid = self.scan_number();
         let sign = self.rest().first().is_some_and(|byte| b"+-".contains(byte));
-        let is_complex = is_good && sign;
-        if !is_good || (is_complex && !(self.scan_number() && self.text[self.at - 1] == b'i')) {
-            let text = quote(&self.text[self.start..self.at]);
+        let is_complex = is_valid && sign;
+        if !is_valid
+            || (is_complex && !(self.scan_number() && self.text[self.position - 1] == b'i'))
+        {
+            let text = quote(&self.text[self.start..self.position]);
             return Err(format!("bad number syntax: {text}"));
         }
         Ok(match is_complex {

@@ -26,7 +26,7 @@ mod value;
 pub use fault::{Failure, Fault, Stage};
 pub use function::{Function, Functions};
 pub use node::Call;
-pub use printer::shown;
+pub use printer::print_value;
 pub use quoted::quote;
 pub use template::Template;
 pub use value::{Layout, List, Map, Object, Struct, Text, Type, Value, Width};

@@ -26,7 +26,7 @@ pub(crate) enum Node {
 pub(crate) struct Branch {
     pub(crate) pipe: Pipe,
     pub(crate) body: Nodes,
-    pub(crate) otherwise: Nodes,
+    pub(crate) else_body: Nodes,
 }
 
 /// `{{template "name" pipe}}`.
@@ -106,14 +106,14 @@ impl Display for Invocation {
     }
 }
 
-fn separated<T: Display>(
+fn write_separated<T: Display>(
     f: &mut fmt::Formatter<'_>,
     items: impl IntoIterator<Item = T>,
-    between: &str,
+    separator: &str,
 ) -> fmt::Result {
     for (at, item) in items.into_iter().enumerate() {
         if at > 0 {
-            f.write_str(between)?;
+            f.write_str(separator)?;
         }
         write!(f, "{item}")?;
     }
@@ -123,23 +123,23 @@ fn separated<T: Display>(
 impl Display for Pipe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.variables.is_empty() {
-            separated(f, &self.variables, ", ")?;
+            write_separated(f, &self.variables, ", ")?;
             f.write_str(if self.assigns { " = " } else { " := " })?;
         }
-        separated(f, &self.commands, " | ")
+        write_separated(f, &self.commands, " | ")
     }
 }
 
 impl Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        separated(f, self.operands.iter().map(Enclosed), " ")
+        write_separated(f, self.operands.iter().map(Parenthesized), " ")
     }
 }
 
 /// Displays an operand, with parentheses if it is a pipeline.
-struct Enclosed<'a>(&'a Expression);
+struct Parenthesized<'a>(&'a Expression);
 
-impl Display for Enclosed<'_> {
+impl Display for Parenthesized<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.kind {
             Operand::Pipe(pipe) => write!(f, "({pipe})"),
@@ -164,7 +164,7 @@ impl Display for Expression {
                 fields
             }
             Operand::Chain(inner, fields) => {
-                write!(f, "{}", Enclosed(inner))?;
+                write!(f, "{}", Parenthesized(inner))?;
                 fields
             }
         };

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use crate::quoted::{Unescaped, unescaped};
+use crate::quoted::{Unescaped, unescape};
 use crate::value::Value;
 
 /// A constant with its value in every type that can represent it.
@@ -36,7 +36,7 @@ impl Number {
     pub(crate) fn character(literal: &[u8]) -> Result<Self, String> {
         let text = String::from_utf8_lossy(literal);
         let inner = literal.get(1..).unwrap_or_default();
-        let (unit, length) = unescaped(inner, b'\'').ok_or("invalid syntax")?;
+        let (unit, length) = unescape(inner, b'\'').ok_or("invalid syntax")?;
         if inner.get(length..) != Some(b"'") {
             return Err(format!("malformed character constant: {text}"));
         }
@@ -56,7 +56,7 @@ impl Number {
     pub(crate) fn complex(text: &str) -> Result<Self, String> {
         let illegal = || format!("illegal number syntax: {text:?}");
         // The parts are separated by the last sign that does not belong to an exponent.
-        let between = text
+        let sign_position = text
             .char_indices()
             .skip(1)
             .filter(|(at, char)| {
@@ -64,7 +64,7 @@ impl Number {
                 matches!(char, '+' | '-') && !before.is_some_and(|char| "eEpP".contains(char))
             })
             .last();
-        let (at, _) = between.ok_or_else(illegal)?;
+        let (at, _) = sign_position.ok_or_else(illegal)?;
         let imaginary = text[at..].strip_suffix('i').ok_or_else(illegal)?;
         let parts = float(&text[..at]).zip(float(imaginary));
         let (real, imaginary) = parts.ok_or_else(illegal)?;
@@ -130,11 +130,11 @@ impl Number {
             return Ok(Value::Complex(real, imaginary));
         }
         let is_hexadecimal = self.text.starts_with("0x") || self.text.starts_with("0X");
-        let is_whole = self.text.starts_with('\'')
+        let is_integer = self.text.starts_with('\'')
             || (is_hexadecimal && !self.text.contains(['p', 'P']))
             || !self.text.contains(['.', 'e', 'E', 'p', 'P']);
         match (self.float, self.int) {
-            (Some(value), _) if !is_whole => Ok(Value::Float(value)),
+            (Some(value), _) if !is_integer => Ok(Value::Float(value)),
             (_, Some(value)) => Ok(Value::Int(value)),
             _ => Err(format!("{} overflows int", self.text)),
         }
@@ -146,7 +146,7 @@ const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
 
 /// Parses a Go integer literal. `0x`, `0o`, `0b` or a leading zero selects the base; `_` may separate digits.
 fn integer(text: &str) -> Option<i128> {
-    let (negative, digits) = signed(text);
+    let (negative, digits) = split_sign(text);
     let (radix, digits) = match prefix(digits) {
         Some((radix, digits)) => (radix, digits),
         None if digits.len() > 1 && digits.starts_with('0') => (8, &digits[1..]),
@@ -154,12 +154,12 @@ fn integer(text: &str) -> Option<i128> {
     };
     // `_` is also allowed between a prefix and the first digit.
     let has_prefix = radix != 10;
-    let digits = joined(digits, has_prefix)?;
+    let digits = strip_underscores(digits, has_prefix)?;
     let value = i128::from(u64::from_str_radix(&digits, radix).ok()?);
     Some(if negative { -value } else { value })
 }
 
-fn signed(text: &str) -> (bool, &str) {
+fn split_sign(text: &str) -> (bool, &str) {
     match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -177,7 +177,7 @@ fn prefix(digits: &str) -> Option<(u32, &str)> {
 }
 
 /// Removes `_` separators. Returns `None` if one is misplaced or there are no digits.
-fn joined(digits: &str, has_prefix: bool) -> Option<String> {
+fn strip_underscores(digits: &str, has_prefix: bool) -> Option<String> {
     let is_digit = |char: Option<char>| char.is_some_and(|char| char.is_ascii_hexdigit());
     let mut before = has_prefix.then_some('0');
     let mut chars = digits.chars().peekable();
@@ -193,12 +193,12 @@ fn joined(digits: &str, has_prefix: bool) -> Option<String> {
 
 /// Parses a Go float literal. Returns `None` if it is malformed or overflows.
 fn float(text: &str) -> Option<f64> {
-    let (negative, digits) = signed(text);
+    let (negative, digits) = split_sign(text);
     let value = match prefix(digits) {
         Some((16, digits)) => hexadecimal(digits)?,
         Some(_) => return None,
         None => {
-            let (mantissa, exponent) = parted(digits, ['e', 'E']);
+            let (mantissa, exponent) = split_at_marker(digits, ['e', 'E']);
             let mantissa = fraction(mantissa, false)?;
             let exponent = exponent.map_or(Some("0".to_owned()), exponent_digits)?;
             let value: f64 = format!("{}.{}e{exponent}", mantissa.0, mantissa.1)
@@ -210,7 +210,7 @@ fn float(text: &str) -> Option<f64> {
     Some(if negative { -value } else { value })
 }
 
-fn parted(digits: &str, marks: [char; 2]) -> (&str, Option<&str>) {
+fn split_at_marker(digits: &str, marks: [char; 2]) -> (&str, Option<&str>) {
     match digits.split_once(marks) {
         Some((mantissa, exponent)) => (mantissa, Some(exponent)),
         None => (digits, None),
@@ -219,43 +219,47 @@ fn parted(digits: &str, marks: [char; 2]) -> (&str, Option<&str>) {
 
 /// Returns the digits before and after the point.
 fn fraction(mantissa: &str, has_prefix: bool) -> Option<(String, String)> {
-    let (whole, rest) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    if whole.is_empty() && rest.is_empty() {
+    let (integer_part, rest) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    if integer_part.is_empty() && rest.is_empty() {
         return None;
     }
     let digits = |part: &str, has_prefix| match part {
         "" => Some(String::new()),
-        part => joined(part, has_prefix),
+        part => strip_underscores(part, has_prefix),
     };
-    Some((digits(whole, has_prefix)?, digits(rest, false)?))
+    Some((digits(integer_part, has_prefix)?, digits(rest, false)?))
 }
 
 fn exponent_digits(exponent: &str) -> Option<String> {
-    let (negative, digits) = signed(exponent);
-    let digits = joined(digits, false)?;
+    let (negative, digits) = split_sign(exponent);
+    let digits = strip_underscores(digits, false)?;
     let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());
     is_number.then(|| format!("{}{digits}", if negative { "-" } else { "" }))
 }
 
 /// Parses a hexadecimal float such as `1.8p1`. The binary exponent is required.
 fn hexadecimal(digits: &str) -> Option<f64> {
-    let (mantissa, exponent) = parted(digits, ['p', 'P']);
-    let (whole, rest) = fraction(mantissa, true)?;
+    let (mantissa, exponent) = split_at_marker(digits, ['p', 'P']);
+    let (integer_part, rest) = fraction(mantissa, true)?;
     let mut exponent: i64 = exponent_digits(exponent?)?.parse().ok()?;
     exponent = exponent.clamp(-100_000, 100_000) - 4 * i64::try_from(rest.len()).ok()?;
     // 30 digits fit. For rounding it only matters whether any further digit is non-zero.
-    let (mut value, mut is_more) = (0_u128, false);
-    for (at, digit) in (whole + &rest).trim_start_matches('0').chars().enumerate() {
+    let (mut value, mut is_inexact) = (0_u128, false);
+    for (at, digit) in (integer_part + &rest)
+        .trim_start_matches('0')
+        .chars()
+        .enumerate()
+    {
         let digit = digit.to_digit(16)?;
         if at < 30 {
             value = value << 4 | u128::from(digit);
         } else {
-            is_more |= digit != 0;
+            is_inexact |= digit != 0;
             exponent += 4;
         }
     }
     #[expect(clippy::cast_precision_loss, reason = "rounding is intended")]
-    let mut value = (value << 4 | u128::from(is_more)) as f64;
+    let mut value = (value << 4 | u128::from(is_inexact)) as f64;
     exponent -= 4;
     while exponent != 0 && value != 0.0 && value.is_finite() {
         let step = exponent.clamp(-1000, 1000);

@@ -4,11 +4,11 @@ mod pipe;
 
 use std::collections::BTreeMap;
 
-use crate::fault::{Fault, Stage, place};
-use crate::lexer::{Kind, Token, tokens};
+use crate::fault::{Fault, Stage, line_and_column};
+use crate::lexer::{Kind, Token, tokenize};
 use crate::node::{Branch, Call, Expression, Invocation, Node, Nodes, Operand, Pipe};
 use crate::number::Number;
-use crate::quoted::{quote, unquoted};
+use crate::quoted::{quote, unquote};
 use crate::value::Text;
 
 /// Maximum combined nesting of blocks and parentheses. Go allows 10000 parentheses, but here each level uses thread
@@ -29,12 +29,12 @@ type Result<T> = std::result::Result<T, Fault>;
 
 /// Parses a file. `is_known` returns whether a function is defined.
 pub(crate) fn parse(file: &str, text: &[u8], is_known: &dyn Fn(&str) -> bool) -> Result<Parsed> {
-    let tokens = tokens(text);
+    let tokens = tokenize(text);
     let mut parser = Parser {
         file,
         text,
         tokens: &tokens,
-        at: 0,
+        position: 0,
         furthest: 0,
         is_known,
         variables: vec!["$".to_owned()],
@@ -55,7 +55,7 @@ struct Parser<'a> {
     file: &'a str,
     text: &'a [u8],
     tokens: &'a [Token],
-    at: usize,
+    position: usize,
     /// Index of the furthest token examined. Errors are reported on its line.
     furthest: usize,
     is_known: &'a dyn Fn(&str) -> bool,
@@ -73,13 +73,13 @@ struct Parser<'a> {
 
 /// The action that terminates a statement list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stop {
+enum Terminator {
     End,
     Else,
 }
 
-impl Stop {
-    fn shown(self) -> &'static str {
+impl Terminator {
+    fn describe(self) -> &'static str {
         match self {
             Self::End => "{{end}}",
             Self::Else => "{{else}}",
@@ -89,13 +89,13 @@ impl Stop {
 
 impl<'a> Parser<'a> {
     fn peek(&mut self) -> &'a Token {
-        self.furthest = self.furthest.max(self.at);
-        &self.tokens[self.at]
+        self.furthest = self.furthest.max(self.position);
+        &self.tokens[self.position]
     }
 
     fn next(&mut self) -> &'a Token {
         let token = self.peek();
-        self.at = (self.at + 1).min(self.tokens.len() - 1);
+        self.position = (self.position + 1).min(self.tokens.len() - 1);
         token
     }
 
@@ -125,7 +125,7 @@ impl<'a> Parser<'a> {
 
     fn fault(&self, at: &Token, message: impl Into<String>) -> Fault {
         let line = self.tokens[self.furthest].line;
-        let (own_line, column) = place(self.text, at.start);
+        let (own_line, column) = line_and_column(self.text, at.start);
         Fault {
             stage: Stage::Parsing,
             file: self.file.to_owned(),
@@ -139,8 +139,8 @@ impl<'a> Parser<'a> {
 
     fn unexpected(&self, token: &Token, context: &str) -> Fault {
         let Kind::Fault(message) = &token.kind else {
-            let shown = self.shown(token);
-            return self.fault(token, format!("unexpected {shown} in {context}"));
+            let display_text = self.describe(token);
+            return self.fault(token, format!("unexpected {display_text} in {context}"));
         };
         let mut message = message.clone();
         if self.action_line != 0 && self.action_line != token.line {
@@ -158,7 +158,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Formats a token for an error message: keywords in `<>`, anything else quoted and truncated to ten characters.
-    fn shown(&self, token: &Token) -> String {
+    fn describe(&self, token: &Token) -> String {
         let text = self.string(token);
         match token.kind {
             Kind::End => "EOF".to_owned(),
@@ -174,7 +174,7 @@ impl<'a> Parser<'a> {
     fn expect_right(&mut self, context: &str) -> Result<()> {
         let token = self.next_non_space();
         match token.kind {
-            Kind::Right => Ok(()),
+            Kind::RightDelimiter => Ok(()),
             _ => Err(self.unexpected(token, context)),
         }
     }
@@ -191,20 +191,20 @@ impl<'a> Parser<'a> {
     fn file(&mut self) -> Result<()> {
         let mut nodes = Nodes::new();
         while self.peek().kind != Kind::End {
-            let start = self.at;
-            if self.next().kind == Kind::Left {
+            let start = self.position;
+            if self.next().kind == Kind::LeftDelimiter {
                 let keyword = self.next_non_space();
                 if self.is_keyword(keyword, "define") {
                     self.definition()?;
                     continue;
                 }
             }
-            self.at = start;
+            self.position = start;
             let token = &self.tokens[(start + 1).min(self.tokens.len() - 1)];
             match self.statement()? {
                 Ok(node) => nodes.push(node),
                 Err(stop) => {
-                    return Err(self.fault(token, format!("unexpected {}", stop.shown())));
+                    return Err(self.fault(token, format!("unexpected {}", stop.describe())));
                 }
             }
         }
@@ -235,7 +235,7 @@ impl<'a> Parser<'a> {
     fn template_name(&mut self, token: &Token, context: &str) -> Result<Text> {
         match token.kind {
             Kind::Quoted | Kind::Raw => {
-                let name = unquoted(self.bytes(token));
+                let name = unquote(self.bytes(token));
                 let name = name.ok_or_else(|| self.fault(token, "invalid syntax"))?;
                 Ok(name.into())
             }
@@ -248,8 +248,8 @@ impl<'a> Parser<'a> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".to_owned()]);
         let loops = std::mem::take(&mut self.loops);
         let (nodes, stop) = self.list(keyword)?;
-        if stop != Stop::End {
-            let message = format!("unexpected {} in {context}", stop.shown());
+        if stop != Terminator::End {
+            let message = format!("unexpected {} in {context}", stop.describe());
             let next = self.peek();
             return Err(self.fault(next, message));
         }
@@ -258,8 +258,8 @@ impl<'a> Parser<'a> {
     }
 
     /// Statements up to an `{{end}}` or `{{else}}`.
-    fn list(&mut self, keyword: &'static str) -> Result<(Nodes, Stop)> {
-        let line = self.tokens[self.at.saturating_sub(1)].line;
+    fn list(&mut self, keyword: &'static str) -> Result<(Nodes, Terminator)> {
+        let line = self.tokens[self.position.saturating_sub(1)].line;
         self.open.push((keyword, line));
         let next = self.peek();
         self.enter_nested(next)?;
@@ -282,11 +282,11 @@ impl<'a> Parser<'a> {
         Err(fault)
     }
 
-    fn statement(&mut self) -> Result<std::result::Result<Node, Stop>> {
+    fn statement(&mut self) -> Result<std::result::Result<Node, Terminator>> {
         let token = self.next_non_space();
         match token.kind {
             Kind::Text => Ok(Ok(Node::Text(self.bytes(token).into()))),
-            Kind::Left => {
+            Kind::LeftDelimiter => {
                 self.action_line = token.line;
                 let node = self.action();
                 self.action_line = 0;
@@ -296,23 +296,26 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn action(&mut self) -> Result<std::result::Result<Node, Stop>> {
+    fn action(&mut self) -> Result<std::result::Result<Node, Terminator>> {
         let token = self.peek_non_space();
         if token.kind != Kind::Keyword {
-            return self.pipe("command", &Kind::Right).map(Node::Action).map(Ok);
+            return self
+                .pipe("command", &Kind::RightDelimiter)
+                .map(Node::Action)
+                .map(Ok);
         }
         self.next();
         Ok(Ok(match self.bytes(token) {
             b"if" => Node::If(self.control("if")?),
             b"with" => Node::With(self.control("with")?),
             b"range" => Node::Range(self.control("range")?),
-            b"break" => self.leave(token, "{{break}}", Node::Break)?,
-            b"continue" => self.leave(token, "{{continue}}", Node::Continue)?,
+            b"break" => self.loop_control(token, "{{break}}", Node::Break)?,
+            b"continue" => self.loop_control(token, "{{continue}}", Node::Continue)?,
             b"template" => Node::Template(self.invocation()?),
             b"block" => Node::Template(self.block()?),
             b"end" => {
                 self.expect_right("end")?;
-                return Ok(Err(Stop::End));
+                return Ok(Err(Terminator::End));
             }
             b"else" => {
                 // Leave the `if` of `{{else if}}` for the enclosing block to consume.
@@ -320,19 +323,22 @@ impl<'a> Parser<'a> {
                 if !self.is_keyword(next, "if") && !self.is_keyword(next, "with") {
                     self.expect_right("else")?;
                 }
-                return Ok(Err(Stop::Else));
+                return Ok(Err(Terminator::Else));
             }
             _ => {
-                self.at -= 1;
-                return self.pipe("command", &Kind::Right).map(Node::Action).map(Ok);
+                self.position -= 1;
+                return self
+                    .pipe("command", &Kind::RightDelimiter)
+                    .map(Node::Action)
+                    .map(Ok);
             }
         }))
     }
 
-    fn leave(&mut self, token: &Token, shown: &str, node: Node) -> Result<Node> {
-        self.expect_right(shown)?;
+    fn loop_control(&mut self, token: &Token, display_text: &str, node: Node) -> Result<Node> {
+        self.expect_right(display_text)?;
         match self.loops {
-            0 => Err(self.fault(token, format!("{shown} outside {{{{range}}}}"))),
+            0 => Err(self.fault(token, format!("{display_text} outside {{{{range}}}}"))),
             _ => Ok(node),
         }
     }
@@ -341,15 +347,15 @@ impl<'a> Parser<'a> {
     fn control(&mut self, keyword: &'static str) -> Result<Branch> {
         let outside = self.variables.len();
         let mut branches: Vec<(Pipe, Nodes)> = Vec::new();
-        let mut otherwise = Nodes::new();
+        let mut else_body = Nodes::new();
         loop {
-            let pipe = self.pipe(keyword, &Kind::Right)?;
+            let pipe = self.pipe(keyword, &Kind::RightDelimiter)?;
             let is_loop = usize::from(keyword == "range");
             self.loops += is_loop;
             let (body, stop) = self.list(keyword)?;
             self.loops -= is_loop;
             branches.push((pipe, body));
-            if stop == Stop::End {
+            if stop == Terminator::End {
                 break;
             }
             let next = self.peek();
@@ -363,11 +369,11 @@ impl<'a> Parser<'a> {
                 continue;
             }
             let (nodes, stop) = self.list(keyword)?;
-            if stop != Stop::End {
-                let message = format!("expected end; found {}", stop.shown());
+            if stop != Terminator::End {
+                let message = format!("expected end; found {}", stop.describe());
                 return Err(self.fault(next, message));
             }
-            otherwise = nodes;
+            else_body = nodes;
             break;
         }
         self.variables.truncate(outside);
@@ -375,9 +381,9 @@ impl<'a> Parser<'a> {
         let last = branches.next().map(|(pipe, body)| Branch {
             pipe,
             body,
-            otherwise,
+            else_body,
         });
-        let whole = branches.fold(last, |inner, (pipe, body)| {
+        let outermost = branches.fold(last, |inner, (pipe, body)| {
             let inner = inner.map(|inner| match keyword {
                 "with" => Node::With(inner),
                 _ => Node::If(inner),
@@ -385,22 +391,22 @@ impl<'a> Parser<'a> {
             Some(Branch {
                 pipe,
                 body,
-                otherwise: inner.into_iter().collect(),
+                else_body: inner.into_iter().collect(),
             })
         });
         let next = self.peek();
-        whole.ok_or_else(|| self.fault(next, "unexpected EOF"))
+        outermost.ok_or_else(|| self.fault(next, "unexpected EOF"))
     }
 
     fn invocation(&mut self) -> Result<Invocation> {
         const CONTEXT: &str = "template clause";
         let token = self.next_non_space();
         let name = self.template_name(token, CONTEXT)?;
-        let pipe = if self.peek_non_space().kind == Kind::Right {
+        let pipe = if self.peek_non_space().kind == Kind::RightDelimiter {
             self.next();
             None
         } else {
-            Some(self.pipe(CONTEXT, &Kind::Right)?)
+            Some(self.pipe(CONTEXT, &Kind::RightDelimiter)?)
         };
         Ok(Invocation {
             offset: token.start,
@@ -414,7 +420,7 @@ impl<'a> Parser<'a> {
         const CONTEXT: &str = "block clause";
         let token = self.next_non_space();
         let name = self.template_name(token, CONTEXT)?;
-        let pipe = self.pipe(CONTEXT, &Kind::Right)?;
+        let pipe = self.pipe(CONTEXT, &Kind::RightDelimiter)?;
         let nodes = self.template_body("block", CONTEXT)?;
         self.add(name.clone(), nodes)?;
         Ok(Invocation {
@@ -445,12 +451,12 @@ impl<'a> Parser<'a> {
             }
             Operand::Variable(name, _) => Operand::Variable(name, names),
             kind if kind.is_constant() => {
-                let shown = Expression {
+                let display_text = Expression {
                     offset: term.offset,
                     kind,
                 };
-                let shown = quote(shown.to_string().as_bytes());
-                return Err(self.fault(first, format!("unexpected . after term {shown}")));
+                let display_text = quote(display_text.to_string().as_bytes());
+                return Err(self.fault(first, format!("unexpected . after term {display_text}")));
             }
             kind => {
                 let inner = Expression {
@@ -468,7 +474,7 @@ impl<'a> Parser<'a> {
 
     fn term(&mut self) -> Result<Option<Expression>> {
         self.peek_non_space();
-        let place = self.at;
+        let index = self.position;
         let token = self.next();
         let invalid = |message: String| self.fault(token, message);
         let kind = match token.kind {
@@ -502,18 +508,18 @@ impl<'a> Parser<'a> {
             }
             Kind::Number => Operand::Number(Number::parse(&self.string(token)).map_err(invalid)?),
             Kind::Quoted | Kind::Raw => {
-                let text = unquoted(self.bytes(token));
+                let text = unquote(self.bytes(token));
                 let text = text.ok_or_else(|| invalid("invalid syntax".to_owned()))?;
                 Operand::Text(text.into(), self.string(token))
             }
-            Kind::Open => {
+            Kind::LeftParen => {
                 self.enter_nested(token)?;
-                let pipe = self.pipe("parenthesized pipeline", &Kind::Close)?;
+                let pipe = self.pipe("parenthesized pipeline", &Kind::RightParen)?;
                 self.depth -= 1;
                 Operand::Pipe(pipe)
             }
             _ => {
-                self.at = place;
+                self.position = index;
                 return Ok(None);
             }
         };

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::float;
-use crate::quoted::{characters, code_point, first, is_raw, quoted};
+use crate::quoted::{can_backquote, characters, code_point, decode_char, quote_with};
 use crate::value::{List, Map, Struct, Value, Width};
 
 /// The flags, width and precision between `%` and the verb.
@@ -23,23 +23,23 @@ pub(crate) struct Flags {
 }
 
 /// Formats the result of a template action.
-pub(crate) fn printed(value: &Value) -> Vec<u8> {
+pub(crate) fn print_action(value: &Value) -> Vec<u8> {
     match value {
         Value::Nil => b"<no value>".to_vec(),
         Value::String(text) => text.to_vec(),
-        value => shown(&value.pointee()),
+        value => print_value(&value.pointee()),
     }
 }
 
 /// Formats a value with `%v`.
-pub fn shown(value: &Value) -> Vec<u8> {
+pub fn print_value(value: &Value) -> Vec<u8> {
     let mut printer = Printer::default();
     printer.argument(value, 'v', &Flags::default());
     printer.out
 }
 
 /// Go's `fmt.Sprint`: adds a space between two operands if neither is a string.
-pub(crate) fn joined(values: &[Value]) -> Vec<u8> {
+pub(crate) fn sprint(values: &[Value]) -> Vec<u8> {
     let mut printer = Printer::default();
     let mut was_text = true;
     for value in values {
@@ -57,7 +57,7 @@ pub(crate) fn joined(values: &[Value]) -> Vec<u8> {
 pub(crate) struct Printer {
     pub(crate) out: Vec<u8>,
     /// Set while printing a bad-verb error, during which Go does not call `String` methods.
-    is_failing: bool,
+    in_bad_verb: bool,
 }
 
 impl Printer {
@@ -105,8 +105,8 @@ impl Printer {
             Value::Map(map) => self.map(map, verb, flags),
             Value::Struct(one) => self.structure(one, verb, flags),
             Value::Object(object) => {
-                let asks = matches!(verb, 'v' | 's' | 'x' | 'X' | 'q');
-                if asks && !self.is_failing && !flags.as_source {
+                let is_string_verb = matches!(verb, 'v' | 's' | 'x' | 'X' | 'q');
+                if is_string_verb && !self.in_bad_verb && !flags.as_source {
                     self.string(object.text().as_bytes(), verb, flags)
                 } else {
                     match object.underlying() {
@@ -135,9 +135,9 @@ impl Printer {
     /// Prints a bad-verb error such as `%!d(string=a)`.
     fn bad_verb(&mut self, value: &Value, verb: char, flags: &Flags) {
         self.text(&format!("%!{verb}({}=", type_name(value)));
-        let outer = std::mem::replace(&mut self.is_failing, true);
+        let outer = std::mem::replace(&mut self.in_bad_verb, true);
         self.value(value, 'v', flags);
-        self.is_failing = outer;
+        self.in_bad_verb = outer;
         self.out.push(b')');
     }
 
@@ -148,7 +148,7 @@ impl Printer {
             Some(_) => characters(text).count(),
         };
         let missing = flags.width.unwrap_or(0).saturating_sub(length);
-        let fill = |with| std::iter::repeat_n(with, missing);
+        let fill = |padding| std::iter::repeat_n(padding, missing);
         if flags.minus {
             self.out.extend(text);
             self.out.extend(fill(b' '));
@@ -158,7 +158,7 @@ impl Printer {
         }
     }
 
-    fn pad_with_blanks(&mut self, text: &[u8], flags: &Flags) {
+    fn pad_with_spaces(&mut self, text: &[u8], flags: &Flags) {
         let flags = Flags {
             zero: false,
             ..flags.clone()
@@ -193,7 +193,7 @@ impl Printer {
         let has_sign = number < 0 || flags.plus || flags.space;
         let wanted = match (flags.precision, flags.width) {
             (Some(0), _) if number == 0 => {
-                self.pad_with_blanks(b"", flags);
+                self.pad_with_spaces(b"", flags);
                 return true;
             }
             (Some(precision), _) => precision,
@@ -221,7 +221,7 @@ impl Printer {
             _ if flags.space => digits.insert(0, ' '),
             _ => {}
         }
-        self.pad_with_blanks(digits.as_bytes(), flags);
+        self.pad_with_spaces(digits.as_bytes(), flags);
         true
     }
 
@@ -233,11 +233,11 @@ impl Printer {
         let text = char.encode_utf8(&mut bytes).as_bytes();
         match verb {
             'c' => self.pad(text, flags),
-            'q' => self.pad(quoted(text, '\'', flags.plus).as_bytes(), flags),
+            'q' => self.pad(quote_with(text, '\'', flags.plus).as_bytes(), flags),
             _ => {
                 let digits = flags.precision.unwrap_or(4).max(4);
-                let shown = code_point(number.cast_unsigned(), digits, flags.sharp);
-                self.pad_with_blanks(shown.as_bytes(), flags);
+                let display_text = code_point(number.cast_unsigned(), digits, flags.sharp);
+                self.pad_with_spaces(display_text.as_bytes(), flags);
             }
         }
     }
@@ -250,7 +250,7 @@ impl Printer {
             'F' => ('f', flags.precision.or(Some(6))),
             _ => return false,
         };
-        let mut text = float::formatted(number.abs(), verb, precision);
+        let mut text = float::format_float(number.abs(), verb, precision);
         if flags.sharp && verb != 'b' && number.is_finite() {
             text = with_point(&text, verb, precision);
         }
@@ -269,7 +269,7 @@ impl Printer {
             text.insert_str(0, &"0".repeat(missing));
         }
         text.insert_str(0, sign);
-        self.pad_with_blanks(text.as_bytes(), flags);
+        self.pad_with_spaces(text.as_bytes(), flags);
         true
     }
 
@@ -294,7 +294,7 @@ impl Printer {
     fn string(&mut self, text: &[u8], verb: char, flags: &Flags) -> bool {
         match verb {
             'v' if flags.as_source => self.quoted(text, flags),
-            'v' | 's' => self.pad(cut(text, flags.precision), flags),
+            'v' | 's' => self.pad(truncate(text, flags.precision), flags),
             'q' => self.quoted(text, flags),
             'x' | 'X' => {
                 let length = flags.precision.unwrap_or(usize::MAX).min(text.len());
@@ -307,17 +307,17 @@ impl Printer {
     }
 
     fn quoted(&mut self, text: &[u8], flags: &Flags) {
-        let text = cut(text, flags.precision);
-        if flags.sharp && is_raw(text) {
+        let text = truncate(text, flags.precision);
+        if flags.sharp && can_backquote(text) {
             let text = [b"`", text, b"`"].concat();
             self.pad(&text, flags);
         } else {
-            self.pad(quoted(text, '"', flags.plus).as_bytes(), flags);
+            self.pad(quote_with(text, '"', flags.plus).as_bytes(), flags);
         }
     }
 
     fn list(&mut self, list: &List, verb: char, flags: &Flags) -> bool {
-        let (open, between, close) = match flags.as_source {
+        let (open, separator, close) = match flags.as_source {
             true => {
                 self.text(&format!("[]{}", list.element));
                 if list.is_nil {
@@ -330,7 +330,7 @@ impl Printer {
         };
         self.text(open);
         for (at, item) in list.items().iter().enumerate() {
-            self.text(if at > 0 { between } else { "" });
+            self.text(if at > 0 { separator } else { "" });
             self.value(item, verb, flags);
         }
         self.text(close);
@@ -338,7 +338,7 @@ impl Printer {
     }
 
     fn map(&mut self, map: &Map, verb: char, flags: &Flags) -> bool {
-        let (open, between, close) = match flags.as_source {
+        let (open, separator, close) = match flags.as_source {
             true => {
                 self.text(&format!("map[string]{}", map.element));
                 if map.is_nil {
@@ -351,7 +351,7 @@ impl Printer {
         };
         self.text(open);
         for (at, (key, value)) in map.entries().iter().enumerate() {
-            self.text(if at > 0 { between } else { "" });
+            self.text(if at > 0 { separator } else { "" });
             self.value(&Value::String(key.clone()), verb, flags);
             self.text(":");
             self.value(value, verb, flags);
@@ -364,7 +364,7 @@ impl Printer {
     /// addresses, which differ between runs.
     fn structure(&mut self, one: &Struct, verb: char, flags: &Flags) -> bool {
         self.text(if one.is_pointer { "&" } else { "" });
-        let between = match flags.as_source {
+        let separator = match flags.as_source {
             true => {
                 self.text(one.layout.name);
                 ", "
@@ -373,7 +373,7 @@ impl Printer {
         };
         self.text("{");
         for (at, (name, value)) in one.entries().enumerate() {
-            self.text(if at > 0 { between } else { "" });
+            self.text(if at > 0 { separator } else { "" });
             if flags.with_names || flags.as_source {
                 self.text(&format!("{name}:"));
             }
@@ -387,11 +387,11 @@ impl Printer {
 pub(crate) fn type_name(value: &Value) -> String {
     value
         .type_of()
-        .map_or_else(|| "<nil>".to_owned(), |of| of.to_string())
+        .map_or_else(|| "<nil>".to_owned(), |value_type| value_type.to_string())
 }
 
 /// Truncates a string to `precision` characters.
-fn cut(text: &[u8], precision: Option<usize>) -> &[u8] {
+fn truncate(text: &[u8], precision: Option<usize>) -> &[u8] {
     let Some(precision) = precision else {
         return text;
     };
@@ -400,7 +400,7 @@ fn cut(text: &[u8], precision: Option<usize>) -> &[u8] {
         if end >= text.len() {
             break;
         }
-        end += first(&text[end..]).1;
+        end += decode_char(&text[end..]).1;
     }
     &text[..end]
 }
@@ -435,16 +435,16 @@ fn with_point(text: &str, verb: char, precision: Option<usize>) -> String {
         _ => 0,
     };
     // Go counts from the first non-zero character, which includes the `x` of `0x`.
-    let mut there = mantissa
+    let mut significant = mantissa
         .trim_start_matches(['0', '.'])
         .chars()
         .filter(|char| *char != '.')
         .count();
     if !mantissa.contains('.') {
-        there += usize::from(mantissa == "0");
+        significant += usize::from(mantissa == "0");
         mantissa.push('.');
     }
-    let missing = wanted.saturating_sub(there);
+    let missing = wanted.saturating_sub(significant);
     mantissa.extend(std::iter::repeat_n('0', missing));
     mantissa + exponent
 }

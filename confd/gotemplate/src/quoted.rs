@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::characters::is_printable;
 
 /// Decodes the first character and returns it with its length, or `(None, 1)` for invalid UTF-8.
-pub(crate) fn first(text: &[u8]) -> (Option<char>, usize) {
+pub(crate) fn decode_char(text: &[u8]) -> (Option<char>, usize) {
     let length = text.len().min(4);
     let valid = match std::str::from_utf8(&text[..length]) {
         Ok(valid) => valid,
@@ -24,7 +24,7 @@ pub(crate) fn characters(text: &[u8]) -> impl Iterator<Item = char> {
         if rest.is_empty() {
             return None;
         }
-        let (char, length) = first(rest);
+        let (char, length) = decode_char(rest);
         rest = &rest[length..];
         Some(char.unwrap_or(char::REPLACEMENT_CHARACTER))
     })
@@ -32,16 +32,16 @@ pub(crate) fn characters(text: &[u8]) -> impl Iterator<Item = char> {
 
 /// Go's `strconv.Quote`.
 pub fn quote(text: &[u8]) -> String {
-    quoted(text, '"', false)
+    quote_with(text, '"', false)
 }
 
 /// Quotes a string with `mark`. With `ascii`, non-ASCII characters are escaped.
-pub(crate) fn quoted(text: &[u8], mark: char, ascii: bool) -> String {
+pub(crate) fn quote_with(text: &[u8], mark: char, ascii: bool) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push(mark);
     let mut rest = text;
     while !rest.is_empty() {
-        match first(rest) {
+        match decode_char(rest) {
             (Some(char), length) => {
                 escape(&mut out, char, mark, ascii);
                 rest = &rest[length..];
@@ -76,7 +76,7 @@ fn escape(out: &mut String, char: char, mark: char, ascii: bool) {
 }
 
 /// Whether a string can be written in back quotes unchanged.
-pub(crate) fn is_raw(text: &[u8]) -> bool {
+pub(crate) fn can_backquote(text: &[u8]) -> bool {
     std::str::from_utf8(text).is_ok_and(|text| {
         let fits = |char: char| {
             char == '\t' || (char >= ' ' && !matches!(char, '`' | '\u{7f}' | '\u{feff}'))
@@ -96,7 +96,7 @@ pub(crate) fn code_point(code: u64, digits: usize, with_character: bool) -> Stri
 }
 
 /// Decodes a string literal in double or back quotes.
-pub(crate) fn unquoted(literal: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn unquote(literal: &[u8]) -> Option<Vec<u8>> {
     let (mark, inner) = literal.split_first()?;
     let (_, mut rest) = inner.split_last()?;
     if *mark == b'`' {
@@ -104,7 +104,7 @@ pub(crate) fn unquoted(literal: &[u8]) -> Option<Vec<u8>> {
     }
     let mut out = Vec::with_capacity(rest.len());
     while !rest.is_empty() {
-        let (unit, length) = unescaped(rest, *mark)?;
+        let (unit, length) = unescape(rest, *mark)?;
         match unit {
             Unescaped::Byte(byte) => out.push(byte),
             Unescaped::Character(char) => out.extend(char.encode_utf8(&mut [0; 4]).as_bytes()),
@@ -122,13 +122,13 @@ pub(crate) enum Unescaped {
 }
 
 /// Decodes the first character or escape inside a literal quoted with `mark`, and returns it with its source length.
-pub(crate) fn unescaped(text: &[u8], mark: u8) -> Option<(Unescaped, usize)> {
+pub(crate) fn unescape(text: &[u8], mark: u8) -> Option<(Unescaped, usize)> {
     let byte = *text.first()?;
     if byte == mark || byte == b'\n' {
         return None;
     }
     if byte != b'\\' {
-        let (char, length) = first(text);
+        let (char, length) = decode_char(text);
         let char = char.unwrap_or(char::REPLACEMENT_CHARACTER);
         return Some((Unescaped::Character(char), length));
     }

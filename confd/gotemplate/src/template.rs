@@ -50,7 +50,7 @@ impl Template {
         builtins::names()
     }
 
-    pub(crate) fn place(&self, offset: usize) -> (usize, usize) {
-        fault::place(&self.text, offset)
+    pub(crate) fn line_and_column(&self, offset: usize) -> (usize, usize) {
+        fault::line_and_column(&self.text, offset)
     }
 }

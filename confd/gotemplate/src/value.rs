@@ -216,7 +216,7 @@ impl List {
     }
 
     /// The slice `[from:to]`. Both bounds must be within the capacity.
-    pub(crate) fn part(&self, from: usize, to: usize) -> Self {
+    pub(crate) fn slice(&self, from: usize, to: usize) -> Self {
         Self {
             start: self.start + from,
             end: self.start + to,
@@ -330,7 +330,7 @@ impl Value {
     }
 
     /// A slice of strings.
-    pub fn texts<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> Self {
+    pub fn strings<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> Self {
         let texts = texts.into_iter().map(|text| Self::from(text.as_ref()));
         Self::List(List::new(&Type::String, texts.collect::<Arc<[Self]>>()))
     }

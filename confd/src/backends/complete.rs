@@ -14,43 +14,43 @@ use crate::render::tree;
 
 /// The result of reading one part of a source.
 #[derive(Debug, Clone)]
-pub(super) struct Part {
+pub(super) struct PrefixRead {
     /// The key prefix of the part; empty for all keys.
-    pub(super) asked: String,
-    pub(super) answer: ReadResult,
+    pub(super) prefix: String,
+    pub(super) result: ReadResult,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum ReadResult {
     /// All keys. Code that constructs this cites the backend documentation that guarantees completeness.
-    Whole(Keys),
+    Complete(Keys),
     /// The visible keys; more may exist.
     Partial {
-        shown: Keys,
+        visible: Keys,
         /// [`Reason::Hidden`] or [`Reason::Unconfirmed`].
-        why: SourceError,
+        error: SourceError,
     },
     /// The path itself holds no key, and the client may not list what is below it.
     Unlisted(SourceError),
     /// The read was denied.
-    Refused(SourceError),
+    Denied(SourceError),
 }
 
-impl Part {
+impl PrefixRead {
     /// A complete read of a source that either returns all keys or fails.
-    pub(super) fn everything(keys: Keys) -> Vec<Self> {
+    pub(super) fn complete(keys: Keys) -> Vec<Self> {
         vec![Self {
-            asked: String::new(),
-            answer: ReadResult::Whole(keys),
+            prefix: String::new(),
+            result: ReadResult::Complete(keys),
         }]
     }
 }
 
-/// Keys that are safe to render: the last complete read of each part. Only [`LastKnown::take`] constructs this.
+/// Keys that are safe to render: the last complete read of each part. Only [`LastKnown::merge`] constructs this.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Complete(Keys);
+pub(super) struct CompleteKeys(Keys);
 
-impl Complete {
+impl CompleteKeys {
     pub(super) fn into_keys(self) -> Keys {
         self.0
     }
@@ -73,85 +73,85 @@ impl LastKnown {
     }
 
     /// Merges a read. Returns the keys to use and, if some part is stale, the reason. A part that was never complete
-    /// gets a [`tree::unread`] marker instead of keys. Fails if nothing is known about any part.
-    pub(super) fn take(
+    /// gets a [`tree::unread_marker`] marker instead of keys. Fails if nothing is known about any part.
+    pub(super) fn merge(
         &mut self,
-        reading: Vec<Part>,
-    ) -> Result<(Complete, Option<SourceError>), SourceError> {
+        reads: Vec<PrefixRead>,
+    ) -> Result<(CompleteKeys, Option<SourceError>), SourceError> {
         let mut errors = Vec::new();
         // The incomplete parts, each with whether only its listing is missing.
         let mut incomplete = BTreeMap::new();
-        for Part { asked, answer } in reading {
-            let is_unlisted = matches!(answer, ReadResult::Unlisted(_));
-            match self.accept(&asked, answer) {
+        for PrefixRead { prefix, result } in reads {
+            let is_unlisted = matches!(result, ReadResult::Unlisted(_));
+            match self.accept(&prefix, result) {
                 Ok(keys) => {
-                    self.parts.insert(asked, keys);
+                    self.parts.insert(prefix, keys);
                 }
-                Err(trouble) => {
-                    errors.push(trouble);
-                    incomplete.insert(asked, is_unlisted);
+                Err(error) => {
+                    errors.push(error);
+                    incomplete.insert(prefix, is_unlisted);
                 }
             }
         }
         let others = errors.len().saturating_sub(1);
-        let trouble = errors.into_iter().next().map(|mut first| {
+        let error = errors.into_iter().next().map(|mut first| {
             if others > 0 {
                 first.message = format!("{} (and {others} more)", first.message);
             }
             first
         });
-        match trouble {
-            Some(trouble)
+        match error {
+            Some(error)
                 if self.parts.is_empty()
                     && !incomplete.values().any(|is_unlisted| *is_unlisted) =>
             {
-                Err(trouble)
+                Err(error)
             }
-            trouble => Ok((Complete(self.union(&incomplete)), trouble)),
+            error => Ok((CompleteKeys(self.union(&incomplete)), error)),
         }
     }
 
-    fn accept(&self, asked: &str, answer: ReadResult) -> Result<Keys, SourceError> {
-        match answer {
-            ReadResult::Whole(keys) => Ok(keys),
+    fn accept(&self, prefix: &str, result: ReadResult) -> Result<Keys, SourceError> {
+        match result {
+            ReadResult::Complete(keys) => Ok(keys),
             ReadResult::Unlisted(_) if self.accepts_partial => Ok(Keys::new()),
-            ReadResult::Refused(why) | ReadResult::Unlisted(why) => Err(why),
-            ReadResult::Partial { shown, .. } if self.accepts_partial => Ok(shown),
-            ReadResult::Partial { shown, why } => {
+            ReadResult::Denied(error) | ReadResult::Unlisted(error) => Err(error),
+            ReadResult::Partial { visible, .. } if self.accepts_partial => Ok(visible),
+            ReadResult::Partial { visible, error } => {
                 // A resource may name a single key, and the client may have access to just that key.
-                let is_named = shown.contains_key(asked.as_bytes());
-                let is_all = self
+                let is_named = visible.contains_key(prefix.as_bytes());
+                let has_all_known = self
                     .parts
-                    .get(asked)
-                    .is_none_or(|held| held.keys().all(|key| shown.contains_key(key)));
-                match why.reason == Reason::Unconfirmed && is_named && is_all {
-                    true => Ok(shown),
-                    false => Err(why),
+                    .get(prefix)
+                    .is_none_or(|known| known.keys().all(|key| visible.contains_key(key)));
+                match error.reason == Reason::Unconfirmed && is_named && has_all_known {
+                    true => Ok(visible),
+                    false => Err(error),
                 }
             }
         }
     }
 
     fn union(&self, incomplete: &BTreeMap<String, bool>) -> Keys {
-        let is_old = |asked: &String| incomplete.contains_key(asked);
+        let is_stale = |prefix: &String| incomplete.contains_key(prefix);
         let mut keys = Keys::new();
-        for (asked, held) in &self.parts {
+        for (prefix, known) in &self.parts {
             // Prefixes may overlap. A freshly read part overrides a stale one.
             let newer = |key: &Bytes| {
-                is_old(asked)
+                is_stale(prefix)
                     && self.parts.keys().any(|other| {
-                        !is_old(other) && key.starts_with(other.as_bytes()) && other != asked
+                        !is_stale(other) && key.starts_with(other.as_bytes()) && other != prefix
                     })
             };
-            let held = held.iter().filter(|(key, _)| !newer(key));
-            keys.extend(held.map(|(key, value)| (key.clone(), value.clone())));
+            let known = known.iter().filter(|(key, _)| !newer(key));
+            keys.extend(known.map(|(key, value)| (key.clone(), value.clone())));
         }
-        let never = incomplete
+        let never_read = incomplete
             .iter()
-            .filter(|(asked, _)| !self.parts.contains_key(*asked));
-        keys.extend(never.map(|(asked, is_unlisted)| {
+            .filter(|(prefix, _)| !self.parts.contains_key(*prefix));
+        keys.extend(never_read.map(|(prefix, is_unlisted)| {
             let value = if *is_unlisted { tree::UNLISTED } else { "" };
-            (Bytes::from(tree::unread(asked)), Bytes::from(value))
+            (Bytes::from(tree::unread_marker(prefix)), Bytes::from(value))
         }));
         keys
     }
@@ -166,22 +166,22 @@ mod tests {
         names.iter().map(pair).collect()
     }
 
-    fn part(asked: &str, answer: ReadResult) -> Part {
-        Part {
-            asked: asked.to_owned(),
-            answer,
+    fn part(asked: &str, result: ReadResult) -> PrefixRead {
+        PrefixRead {
+            prefix: asked.to_owned(),
+            result,
         }
     }
 
     fn partial(reason: Reason, names: &[&str]) -> ReadResult {
         ReadResult::Partial {
-            shown: keys(names),
-            why: SourceError::new("doubt").because(reason),
+            visible: keys(names),
+            error: SourceError::new("doubt").with_reason(reason),
         }
     }
 
     fn refused() -> ReadResult {
-        ReadResult::Refused(SourceError::new("no").because(Reason::Refused))
+        ReadResult::Denied(SourceError::new("no").with_reason(Reason::Refused))
     }
 
     /// Checks each kind of result both after a complete read and as the first read.
@@ -190,11 +190,11 @@ mod tests {
         let held = ["/a/1", "/a/2"];
         for (answer, later, first) in [
             (
-                ReadResult::Whole(keys(&["/a/1"])),
+                ReadResult::Complete(keys(&["/a/1"])),
                 &["/a/1"][..],
                 Some(&["/a/1"][..]),
             ),
-            (ReadResult::Whole(Keys::new()), &[], Some(&[])),
+            (ReadResult::Complete(Keys::new()), &[], Some(&[])),
             (partial(Reason::Unconfirmed, &[]), &held, None),
             (partial(Reason::Unconfirmed, &["/a/1"]), &held, None),
             (partial(Reason::Hidden, &["/a/1"]), &held, None),
@@ -206,11 +206,11 @@ mod tests {
             let said = format!("{answer:?}");
             let mut known = LastKnown::new(false);
             known
-                .take(vec![part("/a", ReadResult::Whole(keys(&held)))])
+                .merge(vec![part("/a", ReadResult::Complete(keys(&held)))])
                 .unwrap();
-            let (now, _) = known.take(vec![part("/a", answer.clone())]).unwrap();
+            let (now, _) = known.merge(vec![part("/a", answer.clone())]).unwrap();
             assert_eq!(now.into_keys(), keys(later), "{said}");
-            let now = LastKnown::new(false).take(vec![part("/a", answer)]);
+            let now = LastKnown::new(false).merge(vec![part("/a", answer)]);
             let now = now.ok().map(|(now, _)| now.into_keys());
             assert_eq!(now, first.map(keys), "{said}");
         }
@@ -220,12 +220,12 @@ mod tests {
     fn a_user_may_say_that_what_is_shown_is_all() {
         let mut known = LastKnown::new(true);
         for reason in [Reason::Hidden, Reason::Unconfirmed] {
-            let (now, trouble) = known.take(vec![part("/a", partial(reason, &[]))]).unwrap();
+            let (now, trouble) = known.merge(vec![part("/a", partial(reason, &[]))]).unwrap();
             assert!(now.into_keys().is_empty() && trouble.is_none());
         }
         assert!(
             LastKnown::new(true)
-                .take(vec![part("/a", refused())])
+                .merge(vec![part("/a", refused())])
                 .is_err()
         );
     }
@@ -234,18 +234,18 @@ mod tests {
     fn a_part_in_doubt_does_not_hold_up_the_others() {
         let mut known = LastKnown::new(false);
         let read = |known: &mut LastKnown, a, b| {
-            let (now, trouble) = known.take(vec![part("/a", a), part("/b", b)]).unwrap();
+            let (now, trouble) = known.merge(vec![part("/a", a), part("/b", b)]).unwrap();
             (now.into_keys(), trouble.map(|trouble| trouble.message))
         };
-        let (now, trouble) = read(&mut known, refused(), ReadResult::Whole(keys(&["/b/1"])));
+        let (now, trouble) = read(&mut known, refused(), ReadResult::Complete(keys(&["/b/1"])));
         assert_eq!(now, {
             let mut now = keys(&["/b/1"]);
-            now.insert(Bytes::from(tree::unread("/a")), Bytes::new());
+            now.insert(Bytes::from(tree::unread_marker("/a")), Bytes::new());
             now
         });
         assert_eq!(trouble.as_deref(), Some("no"));
-        let whole = ReadResult::Whole(keys(&["/a/1"]));
-        let (now, trouble) = read(&mut known, whole, ReadResult::Whole(keys(&["/b/2"])));
+        let whole = ReadResult::Complete(keys(&["/a/1"]));
+        let (now, trouble) = read(&mut known, whole, ReadResult::Complete(keys(&["/b/2"])));
         assert_eq!((now, trouble), (keys(&["/a/1", "/b/2"]), None));
         let (now, trouble) = read(&mut known, refused(), refused());
         assert_eq!(now, keys(&["/a/1", "/b/2"]));
@@ -256,11 +256,11 @@ mod tests {
     fn a_newer_part_wins_over_an_older_one_that_holds_the_same_keys() {
         let mut known = LastKnown::new(false);
         let both = |outer, inner| vec![part("/a/", outer), part("/a/b", inner)];
-        let whole = |names| ReadResult::Whole(keys(names));
+        let whole = |names| ReadResult::Complete(keys(names));
         known
-            .take(both(whole(&["/a/1", "/a/b/1"]), whole(&["/a/b/1"])))
+            .merge(both(whole(&["/a/1", "/a/b/1"]), whole(&["/a/b/1"])))
             .unwrap();
-        let (now, _) = known.take(both(refused(), whole(&[]))).unwrap();
+        let (now, _) = known.merge(both(refused(), whole(&[]))).unwrap();
         assert_eq!(now.into_keys(), keys(&["/a/1"]));
     }
 }

@@ -1,9 +1,9 @@
 //! The Consul KV backend. Watches each prefix with a blocking query, which returns when the prefix's index changes or
 //! the wait expires (<https://developer.hashicorp.com/consul/api-docs/features/blocking>). Queries are left to
-//! complete, because the server keeps the connection of an abandoned one (Consul's issue 8524). `answers.rs` interprets
+//! complete, because the server keeps the connection of an abandoned one (Consul's issue 8524). `responses.rs` interprets
 //! responses; `watches.rs` decides which prefixes share a query.
 
-mod answers;
+mod responses;
 mod watches;
 
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use store_client::mirror::KeyRange;
 use store_transport::dial::Target;
 use syntax::percent;
 
-use self::answers::Listing;
+use self::responses::Listing;
 use self::watches::Watch;
-use super::complete::{Part, ReadResult};
+use super::complete::{PrefixRead, ReadResult};
 use super::diff::Keys;
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
@@ -51,7 +51,7 @@ const RELISTS_MAX: usize = 5;
 pub struct Consul {
     /// Servers or agents, tried in turn. Never empty.
     pub servers: Vec<Target>,
-    pub trust: TlsFiles,
+    pub tls: TlsFiles,
     /// ACL token.
     pub token: Option<String>,
     /// Basic auth credentials for a proxy in front of Consul.
@@ -65,7 +65,7 @@ impl std::fmt::Debug for Consul {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Consul")
             .field("servers", &self.servers)
-            .field("trust", &self.trust)
+            .field("trust", &self.tls)
             .field("token", &self.token.is_some())
             .field("user", &self.user.as_ref().map(|(name, _)| name))
             .finish()
@@ -85,8 +85,8 @@ impl Consul {
             headers.insert("x-consul-token", value(token)?);
         }
         if let Some((name, password)) = &self.user {
-            let word = STANDARD.encode(format!("{name}:{password}"));
-            headers.insert(AUTHORIZATION, value(&format!("Basic {word}"))?);
+            let credentials = STANDARD.encode(format!("{name}:{password}"));
+            headers.insert(AUTHORIZATION, value(&format!("Basic {credentials}"))?);
         }
         Ok(headers)
     }
@@ -104,7 +104,7 @@ impl Backend for Consul {
             options: self.clone(),
             next: 0,
             jitter: Backoff::new(QUERY_PAUSE, QUERY_PAUSE, seed),
-            open: None,
+            session: None,
         };
         follow(reader, ranges, seed)
     }
@@ -119,36 +119,37 @@ struct ConsulReader {
     next: usize,
     /// Jitters queries, so that many agents do not react to one event at the same time.
     jitter: Backoff,
-    open: Option<Session>,
+    session: Option<Session>,
 }
 
 /// The state of one key prefix.
 struct Folder {
     /// The prefix as a path.
-    asked: String,
+    path: String,
     /// The prefix in Consul's form, without the leading slash.
     key_prefix: String,
     /// The result of a blocking query that has not been checked for completeness yet.
-    fresh: Option<Listing>,
+    unprocessed: Option<Listing>,
     /// Index of the newest listing; 0 before the first one.
     index: u64,
     /// The checked result of the newest listing; `None` if the prefix must be read again.
-    answer: Option<ReadResult>,
+    result: Option<ReadResult>,
     /// The keys of the last complete listing.
-    whole: Option<Keys>,
+    last_complete: Option<Keys>,
 }
 
 /// The current server and its pending blocking queries.
 struct Session {
     client: Arc<Client>,
-    blocked: FuturesUnordered<BoxFuture<'static, (usize, Result<QueryResult, SourceError>)>>,
+    pending_queries:
+        FuturesUnordered<BoxFuture<'static, (usize, Result<QueryResult, SourceError>)>>,
     /// One entry per watch, in the same order.
     watched: Vec<WatchState>,
 }
 
 #[derive(Clone, Default)]
 struct WatchState {
-    is_blocked: bool,
+    is_pending: bool,
     /// For a shared query, the index at which its folders were read; 0 if the token may not run the query.
     index: Option<u64>,
     /// The last response reported no change.
@@ -177,12 +178,12 @@ async fn get(
     client
         .send_timeout(Method::GET, &path, &HeaderMap::new(), Bytes::new(), longest)
         .await
-        .map_err(|why| unreachable(client, &why))
+        .map_err(|reason| unreachable(client, &reason))
 }
 
-fn unreachable(client: &Client, why: &http_client::RequestError) -> SourceError {
+fn unreachable(client: &Client, reason: &http_client::RequestError) -> SourceError {
     SourceError::hinted(
-        format!("Consul at {}: {why}", client.name()),
+        format!("Consul at {}: {reason}", client.name()),
         "check that Consul is running there, or set other addresses with --node",
     )
 }
@@ -193,8 +194,8 @@ async fn list(
     index: Option<u64>,
 ) -> Result<Listing, SourceError> {
     let path = percent::path(key_prefix);
-    let answer = get(client, format!("/v1/kv/{path}?recurse=true"), index).await?;
-    answers::listing(&answer, &client.name())
+    let response = get(client, format!("/v1/kv/{path}?recurse=true"), index).await?;
+    responses::parse_listing(&response, &client.name())
 }
 
 /// Returns the index of a prefix and whether ACLs filtered the result. Only first-level names are transferred, but the
@@ -205,18 +206,18 @@ async fn names(
     index: Option<u64>,
 ) -> Result<(u64, bool), SourceError> {
     let path = percent::path(key_prefix);
-    let answer = get(
+    let response = get(
         client,
         format!("/v1/kv/{path}?keys=true&separator=/"),
         index,
     )
     .await?;
-    answers::names(&answer, &client.name())
+    responses::names(&response, &client.name())
 }
 
 async fn may_read(client: &Client, key: &str) -> Result<bool, SourceError> {
-    let body = Bytes::from(answers::right_to_read(key).to_string());
-    let answer = client
+    let body = Bytes::from(responses::read_probe(key).to_string());
+    let response = client
         .send_timeout(
             Method::PUT,
             "/v1/txn",
@@ -225,83 +226,89 @@ async fn may_read(client: &Client, key: &str) -> Result<bool, SourceError> {
             CALL_TIMEOUT,
         )
         .await
-        .map_err(|why| unreachable(client, &why))?;
-    answers::may_read(&answer, &client.name())
+        .map_err(|reason| unreachable(client, &reason))?;
+    responses::may_read(&response, &client.name())
 }
 
 /// Whether a key of `older` is missing from `newer`.
-fn lacks(older: &Keys, newer: &Keys) -> bool {
+fn has_lost_keys(older: &Keys, newer: &Keys) -> bool {
     older.keys().any(|key| !newer.contains_key(key))
 }
 
 impl Folder {
     fn new(range: &KeyRange) -> Self {
-        let asked = prefix::key_prefix(range);
+        let path = prefix::key_prefix(range);
         Self {
-            key_prefix: asked.trim_start_matches('/').to_owned(),
-            asked,
-            fresh: None,
+            key_prefix: path.trim_start_matches('/').to_owned(),
+            path,
+            unprocessed: None,
             index: 0,
-            answer: None,
-            whole: None,
+            result: None,
+            last_complete: None,
         }
     }
 
     fn invalidate(&mut self) {
-        self.fresh = None;
-        self.answer = None;
+        self.unprocessed = None;
+        self.result = None;
     }
 
     /// Reads the prefix and checks that the listing is complete. Returns the result with its index.
     async fn read_complete(&self, client: &Client) -> Result<(u64, ReadResult), SourceError> {
-        let listed = match self.fresh.clone() {
+        let listed = match self.unprocessed.clone() {
             Some(listing) => Ok(listing),
             None => list(client, &self.key_prefix, None).await,
         };
         let mut listing = match listed {
-            Err(trouble) if trouble.reason == Reason::Refused => {
-                return Ok((0, ReadResult::Refused(trouble)));
+            Err(error) if error.reason == Reason::Refused => {
+                return Ok((0, ReadResult::Denied(error)));
             }
             other => other?,
         };
         for _ in 0..RELISTS_MAX {
-            let whole = self.whole.as_ref();
-            let has_shrunk =
-                listing.keys.is_empty() || whole.is_some_and(|held| lacks(held, &listing.keys));
+            let last_complete = self.last_complete.as_ref();
+            let has_shrunk = listing.keys.is_empty()
+                || last_complete.is_some_and(|known| has_lost_keys(known, &listing.keys));
             // Revoked permissions look like deleted keys. If no key disappeared, the permission check is not needed.
-            if (whole.is_none() || has_shrunk || listing.is_filtered)
-                && let Some(why) = self.why_incomplete(client, &listing).await?
+            if (last_complete.is_none() || has_shrunk || listing.is_filtered)
+                && let Some(reason) = self.incomplete_reason(client, &listing).await?
             {
-                let shown = listing.keys;
-                return Ok((listing.index, ReadResult::Partial { shown, why }));
+                let visible = listing.keys;
+                return Ok((
+                    listing.index,
+                    ReadResult::Partial {
+                        visible,
+                        error: reason,
+                    },
+                ));
             }
             if !has_shrunk {
-                return Ok((listing.index, ReadResult::Whole(listing.keys)));
+                return Ok((listing.index, ReadResult::Complete(listing.keys)));
             }
             // List again: the permission may have been granted after the first listing.
-            let again = list(client, &self.key_prefix, None).await?;
-            let agrees = !lacks(&listing.keys, &again.keys);
-            listing = again;
+            let relisted = list(client, &self.key_prefix, None).await?;
+            let agrees = !has_lost_keys(&listing.keys, &relisted.keys);
+            listing = relisted;
             if agrees {
-                return Ok((listing.index, ReadResult::Whole(listing.keys)));
+                return Ok((listing.index, ReadResult::Complete(listing.keys)));
             }
         }
         let message = format!(
             "Consul at {}: keys under {} are deleted faster than they can be read",
             client.name(),
-            self.asked
+            self.path
         );
-        Err(SourceError::new(message).because(Reason::Busy))
+        Err(SourceError::new(message).with_reason(Reason::Busy))
     }
 
     /// Returns the reason if the listing may be incomplete.
-    async fn why_incomplete(
+    async fn incomplete_reason(
         &self,
         client: &Client,
         listing: &Listing,
     ) -> Result<Option<SourceError>, SourceError> {
         let folder = format!("{}/", self.key_prefix.trim_end_matches('/'));
-        let (reason, what) = if !may_read(client, &folder).await? {
+        let (reason, problem) = if !may_read(client, &folder).await? {
             (Reason::Unconfirmed, "the token may not read")
         } else if listing.is_filtered
             // The filtered keys may belong to a sibling with the same prefix, such as `app2` for `app`.
@@ -313,30 +320,30 @@ impl Folder {
         } else {
             return Ok(None);
         };
-        let trouble = SourceError::hinted(
-            format!("Consul at {}: {what} /{folder}", client.name()),
+        let error = SourceError::hinted(
+            format!("Consul at {}: {problem} /{folder}", client.name()),
             "the last known keys stay in use. Use a token with key_prefix read on this prefix (--auth-token or \
              CONSUL_HTTP_TOKEN), or treat the visible keys as complete with --accept-partial",
         );
-        Ok(Some(trouble.because(reason)))
+        Ok(Some(error.with_reason(reason)))
     }
 }
 
 impl Session {
     /// Starts a blocking query for each watch that has none pending.
-    fn block(&mut self, watches: &[Watch], folders: &[Folder], jitter: &mut Backoff) {
+    fn start_queries(&mut self, watches: &[Watch], folders: &[Folder], jitter: &mut Backoff) {
         for (at, (watch, watched)) in watches.iter().zip(&mut self.watched).enumerate() {
             let index = match watch.is_single() {
                 true => Some(folders[watch.folders.start].index).filter(|index| *index > 0),
                 false => watched.index,
             };
-            let Some(index) = index.filter(|_| !watched.is_blocked) else {
+            let Some(index) = index.filter(|_| !watched.is_pending) else {
                 continue;
             };
             let (client, key_prefix) = (self.client.clone(), watch.key_prefix.clone());
             let (is_single, is_idle) = (watch.is_single(), watched.is_idle);
             let pause = jitter.delay();
-            watched.is_blocked = true;
+            watched.is_pending = true;
             let result = async move {
                 if is_idle || !is_single {
                     tokio::time::sleep(pause).await;
@@ -355,7 +362,7 @@ impl Session {
                     }
                 }
             };
-            self.blocked
+            self.pending_queries
                 .push(result.map(move |result| (at, result)).boxed());
         }
     }
@@ -364,33 +371,36 @@ impl Session {
 impl ConsulReader {
     /// Returns the current session, or opens one to the next server.
     fn open(&mut self) -> Result<&mut Session, SourceError> {
-        if self.open.is_none() {
+        if self.session.is_none() {
             let servers = &self.options.servers;
             let target = servers[self.next % servers.len()].clone();
             self.next += 1;
             let headers = self.options.headers()?;
-            let client = Client::new(target, &self.options.trust, headers);
-            let client = client.map_err(|why| SourceError::new(format!("Consul: {why}")))?;
+            let client = Client::new(target, &self.options.tls, headers);
+            let client = client.map_err(|reason| SourceError::new(format!("Consul: {reason}")))?;
             // Read everything again: the new server may be ahead of the old one or behind it.
             for folder in &mut self.folders {
                 folder.invalidate();
             }
-            self.open = Some(Session {
+            self.session = Some(Session {
                 client: Arc::new(client),
-                blocked: FuturesUnordered::new(),
+                pending_queries: FuturesUnordered::new(),
                 watched: vec![WatchState::default(); self.watches.len()],
             });
         }
-        self.open
+        self.session
             .as_mut()
             .ok_or_else(|| SourceError::new("Consul: no server is configured"))
     }
 
-    async fn all(&mut self) -> Result<Vec<Part>, SourceError> {
+    async fn read_all(&mut self) -> Result<Vec<PrefixRead>, SourceError> {
         let client = self.open()?.client.clone();
         // Get a shared query's index before reading its folders, so that no change in between is missed.
         for (at, watch) in self.watches.iter().enumerate() {
-            let watched = self.open.as_mut().and_then(|open| open.watched.get_mut(at));
+            let watched = self
+                .session
+                .as_mut()
+                .and_then(|open| open.watched.get_mut(at));
             let Some(watched) = watched.filter(|watched| watched.index.is_none()) else {
                 continue;
             };
@@ -398,14 +408,14 @@ impl ConsulReader {
                 watched.index = match names(&client, &watch.key_prefix, None).await {
                     Ok((index, _)) => Some(index),
                     // With `acl.enable_key_list_policy`.
-                    Err(trouble) if trouble.reason == Reason::Refused => Some(0),
-                    Err(trouble) => return Err(trouble),
+                    Err(error) if error.reason == Reason::Refused => Some(0),
+                    Err(error) => return Err(error),
                 };
             }
         }
         let mut reads = Vec::new();
         for (at, folder) in self.folders.iter().enumerate() {
-            if folder.answer.is_none() {
+            if folder.result.is_none() {
                 reads.push(
                     folder
                         .read_complete(&client)
@@ -421,49 +431,49 @@ impl ConsulReader {
         let mut failed = None;
         for (at, seen) in reads {
             let folder = &mut self.folders[at];
-            folder.fresh = None;
+            folder.unprocessed = None;
             match seen {
-                Ok((index, answer)) => {
-                    if let ReadResult::Whole(keys) = &answer {
-                        folder.whole = Some(keys.clone());
+                Ok((index, result)) => {
+                    if let ReadResult::Complete(keys) = &result {
+                        folder.last_complete = Some(keys.clone());
                     }
                     folder.index = index;
-                    folder.answer = Some(answer);
+                    folder.result = Some(result);
                 }
-                Err(trouble) => failed = Some(trouble),
+                Err(error) => failed = Some(error),
             }
         }
-        if let Some(trouble) = failed {
-            return Err(trouble);
+        if let Some(error) = failed {
+            return Err(error);
         }
         let parts = self.folders.iter().filter_map(|folder| {
-            Some(Part {
-                asked: folder.asked.clone(),
-                answer: folder.answer.clone()?,
+            Some(PrefixRead {
+                prefix: folder.path.clone(),
+                result: folder.result.clone()?,
             })
         });
         Ok(parts.collect())
     }
 
     /// Waits until a query reports a change.
-    async fn change(&mut self) -> Result<(), SourceError> {
+    async fn next_change(&mut self) -> Result<(), SourceError> {
         loop {
-            let Some(open) = &mut self.open else {
+            let Some(open) = &mut self.session else {
                 return Ok(());
             };
-            open.block(&self.watches, &self.folders, &mut self.jitter);
-            let Some((at, result)) = open.blocked.next().await else {
+            open.start_queries(&self.watches, &self.folders, &mut self.jitter);
+            let Some((at, result)) = open.pending_queries.next().await else {
                 // No prefix can be watched.
                 return std::future::pending().await;
             };
             let watched = &mut open.watched[at];
-            watched.is_blocked = false;
+            watched.is_pending = false;
             let folders = &mut self.folders[self.watches[at].folders.clone()];
             let changed = match result {
-                Err(trouble) => {
+                Err(error) => {
                     // The next read lists these folders again, which shows whether the error persists.
                     folders.iter_mut().for_each(Folder::invalidate);
-                    return Err(trouble);
+                    return Err(error);
                 }
                 Ok(QueryResult::Index(index)) => {
                     let before = watched.index.replace(index);
@@ -475,7 +485,7 @@ impl ConsulReader {
                 }
                 Ok(QueryResult::Listing(listing)) => folders
                     .first_mut()
-                    .is_some_and(|folder| folder.take(listing)),
+                    .is_some_and(|folder| folder.apply_query_result(listing)),
             };
             watched.is_idle = !changed;
             if changed {
@@ -485,46 +495,48 @@ impl ConsulReader {
     }
 
     /// Switches to the next server if that may help. Otherwise the pending queries are kept.
-    fn fail_over(&mut self, trouble: &SourceError) {
+    fn fail_over(&mut self, error: &SourceError) {
         let has_others = self.options.servers.len() > 1;
-        let leaves = match trouble.reason {
+        let should_switch = match error.reason {
             Reason::Unreachable => true,
-            Reason::Busy => has_others && trouble.wait.is_none(),
+            Reason::Busy => has_others && error.retry_after.is_none(),
             Reason::Invalid => has_others,
             _ => false,
         };
-        if leaves {
-            self.open = None;
+        if should_switch {
+            self.session = None;
         }
     }
 }
 
 impl Folder {
     /// Stores the result of a blocking query. Returns whether anything changed.
-    fn take(&mut self, listing: Listing) -> bool {
+    fn apply_query_result(&mut self, listing: Listing) -> bool {
         // If the index goes backwards, the server has lost state and the client must start over (see "Blocking
         // queries").
-        let went_back = listing.index < self.index;
+        let index_regressed = listing.index < self.index;
         self.index = listing.index;
-        let shown = match &self.answer {
-            Some(ReadResult::Whole(keys) | ReadResult::Partial { shown: keys, .. }) => Some(keys),
+        let visible = match &self.result {
+            Some(ReadResult::Complete(keys) | ReadResult::Partial { visible: keys, .. }) => {
+                Some(keys)
+            }
             _ => None,
         };
-        if !went_back && shown == Some(&listing.keys) {
+        if !index_regressed && visible == Some(&listing.keys) {
             return false;
         }
         self.invalidate();
-        self.fresh = Some(listing).filter(|_| !went_back);
+        self.unprocessed = Some(listing).filter(|_| !index_regressed);
         true
     }
 }
 
 impl Reader for ConsulReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<PrefixRead>, SourceError>> {
         async {
-            let parts = self.all().await;
-            if let Err(trouble) = &parts {
-                self.fail_over(trouble);
+            let parts = self.read_all().await;
+            if let Err(error) = &parts {
+                self.fail_over(error);
             }
             parts
         }
@@ -533,18 +545,18 @@ impl Reader for ConsulReader {
 
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
-            let moved = self.change().await;
-            if let Err(trouble) = &moved {
-                self.fail_over(trouble);
+            let changed = self.next_change().await;
+            if let Err(error) = &changed {
+                self.fail_over(error);
             }
-            moved
+            changed
         }
         .boxed()
     }
 
     fn retry_incomplete(&mut self) {
         for folder in &mut self.folders {
-            if !matches!(folder.answer, Some(ReadResult::Whole(_))) {
+            if !matches!(folder.result, Some(ReadResult::Complete(_))) {
                 folder.invalidate();
             }
         }
@@ -555,7 +567,7 @@ impl Reader for ConsulReader {
     }
 
     fn endpoint(&self) -> String {
-        let client = self.open.as_ref().map(|open| open.client.name());
+        let client = self.session.as_ref().map(|open| open.client.name());
         client.unwrap_or_default()
     }
 }

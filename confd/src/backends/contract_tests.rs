@@ -436,7 +436,7 @@ fn vault_s_answers_and_a_good_file() {
 fn backend(server: &MockHttp, token: usize) -> Consul {
     Consul {
         servers: vec![http_client::target(&server.address().to_string(), "http", 8500).unwrap()],
-        trust: TlsFiles::default(),
+        tls: TlsFiles::default(),
         token: Some(token.to_string()),
         user: None,
         accept_partial: false,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use store_client::mirror::{Cause, Change, Event, KeyRange, KeyState, Snapshot};
 
-use super::complete::Complete;
+use super::complete::CompleteKeys;
 use crate::render::tree;
 
 /// Keys and values as they were read.
@@ -16,30 +16,30 @@ pub(super) type Keys = BTreeMap<Bytes, Bytes>;
 pub(super) struct Differ {
     ranges: Vec<KeyRange>,
     /// The last emitted snapshot; revision 0 before the first read.
-    held: Snapshot,
+    previous: Snapshot,
 }
 
 impl Differ {
     /// Starts empty. Keys outside `ranges` are dropped, except for unread markers.
     pub(super) fn new(ranges: Vec<KeyRange>) -> Self {
-        Self::since(ranges, None)
+        Self::resume(ranges, None)
     }
 
     /// Like [`Differ::new`], but continues from a snapshot that was already emitted.
-    pub(super) fn since(mut ranges: Vec<KeyRange>, held: Option<Snapshot>) -> Self {
+    pub(super) fn resume(mut ranges: Vec<KeyRange>, previous: Option<Snapshot>) -> Self {
         ranges.push(KeyRange::prefix(tree::UNREAD.as_bytes()));
-        let held = held.unwrap_or_else(|| Snapshot::from_entries(0, Vec::new()));
-        Self { ranges, held }
+        let previous = previous.unwrap_or_else(|| Snapshot::from_entries(0, Vec::new()));
+        Self { ranges, previous }
     }
 
     /// Revision of the last event; 0 before the first.
     pub(super) fn revision(&self) -> i64 {
-        self.held.revision()
+        self.previous.revision()
     }
 
     /// Returns the event that leads to `keys`, or `None` if nothing changed. The first read always yields an event,
     /// even if it is empty.
-    pub(super) fn advance(&mut self, keys: Complete) -> Option<Event> {
+    pub(super) fn advance(&mut self, keys: CompleteKeys) -> Option<Event> {
         let keys = keys.into_keys();
         let (snapshot, changes) = self.next(self.revision() + 1, Vec::new(), keys);
         let is_first = self.revision() == 0;
@@ -61,7 +61,7 @@ impl Differ {
 
     fn emit(&mut self, snapshot: Snapshot, changes: Vec<Change>) -> Event {
         let is_first = self.revision() == 0;
-        self.held = snapshot.clone();
+        self.previous = snapshot.clone();
         match is_first {
             true => Event::Listed {
                 snapshot,
@@ -80,7 +80,7 @@ impl Differ {
         keys: Keys,
     ) -> (Snapshot, Vec<Change>) {
         entries.extend(keys.into_iter().map(|(key, value)| {
-            let before = self.held.get(&key);
+            let before = self.previous.get(&key);
             let entry = match before {
                 Some(before) if before.value == value => before.clone(),
                 _ => KeyState {
@@ -94,7 +94,7 @@ impl Differ {
         entries.retain(|(key, _)| self.ranges.iter().any(|range| range.contains(key)));
         let mut changes = Vec::new();
         for (key, entry) in &entries {
-            let before = self.held.get(key);
+            let before = self.previous.get(key);
             if before != Some(entry) {
                 changes.push(Change {
                     key: key.clone(),
@@ -105,7 +105,7 @@ impl Differ {
         }
         let snapshot = Snapshot::from_entries(revision, entries);
         let gone = self
-            .held
+            .previous
             .iter()
             .filter(|(key, _)| snapshot.get(key).is_none())
             .map(|(key, entry)| Change {
@@ -122,11 +122,14 @@ impl Differ {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::complete::{LastKnown, Part};
+    use super::super::complete::{LastKnown, PrefixRead};
     use super::*;
 
-    fn whole(keys: Keys) -> Complete {
-        LastKnown::default().take(Part::everything(keys)).unwrap().0
+    fn whole(keys: Keys) -> CompleteKeys {
+        LastKnown::default()
+            .merge(PrefixRead::complete(keys))
+            .unwrap()
+            .0
     }
 
     fn keys(pairs: &[(u8, u8)]) -> Keys {

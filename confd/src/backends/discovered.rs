@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::error::Reason;
-use super::follow::{RETRY, running};
+use super::follow::{RETRY, task_source};
 use super::{Backend, BackendKind, Source};
 
 /// How long a backend may fail before its records are resolved again. A restart takes less than 5 s, and one query
@@ -32,7 +32,7 @@ pub struct Discovered {
     pub records: Vec<(String, bool)>,
     /// The name server to query; `None` uses the system's.
     pub server: Option<SocketAddr>,
-    pub make: Arc<BackendFactory>,
+    pub factory: Arc<BackendFactory>,
 }
 
 impl std::fmt::Debug for Discovered {
@@ -47,12 +47,12 @@ impl Backend for Discovered {
         let (event_tx, events) = mpsc::channel(1);
         let (status_tx, status) = watch::channel(FeedStatus::default());
         let task = follow(self.clone(), (ranges, seed), event_tx, status_tx);
-        running(events, status, tokio::spawn(task))
+        task_source(events, status, tokio::spawn(task))
     }
 }
 
 impl Discovered {
-    async fn find(&self) -> Result<Vec<SrvEndpoint>, String> {
+    async fn discover(&self) -> Result<Vec<SrvEndpoint>, String> {
         let mut failed = None;
         for (name, secure) in &self.records {
             match srv::find_by_name(name, *secure, self.server).await {
@@ -77,21 +77,21 @@ async fn follow(
     let mut backoff = Backoff::new(RETRY.0, RETRY.1, seed);
     let mut open: Option<(Vec<SrvEndpoint>, Box<dyn Source>)> = None;
     loop {
-        let found = wanted.find().await;
-        let made = found.and_then(|found| {
+        let found = wanted.discover().await;
+        let built = found.and_then(|found| {
             if open.as_ref().is_some_and(|(known, _)| *known == found) {
                 return Ok(());
             }
-            let kind = (wanted.make)(&found)?;
+            let kind = (wanted.factory)(&found)?;
             let urls: Vec<String> = found.iter().map(SrvEndpoint::address).collect();
             tracing::info!(
                 "discovered servers through SRV records: {}",
                 urls.join(", ")
             );
-            open = Some((found, super::of(&kind).open(ranges.clone(), seed)));
+            open = Some((found, super::from_kind(&kind).open(ranges.clone(), seed)));
             Ok(())
         });
-        match (made, &mut open) {
+        match (built, &mut open) {
             (_, Some((_, source))) => {
                 backoff.reset();
                 if !forward(source, &event_tx, &status_tx).await {
@@ -123,16 +123,16 @@ async fn forward(
     status_tx: &watch::Sender<FeedStatus>,
 ) -> bool {
     let mut status = source.status();
-    let mut away: Option<Instant> = None;
+    let mut failing_since: Option<Instant> = None;
     loop {
         let now = status.borrow_and_update().clone();
-        away = match now.error {
-            Some(_) => away.or_else(|| Some(Instant::now() + REDISCOVER_AFTER)),
+        failing_since = match now.error {
+            Some(_) => failing_since.or_else(|| Some(Instant::now() + REDISCOVER_AFTER)),
             None => None,
         };
         status_tx.send_replace(now);
         let limit = async {
-            match away {
+            match failing_since {
                 Some(end) => sleep_until(end).await,
                 None => std::future::pending().await,
             }
@@ -174,13 +174,13 @@ mod tests {
                 ("_consul._tcp.example.test".to_owned(), false),
             ],
             server: Some(dns.address()),
-            make: Arc::new(|_| Ok(BackendKind::Environment)),
+            factory: Arc::new(|_| Ok(BackendKind::Environment)),
         };
-        let found = wanted.find().await.unwrap();
+        let found = wanted.discover().await.unwrap();
         let found: Vec<String> = found.iter().map(SrvEndpoint::address).collect();
         assert_eq!(found, ["a.example.test:8501", "b.example.test:8500"]);
         wanted.records.truncate(1);
-        let error = wanted.find().await.unwrap_err();
+        let error = wanted.discover().await.unwrap_err();
         assert_eq!(error, "there is no SRV record _no._tcp.example.test");
     }
 }

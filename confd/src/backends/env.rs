@@ -7,7 +7,7 @@ use bytes::Bytes;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::watch;
 
-use super::complete::{LastKnown, Part};
+use super::complete::{LastKnown, PrefixRead};
 use super::diff::Differ;
 use super::{Backend, Source};
 
@@ -35,7 +35,7 @@ impl Backend for Environment {
             (Bytes::from(key), Bytes::from(value.clone()))
         });
         // A process sees all of its own environment (environ(7)).
-        let keys = LastKnown::default().take(Part::everything(keys.collect()));
+        let keys = LastKnown::default().merge(PrefixRead::complete(keys.collect()));
         let event = keys
             .ok()
             .and_then(|(keys, _)| Differ::new(ranges).advance(keys));
@@ -45,22 +45,22 @@ impl Backend for Environment {
             ..FeedStatus::default()
         };
         let (keep, status) = watch::channel(status);
-        Box::new(Listing {
+        Box::new(EnvSource {
             event,
             status,
-            _keep: keep,
+            _status_tx: keep,
         })
     }
 }
 
-struct Listing {
+struct EnvSource {
     event: Option<Event>,
     status: watch::Receiver<FeedStatus>,
     /// Keeps the channel open. Without a sender, `changed()` would always return immediately.
-    _keep: watch::Sender<FeedStatus>,
+    _status_tx: watch::Sender<FeedStatus>,
 }
 
-impl Source for Listing {
+impl Source for EnvSource {
     fn poll_next(&mut self, _: &mut Context<'_>) -> Poll<Option<Event>> {
         Poll::Ready(self.event.take())
     }

@@ -13,7 +13,7 @@ pub(crate) struct SourceError {
     /// How to fix the error.
     pub(crate) hint: Option<String>,
     /// The delay that the source requested with `Retry-After`.
-    pub(crate) wait: Option<Duration>,
+    pub(crate) retry_after: Option<Duration>,
 }
 
 impl SourceError {
@@ -23,7 +23,7 @@ impl SourceError {
             reason: Reason::Unreachable,
             message: message.into(),
             hint: None,
-            wait: None,
+            retry_after: None,
         }
     }
 
@@ -35,7 +35,7 @@ impl SourceError {
     }
 
     #[must_use]
-    pub(crate) fn because(self, reason: Reason) -> Self {
+    pub(crate) fn with_reason(self, reason: Reason) -> Self {
         Self { reason, ..self }
     }
 }

@@ -14,7 +14,7 @@ use serde_yaml::Value;
 use store_client::mirror::KeyRange;
 use tokio::sync::mpsc;
 
-use super::complete::{Part, ReadResult};
+use super::complete::{PrefixRead, ReadResult};
 use super::diff::Keys;
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
@@ -25,7 +25,7 @@ use crate::system::file_watch::{self, FileWatcher, POLL_INTERVAL};
 /// Maximum nesting of directories and of YAML values. Anything deeper is a loop or a mistake.
 const DEPTH_MAX: usize = 32;
 /// Editors save in several steps; events within this time count as one change.
-const SETTLE: Duration = Duration::from_millis(20);
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Settings of the file backend.
 #[derive(Debug, Clone)]
@@ -43,42 +43,42 @@ pub struct Files {
 struct Scan {
     keys: BTreeMap<String, String>,
     /// Non-empty files and directories.
-    full: BTreeSet<PathBuf>,
+    non_empty: BTreeSet<PathBuf>,
     /// Empty files, and configured directories without files.
-    blank: BTreeSet<PathBuf>,
+    empty: BTreeSet<PathBuf>,
 }
 
 /// A file that cannot be read as keys.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {problem}", path.display())]
-pub struct FileFault {
+pub struct FileError {
     path: PathBuf,
     problem: String,
 }
 
 impl Files {
     /// Reads all keys. Fails at the first unreadable or invalid file.
-    pub fn read(&self) -> Result<BTreeMap<String, String>, FileFault> {
-        self.find().map(|found| found.keys)
+    pub fn read(&self) -> Result<BTreeMap<String, String>, FileError> {
+        self.scan().map(|found| found.keys)
     }
 
-    fn find(&self) -> Result<Scan, FileFault> {
+    fn scan(&self) -> Result<Scan, FileError> {
         let mut found = Scan::default();
         for path in &self.paths {
-            let files = found.full.len() + found.blank.len();
+            let files = found.non_empty.len() + found.empty.len();
             self.read_path(path, 0, &mut found)?;
-            let is_blank = files == found.full.len() + found.blank.len();
+            let is_blank = files == found.non_empty.len() + found.empty.len();
             match is_blank {
-                true => found.blank.insert(path.clone()),
-                false if path.is_dir() => found.full.insert(path.clone()),
+                true => found.empty.insert(path.clone()),
+                false if path.is_dir() => found.non_empty.insert(path.clone()),
                 false => false,
             };
         }
         Ok(found)
     }
 
-    fn read_path(&self, path: &Path, depth: usize, found: &mut Scan) -> Result<(), FileFault> {
-        let fault = |problem: String| FileFault {
+    fn read_path(&self, path: &Path, depth: usize, found: &mut Scan) -> Result<(), FileError> {
+        let fault = |problem: String| FileError {
             path: path.to_owned(),
             problem,
         };
@@ -97,15 +97,16 @@ impl Files {
                     .file_name()
                     .and_then(|name| name.to_str())
                     .unwrap_or(".");
-                let shown = !name.starts_with('.') && (entry.is_dir() || self.filter.matches(name));
-                if shown && depth < DEPTH_MAX {
+                let is_included =
+                    !name.starts_with('.') && (entry.is_dir() || self.filter.matches(name));
+                if is_included && depth < DEPTH_MAX {
                     self.read_path(&entry, depth + 1, found)?;
                 }
             }
             return Ok(());
         }
         let text = std::fs::read(path).map_err(io)?;
-        let text = syntax::textfile::decode(text).map_err(|why| fault(why.to_string()))?;
+        let text = syntax::textfile::decode(text).map_err(|reason| fault(reason.to_string()))?;
         let value = yaml::parse(&text).map_err(|error| {
             let line = error.location().map_or(usize::MAX, |at| at.line());
             match syntax::textfile::lookalike(&text, line) {
@@ -114,8 +115,8 @@ impl Files {
             }
         })?;
         match text.is_empty() {
-            true => found.blank.insert(path.to_owned()),
-            false => found.full.insert(path.to_owned()),
+            true => found.empty.insert(path.to_owned()),
+            false => found.non_empty.insert(path.to_owned()),
         };
         flatten("", &value, 0, &mut found.keys).map_err(fault)
     }
@@ -177,13 +178,13 @@ fn flatten(
 
 impl Backend for Files {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
-        let (moved, moves) = mpsc::channel(1);
+        let (changes_tx, changes) = mpsc::channel(1);
         let reader = FileReader {
             // Held to keep the watch alive. Without a watcher the files are polled.
-            _watcher: self.watcher(moved),
+            _watcher: self.watcher(changes_tx),
             files: self.clone(),
-            full: BTreeSet::new(),
-            moves,
+            non_empty: BTreeSet::new(),
+            changes,
         };
         follow(reader, ranges, seed)
     }
@@ -193,20 +194,20 @@ impl Backend for Files {
 struct FileReader {
     files: Files,
     /// The paths that were non-empty in the last complete read.
-    full: BTreeSet<PathBuf>,
-    moves: mpsc::Receiver<()>,
+    non_empty: BTreeSet<PathBuf>,
+    changes: mpsc::Receiver<()>,
     _watcher: Option<FileWatcher>,
 }
 
 impl Reader for FileReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<PrefixRead>, SourceError>> {
         let files = self.files.clone();
         async move {
-            let found = match tokio::task::spawn_blocking(move || files.find()).await {
+            let found = match tokio::task::spawn_blocking(move || files.scan()).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(error)) => {
                     let hint = "the last known keys stay in use until the file is fixed";
-                    return Err(SourceError::hinted(error.to_string(), hint).because(Reason::Invalid));
+                    return Err(SourceError::hinted(error.to_string(), hint).with_reason(Reason::Invalid));
                 }
                 Err(error) => return Err(SourceError::new(error.to_string())),
             };
@@ -216,23 +217,23 @@ impl Reader for FileReader {
                 .map(|(key, value)| (Bytes::from(key), Bytes::from(value)))
                 .collect();
             let blank = found
-                .blank
+                .empty
                 .iter()
-                .find(|path| keys.is_empty() || self.full.contains(*path));
+                .find(|path| keys.is_empty() || self.non_empty.contains(*path));
             let Some(blank) = blank.filter(|_| !self.files.accept_partial) else {
-                self.full = found.full;
-                return Ok(Part::everything(keys));
+                self.non_empty = found.non_empty;
+                return Ok(PrefixRead::complete(keys));
             };
-            let why = SourceError::hinted(
+            let reason = SourceError::hinted(
                 format!("{} is empty", blank.display()),
                 "the last known keys stay in use. If there should be no keys, write {} into a file there or \
                  pass --accept-partial",
             );
-            Ok(vec![Part {
-                asked: String::new(),
-                answer: ReadResult::Partial {
-                    shown: keys,
-                    why: why.because(Reason::Unconfirmed),
+            Ok(vec![PrefixRead {
+                prefix: String::new(),
+                result: ReadResult::Partial {
+                    visible: keys,
+                    error: reason.with_reason(Reason::Unconfirmed),
                 },
             }])
         }
@@ -241,11 +242,11 @@ impl Reader for FileReader {
 
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
-            let moved = tokio::time::timeout(POLL_INTERVAL, self.moves.recv()).await;
-            if matches!(moved, Ok(Some(()))) {
-                tokio::time::sleep(SETTLE).await;
-                while self.moves.recv().now_or_never().flatten().is_some() {}
-            } else if matches!(moved, Ok(None)) {
+            let changed = tokio::time::timeout(POLL_INTERVAL, self.changes.recv()).await;
+            if matches!(changed, Ok(Some(()))) {
+                tokio::time::sleep(DEBOUNCE).await;
+                while self.changes.recv().now_or_never().flatten().is_some() {}
+            } else if matches!(changed, Ok(None)) {
                 // There is no watcher.
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -267,30 +268,30 @@ impl Reader for FileReader {
 
 impl Files {
     /// Directories are watched rather than files: editors put a new file in place of the old one.
-    fn watcher(&self, moved: mpsc::Sender<()>) -> Option<FileWatcher> {
+    fn watcher(&self, changes_tx: mpsc::Sender<()>) -> Option<FileWatcher> {
         let on_event = move |event: notify::Result<notify::Event>| {
             // Ignore access events, which our own reads cause. A full channel means that a change is already pending.
             if event.is_ok_and(|event| !matches!(event.kind, notify::EventKind::Access(_))) {
-                let _ = moved.try_send(());
+                let _ = changes_tx.try_send(());
             }
         };
         let watching = file_watch::watch(on_event, |watcher| {
             for path in &self.paths {
-                let (place, mode) = match path.is_dir() {
+                let (watch_path, mode) = match path.is_dir() {
                     true => (path.as_path(), RecursiveMode::Recursive),
                     false => (
                         path.parent().unwrap_or(Path::new(".")),
                         RecursiveMode::NonRecursive,
                     ),
                 };
-                let place = if place.as_os_str().is_empty() {
+                let watch_path = if watch_path.as_os_str().is_empty() {
                     Path::new(".")
                 } else {
-                    place
+                    watch_path
                 };
-                match watcher.watch(place, mode) {
+                match watcher.watch(watch_path, mode) {
                     // The read reports a missing path.
-                    Err(_) if !place.exists() => {}
+                    Err(_) if !watch_path.exists() => {}
                     watched => watched?,
                 }
             }

@@ -10,7 +10,7 @@ use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::{mpsc, watch};
 
 use super::Source;
-use super::complete::{LastKnown, Part};
+use super::complete::{LastKnown, PrefixRead};
 use super::diff::Differ;
 use super::error::Reason;
 pub(super) use super::error::SourceError;
@@ -23,13 +23,13 @@ pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(100), Dura
 const STARTUP_JITTER: Duration = Duration::from_millis(100);
 
 /// Cap on `Retry-After`. More than 10 minutes is unlikely to be intended and may come from a wrong date.
-const WAIT_MAX: Duration = Duration::from_secs(600);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 
 /// A backend that reads all its keys at once.
 pub(super) trait Reader: Send + 'static {
     /// Reads all parts, in the same order each time. The next [`Reader::wait_for_change`] reports any change made after this call
     /// began.
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>>;
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<PrefixRead>, SourceError>>;
 
     /// Waits until something may have changed since the last read began. Cancel safe.
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>>;
@@ -52,7 +52,7 @@ pub(super) trait Reader: Send + 'static {
 }
 
 /// The delay before the first request.
-fn first_wait(seed: u64) -> Duration {
+fn startup_delay(seed: u64) -> Duration {
     // `Backoff` randomizes only the upper half of a delay.
     let delay = Backoff::new(STARTUP_JITTER * 2, STARTUP_JITTER * 2, seed).delay();
     delay.saturating_sub(STARTUP_JITTER)
@@ -64,7 +64,7 @@ pub(super) fn follow(reader: impl Reader, ranges: Vec<KeyRange>, seed: u64) -> B
     let (event_tx, events) = mpsc::channel(1);
     let (status_tx, status) = watch::channel(FeedStatus::default());
     let wait = match reader.is_shared() {
-        true => first_wait(seed),
+        true => startup_delay(seed),
         false => Duration::ZERO,
     };
     let follower = Follower {
@@ -79,35 +79,35 @@ pub(super) fn follow(reader: impl Reader, ranges: Vec<KeyRange>, seed: u64) -> B
         tokio::time::sleep(wait).await;
         follower.run().await;
     };
-    running(events, status, tokio::spawn(task))
+    task_source(events, status, tokio::spawn(task))
 }
 
 /// Wraps a task as a source that aborts the task on drop.
-pub(super) fn running(
+pub(super) fn task_source(
     events: mpsc::Receiver<Event>,
     status: watch::Receiver<FeedStatus>,
     task: tokio::task::JoinHandle<()>,
 ) -> Box<dyn Source> {
-    Box::new(Running {
+    Box::new(TaskSource {
         events,
         status,
         task,
     })
 }
 
-struct Running {
+struct TaskSource {
     events: mpsc::Receiver<Event>,
     status: watch::Receiver<FeedStatus>,
     task: tokio::task::JoinHandle<()>,
 }
 
-impl Drop for Running {
+impl Drop for TaskSource {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Source for Running {
+impl Source for TaskSource {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
         self.events.poll_recv(context)
     }
@@ -130,37 +130,37 @@ impl<R: Reader> Follower<R> {
     async fn run(mut self) {
         loop {
             let read = self.reader.read().await;
-            let went = match read.and_then(|parts| self.known.take(parts)) {
-                Ok((keys, trouble)) => {
+            let outcome = match read.and_then(|parts| self.known.merge(parts)) {
+                Ok((keys, error)) => {
                     let event = self.differ.advance(keys);
-                    self.publish_status(trouble.as_ref());
+                    self.publish_status(error.as_ref());
                     if let Some(event) = event
                         && self.event_tx.send(event).await.is_err()
                     {
                         return;
                     }
-                    self.wait(trouble).await
+                    self.wait(error).await
                 }
-                Err(trouble) => {
+                Err(error) => {
                     self.reader.retry_incomplete();
-                    Err(trouble)
+                    Err(error)
                 }
             };
-            if let Err(trouble) = went {
-                let wait = self.pause(&trouble);
-                self.failed(&trouble);
+            if let Err(error) = outcome {
+                let wait = self.retry_delay(&error);
+                self.failed(&error);
                 tokio::time::sleep(wait).await;
             }
         }
     }
 
     /// Waits for a change, or until it is time to retry the incomplete parts.
-    async fn wait(&mut self, trouble: Option<SourceError>) -> Result<(), SourceError> {
-        let Some(trouble) = trouble else {
+    async fn wait(&mut self, error: Option<SourceError>) -> Result<(), SourceError> {
+        let Some(error) = error else {
             self.backoff.reset();
             return self.reader.wait_for_change().await;
         };
-        let wait = self.pause(&trouble);
+        let wait = self.retry_delay(&error);
         match tokio::time::timeout(wait, self.reader.wait_for_change()).await {
             Ok(moved) => moved,
             Err(_) => {
@@ -171,12 +171,12 @@ impl<R: Reader> Follower<R> {
     }
 
     /// The server's `Retry-After` plus a jittered backoff, so that agents do not all retry at once.
-    fn pause(&mut self, trouble: &SourceError) -> Duration {
-        trouble.wait.unwrap_or_default().min(WAIT_MAX) + self.backoff.delay()
+    fn retry_delay(&mut self, error: &SourceError) -> Duration {
+        error.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX) + self.backoff.delay()
     }
 
     /// Publishes the status after a read, with the error of any part that is stale.
-    fn publish_status(&self, trouble: Option<&SourceError>) {
+    fn publish_status(&self, error: Option<&SourceError>) {
         let before = self.status_tx.borrow().clone();
         let mut now = FeedStatus {
             endpoint: Some(self.reader.endpoint()),
@@ -186,9 +186,9 @@ impl<R: Reader> Follower<R> {
             reason: None,
             ..before.clone()
         };
-        if let Some(trouble) = trouble {
-            set_error(&mut now, trouble);
-            warn_once(&before, trouble);
+        if let Some(error) = error {
+            set_error(&mut now, error);
+            warn_once(&before, error);
         }
         self.status_tx.send_if_modified(|status| {
             let differs = *status != now;
@@ -197,31 +197,31 @@ impl<R: Reader> Follower<R> {
         });
     }
 
-    fn failed(&self, trouble: &SourceError) {
-        warn_once(&self.status_tx.borrow(), trouble);
+    fn failed(&self, error: &SourceError) {
+        warn_once(&self.status_tx.borrow(), error);
         self.status_tx.send_modify(|status| {
-            set_error(status, trouble);
-            if trouble.reason == Reason::Unreachable {
+            set_error(status, error);
+            if error.reason == Reason::Unreachable {
                 status.endpoint = None;
             }
         });
     }
 }
 
-fn set_error(status: &mut FeedStatus, trouble: &SourceError) {
-    status.error = Some(trouble.message.clone());
-    status.hint.clone_from(&trouble.hint);
-    status.reason = Some(trouble.reason);
+fn set_error(status: &mut FeedStatus, error: &SourceError) {
+    status.error = Some(error.message.clone());
+    status.hint.clone_from(&error.hint);
+    status.reason = Some(error.reason);
 }
 
 /// Logs an error unless it equals the previous one.
-fn warn_once(before: &FeedStatus, trouble: &SourceError) {
-    if before.error.as_ref() != Some(&trouble.message) {
+fn warn_once(before: &FeedStatus, error: &SourceError) {
+    if before.error.as_ref() != Some(&error.message) {
         tracing::warn!(
-            reason = trouble.reason.as_str(),
-            hint = trouble.hint.as_deref(),
+            reason = error.reason.as_str(),
+            hint = error.hint.as_deref(),
             "{}",
-            trouble.message
+            error.message
         );
     }
 }
@@ -234,7 +234,7 @@ mod tests {
     fn agents_that_start_at_once_do_not_ask_at_once() {
         let mut tenths = [0; 10];
         for seed in 0..1_000 {
-            let wait = first_wait(seed);
+            let wait = startup_delay(seed);
             assert!(wait <= STARTUP_JITTER, "{wait:?}");
             let tenth = wait.as_micros() * 10 / (STARTUP_JITTER.as_micros() + 1);
             tenths[usize::try_from(tenth).unwrap()] += 1;

@@ -14,14 +14,14 @@ use store_client::mirror::{Event, FeedStatus, KeyRange, Snapshot};
 use tokio::sync::{mpsc, watch};
 
 use super::diff::{Differ, Keys};
-use super::follow::running;
+use super::follow::task_source;
 use super::{Backend, Source};
 use crate::render::tree::UNREAD;
 
 /// The backends by name, and the backends of each key space.
 pub(crate) struct Overlays {
     /// The default backend, for resources that name none.
-    pub(crate) rest: Arc<dyn Backend>,
+    pub(crate) default: Arc<dyn Backend>,
     /// The backends that resources name.
     pub(crate) backends: BTreeMap<String, Box<dyn Backend>>,
     /// Names of the backends of each space, the later over the earlier.
@@ -29,17 +29,17 @@ pub(crate) struct Overlays {
 }
 
 /// One backend's source and its latest snapshot.
-struct Part {
+struct BackendState {
     source: Box<dyn Source>,
     snapshot: Option<Snapshot>,
     ended: bool,
 }
 
-/// The name of [`Overlays::rest`].
+/// The name of [`Overlays::default`].
 const DEFAULT_BACKEND: &str = "";
 
 /// Strips the key space from a range; `None` if the range is in another space.
-fn stripped(range: &KeyRange, space: &str) -> Option<KeyRange> {
+fn strip_space(range: &KeyRange, space: &str) -> Option<KeyRange> {
     let start = range.start.strip_prefix(space.as_bytes())?;
     let end = range.end.as_ref();
     let end = end.and_then(|end| end.strip_prefix(space.as_bytes()));
@@ -57,7 +57,7 @@ impl Overlays {
             let own = self
                 .spaces
                 .iter()
-                .find_map(|(space, names)| Some((stripped(range, space)?, names)));
+                .find_map(|(space, names)| Some((strip_space(range, space)?, names)));
             match own {
                 Some((inner, names)) => {
                     for name in names {
@@ -86,9 +86,9 @@ impl Backend for Overlays {
             let backend_ranges = KeyRange::normalise(backend_ranges);
             let source = match self.backends.get(&name) {
                 Some(backend) => backend.open(backend_ranges, seed),
-                None => self.rest.open(backend_ranges, seed),
+                None => self.default.open(backend_ranges, seed),
             };
-            let part = Part {
+            let part = BackendState {
                 source,
                 snapshot: None,
                 ended: false,
@@ -114,7 +114,7 @@ impl Backend for Overlays {
             event_tx,
             status_tx,
         };
-        running(events, status, tokio::spawn(follower.run()))
+        task_source(events, status, tokio::spawn(follower.run()))
     }
 }
 
@@ -129,7 +129,7 @@ enum Next {
 }
 
 struct Follower {
-    parts: BTreeMap<String, Part>,
+    parts: BTreeMap<String, BackendState>,
     statuses: Vec<watch::Receiver<FeedStatus>>,
     spaces: BTreeMap<String, Vec<String>>,
     differ: Differ,
@@ -147,7 +147,7 @@ impl Follower {
             }
             match self.next().await {
                 Next::Event(name, event) => {
-                    if !self.take(&name, event).await {
+                    if !self.apply_event(&name, event).await {
                         return;
                     }
                 }
@@ -187,7 +187,7 @@ impl Follower {
     }
 
     /// Applies an event of one source. Returns false if the receiver is gone.
-    async fn take(&mut self, name: &str, event: Option<Event>) -> bool {
+    async fn apply_event(&mut self, name: &str, event: Option<Event>) -> bool {
         let Some(part) = self.parts.get_mut(name) else {
             return true;
         };
@@ -240,7 +240,7 @@ impl Follower {
     }
 
     fn publish_status(&mut self) {
-        let mut whole = FeedStatus {
+        let mut combined = FeedStatus {
             revision: self.differ.revision(),
             ..FeedStatus::default()
         };
@@ -248,18 +248,18 @@ impl Follower {
         for status in &mut self.statuses {
             let status = status.borrow_and_update();
             endpoints.extend(status.endpoint.clone());
-            let stats = &mut whole.stats;
+            let stats = &mut combined.stats;
             stats.resumes += status.stats.resumes;
             for (cause, count) in &status.stats.listings {
                 *stats.listings.entry(*cause).or_default() += count;
             }
-            if whole.error.is_none() && status.error.is_some() {
-                whole.error.clone_from(&status.error);
-                whole.hint.clone_from(&status.hint);
-                whole.reason = status.reason;
+            if combined.error.is_none() && status.error.is_some() {
+                combined.error.clone_from(&status.error);
+                combined.hint.clone_from(&status.hint);
+                combined.reason = status.reason;
             }
         }
-        whole.endpoint = (!endpoints.is_empty()).then(|| endpoints.join(" + "));
-        self.status_tx.send_replace(whole);
+        combined.endpoint = (!endpoints.is_empty()).then(|| endpoints.join(" + "));
+        self.status_tx.send_replace(combined);
     }
 }

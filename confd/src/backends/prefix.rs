@@ -13,8 +13,8 @@ pub(super) fn key_prefix(range: &KeyRange) -> String {
             let same = same.count();
             // In a range like `/a/` to `/a0`, the end is the first key without the prefix `/a/`.
             let next = start.get(same).map(|byte| byte.saturating_add(1));
-            let whole = start.len() == same + 1 && end.len() == same + 1;
-            same + usize::from(whole && end.get(same).copied() == next)
+            let differs_in_last_byte = start.len() == same + 1 && end.len() == same + 1;
+            same + usize::from(differs_in_last_byte && end.get(same).copied() == next)
         }
     };
     // Drop an incomplete UTF-8 character at the end.
@@ -32,7 +32,7 @@ pub(super) fn root(range: &KeyRange) -> String {
     let start = range.start.as_ref();
     let tree = start.strip_suffix(b"/").unwrap_or(start);
     let end = [tree, b"0"].concat();
-    let is_tree = range.end.as_ref().is_some_and(|held| held[..] == end[..]);
+    let is_tree = range.end.as_ref().is_some_and(|bound| bound[..] == end[..]);
     let path = match std::str::from_utf8(tree) {
         Ok(path) if is_tree => path.to_owned(),
         _ => {

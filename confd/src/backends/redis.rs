@@ -21,7 +21,7 @@ use tokio::time::Instant;
 pub(crate) use self::certificates::Certificates;
 use self::names::Names;
 use self::node::{Node, StoredValue};
-use super::complete::Part;
+use super::complete::PrefixRead;
 use super::diff::Keys;
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
@@ -42,7 +42,7 @@ pub struct Redis {
     /// The path separator in Redis keys.
     pub separator: String,
     /// Poll interval if the server sends no notifications.
-    pub poll: Duration,
+    pub poll_interval: Duration,
 }
 
 impl std::fmt::Debug for Redis {
@@ -51,10 +51,14 @@ impl std::fmt::Debug for Redis {
         f.debug_struct("Redis")
             .field(
                 "servers",
-                &self.servers.iter().map(node::shown).collect::<Vec<_>>(),
+                &self
+                    .servers
+                    .iter()
+                    .map(node::display_address)
+                    .collect::<Vec<_>>(),
             )
             .field("separator", &self.separator)
-            .field("poll", &self.poll)
+            .field("poll", &self.poll_interval)
             .finish()
     }
 }
@@ -70,7 +74,7 @@ impl Backend for Redis {
             names,
             options: self.clone(),
             next: 0,
-            open: None,
+            session: None,
         };
         follow(reader, ranges, seed)
     }
@@ -82,7 +86,7 @@ struct RedisReader {
     /// The prefixes of the ranges, as Redis keys.
     key_prefixes: Vec<String>,
     next: usize,
-    open: Option<Session>,
+    session: Option<Session>,
 }
 
 /// An item from a server's subscription.
@@ -102,37 +106,37 @@ struct Session {
     /// Whether every server has notifications enabled for all changes.
     notifies: bool,
     /// For each key: the index of its node, and its value.
-    held: BTreeMap<Vec<u8>, (usize, StoredValue)>,
+    values: BTreeMap<Vec<u8>, (usize, StoredValue)>,
     /// Keys to be read again.
     dirty: BTreeMap<Vec<u8>, usize>,
     /// Time of the last full read; `None` if one is due.
-    complete: Option<Instant>,
+    last_full_read: Option<Instant>,
 }
 
 /// A server's name and its error.
 type NodeError = (String, RedisError);
 
 impl RedisReader {
-    fn trouble(&self, (server, error): &NodeError) -> SourceError {
+    fn source_error(&self, (server, error): &NodeError) -> SourceError {
         let message = format!("Redis at {server}: {error}");
         match error.code() {
             Some("NOAUTH" | "WRONGPASS") => SourceError::hinted(
                 message,
                 "set the password with --password, or with -client-key as in the original confd",
             )
-            .because(Reason::Refused),
+            .with_reason(Reason::Refused),
             Some("NOPERM") => {
                 let database = self.options.servers[0].get_connection_info();
                 let database = database.redis_settings().db();
-                let rights = self.key_prefixes.iter().map(|key_prefix| {
+                let permissions = self.key_prefixes.iter().map(|key_prefix| {
                     let channel = names::channel_pattern(database, key_prefix);
                     format!(" ~{} &{channel}", names::pattern(key_prefix))
                 });
                 let hint = format!(
                     "the user needs SCAN, TYPE, GET, HGETALL, MULTI and PSUBSCRIBE, in a cluster CLUSTER NODES, and{}",
-                    rights.collect::<String>()
+                    permissions.collect::<String>()
                 );
-                SourceError::hinted(message, hint).because(Reason::Refused)
+                SourceError::hinted(message, hint).with_reason(Reason::Refused)
             }
             _ if error.is_io_error() || error.is_timeout() => SourceError::hinted(
                 message,
@@ -141,8 +145,8 @@ impl RedisReader {
             // The server is loading, has lost its primary, or is migrating keys.
             Some(
                 "LOADING" | "MASTERDOWN" | "CLUSTERDOWN" | "MOVED" | "ASK" | "TRYAGAIN" | "BUSY",
-            ) => SourceError::new(message).because(Reason::Busy),
-            _ => SourceError::new(message).because(Reason::Invalid),
+            ) => SourceError::new(message).with_reason(Reason::Busy),
+            _ => SourceError::new(message).with_reason(Reason::Invalid),
         }
     }
 
@@ -150,19 +154,19 @@ impl RedisReader {
         let servers = &self.options.servers;
         let server = &servers[self.next % servers.len()];
         self.next += 1;
-        let name = node::shown(server);
+        let name = node::display_address(server);
         let server = server.get_connection_info().clone();
         let open = match self.options.certificates.client(server) {
             Ok(server) => Self::open_all(server, &self.key_prefixes).await,
             Err(error) => Err(error),
         };
-        let open = open.map_err(|error| self.trouble(&(name.clone(), error)))?;
+        let open = open.map_err(|error| self.source_error(&(name.clone(), error)))?;
         if !open.notifies {
             tracing::warn!(
                 server = name,
                 hint = "enable them with CONFIG SET notify-keyspace-events KA",
                 "cannot confirm that Redis sends keyspace notifications; reading all keys every {:?}",
-                self.options.poll
+                self.options.poll_interval
             );
         }
         Ok(open)
@@ -174,7 +178,7 @@ impl RedisReader {
         let mut nodes = Vec::new();
         if first.in_cluster {
             for (host, port) in cluster::primaries(&first.nodes().await?) {
-                let neighbour = first.neighbour(&host, port)?;
+                let neighbour = first.peer_client(&host, port)?;
                 nodes.push(Node::connect(neighbour, key_prefixes).await?);
             }
         } else {
@@ -193,34 +197,34 @@ impl RedisReader {
             nodes,
             notifications,
             notifies,
-            held: BTreeMap::new(),
+            values: BTreeMap::new(),
             dirty: BTreeMap::new(),
-            complete: None,
+            last_full_read: None,
         })
     }
 
-    async fn all(&mut self) -> Result<Keys, SourceError> {
-        let mut open = match self.open.take() {
+    async fn read_all(&mut self) -> Result<Keys, SourceError> {
+        let mut open = match self.session.take() {
             Some(open) => open,
             None => self.connect().await?,
         };
         let read = open.refresh(&self.key_prefixes).await;
-        read.map_err(|why| match why {
-            RefreshError::NodeError(failed) => self.trouble(&failed),
+        read.map_err(|reason| match reason {
+            RefreshError::NodeError(failed) => self.source_error(&failed),
             RefreshError::Detached => {
                 let hint = "check its link to the primary, and that the user may run INFO; the last known keys stay in use";
                 let message = format!("Redis at {}: the replica has no keys and is not known to follow its primary", open.name());
-                SourceError::hinted(message, hint).because(Reason::Unconfirmed)
+                SourceError::hinted(message, hint).with_reason(Reason::Unconfirmed)
             }
-            RefreshError::Partly(why) => {
+            RefreshError::Incomplete(reason) => {
                 let hint = "the last known keys stay in use until all slots are readable";
-                let message = format!("Redis Cluster at {}: {why}", open.name());
-                SourceError::hinted(message, hint).because(Reason::Busy)
+                let message = format!("Redis Cluster at {}: {reason}", open.name());
+                SourceError::hinted(message, hint).with_reason(Reason::Busy)
             }
         })?;
         let mut keys = Keys::new();
-        for (key, (_, held)) in &open.held {
-            match held {
+        for (key, (_, stored)) in &open.values {
+            match stored {
                 StoredValue::Hash(fields) => {
                     for (field, value) in fields {
                         let path = self.names.path_of_field(key, field);
@@ -233,19 +237,19 @@ impl RedisReader {
                 }
             }
         }
-        self.open = Some(open);
+        self.session = Some(open);
         Ok(keys)
     }
 
-    async fn change(&mut self) -> Result<(), SourceError> {
-        let Some(open) = &mut self.open else {
+    async fn next_change(&mut self) -> Result<(), SourceError> {
+        let Some(open) = &mut self.session else {
             return Ok(());
         };
         let wait = match open.notifies {
             true => FULL_READ_INTERVAL,
-            false => self.options.poll.min(FULL_READ_INTERVAL),
+            false => self.options.poll_interval.min(FULL_READ_INTERVAL),
         };
-        let end = open.complete.unwrap_or_else(Instant::now) + wait;
+        let end = open.last_full_read.unwrap_or_else(Instant::now) + wait;
         loop {
             let probe = end.min(Instant::now() + FLUSH_PROBE_INTERVAL);
             match tokio::time::timeout_at(probe, open.notifications.next()).await {
@@ -271,10 +275,10 @@ impl RedisReader {
                     let is_flushed = open.is_flushed().await;
                     let is_flushed = match is_flushed {
                         Ok(is_flushed) => is_flushed,
-                        Err(failed) => return Err(self.trouble(&failed)),
+                        Err(failed) => return Err(self.source_error(&failed)),
                     };
                     if is_flushed || Instant::now() >= end {
-                        open.complete = None;
+                        open.last_full_read = None;
                         return Ok(());
                     }
                 }
@@ -287,7 +291,7 @@ impl RedisReader {
 enum RefreshError {
     NodeError(NodeError),
     /// The cluster cannot provide all keys at the moment.
-    Partly(String),
+    Incomplete(String),
     /// A replica has no keys and may never have synchronized.
     Detached,
 }
@@ -305,11 +309,11 @@ impl Session {
             let slots = node.slots().await;
             let slots =
                 slots.map_err(|error| RefreshError::NodeError((node.name.clone(), error)))?;
-            all.push(slots.map_err(RefreshError::Partly)?);
+            all.push(slots.map_err(RefreshError::Incomplete)?);
         }
         let is_cluster = !all.is_empty() || self.nodes.is_empty();
         if is_cluster {
-            cluster::are_all(all.iter().flatten()).map_err(RefreshError::Partly)?;
+            cluster::check_coverage(all.iter().flatten()).map_err(RefreshError::Incomplete)?;
         }
         Ok(all)
     }
@@ -318,9 +322,9 @@ impl Session {
     /// because it may have missed keys.
     async fn refresh(&mut self, key_prefixes: &[String]) -> Result<(), RefreshError> {
         let now = Instant::now();
-        let is_whole = self.complete.is_none();
+        let is_full_read = self.last_full_read.is_none();
         let mut keys = std::mem::take(&mut self.dirty);
-        let slots = match is_whole {
+        let slots = match is_full_read {
             true => self.slots().await?,
             false => Vec::new(),
         };
@@ -329,10 +333,10 @@ impl Session {
             let name = node.name.clone();
             let failed = |error| RefreshError::NodeError((name.clone(), error));
             let mut own: BTreeSet<Vec<u8>> = keys
-                .extract_if(.., |_, place| *place == at)
+                .extract_if(.., |_, node_index| *node_index == at)
                 .map(|(key, _)| key)
                 .collect();
-            if is_whole {
+            if is_full_read {
                 // Check before the scan, because the synchronization may finish during it.
                 let is_detached = node.is_detached_replica().await.map_err(failed)?;
                 for key_prefix in key_prefixes {
@@ -346,22 +350,22 @@ impl Session {
             let values = node.values(&own).await.map_err(failed)?;
             found.extend(
                 own.into_iter()
-                    .zip(values.into_iter().map(|held| (at, held))),
+                    .zip(values.into_iter().map(|stored| (at, stored))),
             );
         }
-        if is_whole {
+        if is_full_read {
             if self.slots().await? != slots {
-                return Err(RefreshError::Partly(
+                return Err(RefreshError::Incomplete(
                     "slots have moved between its nodes".to_owned(),
                 ));
             }
-            self.held.clear();
-            self.complete = Some(now);
+            self.values.clear();
+            self.last_full_read = Some(now);
         }
-        for (key, (at, held)) in found {
-            match held {
-                Some(held) => self.held.insert(key, (at, held)),
-                None => self.held.remove(&key),
+        for (key, (at, stored)) in found {
+            match stored {
+                Some(stored) => self.values.insert(key, (at, stored)),
+                None => self.values.remove(&key),
             };
         }
         Ok(())
@@ -370,9 +374,12 @@ impl Session {
     /// Whether keys were deleted without a notification.
     async fn is_flushed(&mut self) -> Result<bool, NodeError> {
         for (at, node) in self.nodes.iter_mut().enumerate() {
-            let own = self.held.iter().filter(|(_, (place, _))| *place == at);
+            let own = self
+                .values
+                .iter()
+                .filter(|(_, (node_index, _))| *node_index == at);
             let own: Vec<&Vec<u8>> = own.map(|(key, _)| key).collect();
-            let lost = node.lost(&own).await;
+            let lost = node.any_missing(&own).await;
             if lost.map_err(|error| (node.name.clone(), error))? {
                 return Ok(true);
             }
@@ -382,23 +389,23 @@ impl Session {
 }
 
 impl Reader for RedisReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<PrefixRead>, SourceError>> {
         // After an error the connections are dropped.
-        async { self.all().await.map(Part::everything) }.boxed()
+        async { self.read_all().await.map(PrefixRead::complete) }.boxed()
     }
 
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
-            let moved = self.change().await;
-            if moved.is_err() {
-                self.open = None;
+            let changed = self.next_change().await;
+            if changed.is_err() {
+                self.session = None;
             }
-            moved
+            changed
         }
         .boxed()
     }
 
     fn endpoint(&self) -> String {
-        self.open.as_ref().map(Session::name).unwrap_or_default()
+        self.session.as_ref().map(Session::name).unwrap_or_default()
     }
 }

@@ -14,10 +14,10 @@ use store_client::mirror::{self, Event, Feed, FeedOptions, FeedStatus, KeyRange,
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::complete::{LastKnown, Part, ReadResult};
+use super::complete::{LastKnown, PrefixRead, ReadResult};
 use super::diff::{Differ, Keys};
 use super::error::{Reason, SourceError};
-use super::follow::running;
+use super::follow::task_source;
 use super::{Backend, Source, prefix};
 
 /// Backoff bounds for checking whether a denied range has become readable.
@@ -45,7 +45,7 @@ impl Backend for Store {
         let (status_tx, status) = watch::channel(FeedStatus::default());
         let follower = Follower {
             connect: self.connect.clone(),
-            refused: vec![false; ranges.len()],
+            denied: vec![false; ranges.len()],
             ranges,
             seed,
             backoff: Backoff::new(RECHECK.0, RECHECK.1, seed),
@@ -54,7 +54,7 @@ impl Backend for Store {
             event_tx,
             status_tx,
         };
-        running(events, status, tokio::spawn(follower.run()))
+        task_source(events, status, tokio::spawn(follower.run()))
     }
 }
 
@@ -73,7 +73,7 @@ struct Follower {
     /// Normalized.
     ranges: Vec<KeyRange>,
     /// For each range, whether the store denies it. Never all true: the mirror itself reports that case.
-    refused: Vec<bool>,
+    denied: Vec<bool>,
     seed: u64,
     backoff: Backoff,
     /// The mirror's latest snapshot.
@@ -88,7 +88,7 @@ impl Follower {
     /// Mirrors the readable ranges, and restarts the mirror whenever that set changes.
     async fn run(mut self) {
         loop {
-            let readable = self.ranges.iter().zip(&self.refused);
+            let readable = self.ranges.iter().zip(&self.denied);
             let readable = readable.filter(|(_, refused)| !**refused);
             let feed = Feed::start(FeedOptions {
                 connect: self.connect.clone(),
@@ -96,7 +96,7 @@ impl Follower {
                 seed: self.seed,
             });
             match self.forward(feed).await {
-                Some(refused) => self.refused = refused,
+                Some(refused) => self.denied = refused,
                 None => return,
             }
         }
@@ -110,15 +110,15 @@ impl Follower {
         // The mirror reconnects between denials, so only an event proves that access has returned.
         let mut due: Option<Instant> = None;
         loop {
-            if is_refused || self.refused.contains(&true) {
+            if is_refused || self.denied.contains(&true) {
                 due = due.or_else(|| Some(Instant::now() + self.backoff.delay()));
             }
             tokio::select! {
                 // Cancel safe: an event stays in the mirror until it is returned.
                 event = feed.next() => {
                     is_refused = false;
-                    due = due.filter(|_| self.refused.contains(&true));
-                    if let Some(event) = self.take(event?) && self.event_tx.send(event).await.is_err() {
+                    due = due.filter(|_| self.denied.contains(&true));
+                    if let Some(event) = self.merge_denied(event?) && self.event_tx.send(event).await.is_err() {
                         return None;
                     }
                 }
@@ -134,7 +134,7 @@ impl Follower {
                     let may = mirror::may_read(&self.connect, &self.ranges).await;
                     let refused: Vec<bool> = may.unwrap_or_default().iter().map(|may| !may).collect();
                     // Restart the mirror only if at least one range is readable.
-                    if refused.contains(&false) && refused != self.refused {
+                    if refused.contains(&false) && refused != self.denied {
                         self.backoff.reset();
                         return Some(refused);
                     }
@@ -144,14 +144,14 @@ impl Follower {
     }
 
     /// Adds the last known keys of any denied ranges to an event.
-    fn take(&mut self, event: Event) -> Option<Event> {
+    fn merge_denied(&mut self, event: Event) -> Option<Event> {
         let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = &event;
         let snapshot = snapshot.clone();
         self.status_tx.send_if_modified(|status| {
             status.revision = snapshot.revision();
             false
         });
-        if self.merged.is_none() && !self.refused.contains(&true) {
+        if self.merged.is_none() && !self.denied.contains(&true) {
             self.last = Some(snapshot);
             return Some(event);
         }
@@ -160,27 +160,27 @@ impl Follower {
             let mut known = LastKnown::default();
             if let Some(before) = &before {
                 // All ranges were complete at that revision.
-                let parts = self.ranges.iter().map(|range| whole(range, before));
-                drop(known.take(parts.collect()));
+                let parts = self.ranges.iter().map(|range| complete_read(range, before));
+                drop(known.merge(parts.collect()));
             }
-            (known, Differ::since(self.ranges.clone(), before))
+            (known, Differ::resume(self.ranges.clone(), before))
         });
-        let refused = self.refused.iter().zip(&self.ranges);
+        let refused = self.denied.iter().zip(&self.ranges);
         let parts = refused.map(|(refused, range)| match refused {
-            true => Part {
-                asked: key_prefix(range),
-                answer: ReadResult::Refused(refusal(range)),
+            true => PrefixRead {
+                prefix: key_prefix(range),
+                result: ReadResult::Denied(denied_error(range)),
             },
-            false => whole(range, &snapshot),
+            false => complete_read(range, &snapshot),
         });
         // Cannot fail, because at least one range is complete.
-        let (keys, _) = known.take(parts.collect()).ok()?;
+        let (keys, _) = known.merge(parts.collect()).ok()?;
         let mut others = keys.into_keys();
         others.retain(|key, _| snapshot.get(key).is_none());
         let entries = snapshot.iter();
         let entries = entries.map(|(key, entry)| (key.clone(), entry.clone()));
         let event = differ.advance_to(snapshot.revision(), entries.collect(), others);
-        if !self.refused.contains(&true) {
+        if !self.denied.contains(&true) {
             // From this snapshot on, the mirror's events can be forwarded unchanged.
             self.merged = None;
             self.last = Some(snapshot);
@@ -193,18 +193,18 @@ impl Follower {
     fn publish_status(&self, status: &FeedStatus) -> bool {
         let is_refused = status.reason == Some(Reason::Refused);
         let mut status = status.clone();
-        let mut without = self.refused.iter().zip(&self.ranges);
+        let mut ranges_with_denial = self.denied.iter().zip(&self.ranges);
         if status.error.is_none()
-            && let Some((_, range)) = without.find(|(refused, _)| **refused)
+            && let Some((_, range)) = ranges_with_denial.find(|(refused, _)| **refused)
         {
-            let trouble = refusal(range);
-            status.error = Some(trouble.message);
-            status.hint = trouble.hint;
-            status.reason = Some(trouble.reason);
+            let error = denied_error(range);
+            status.error = Some(error.message);
+            status.hint = error.hint;
+            status.reason = Some(error.reason);
         }
         self.status_tx.send_if_modified(|published| {
             let changed = *published != status;
-            if changed && published.error != status.error && self.refused.contains(&true) {
+            if changed && published.error != status.error && self.denied.contains(&true) {
                 tracing::warn!(
                     reason = status.reason.map(Reason::as_str),
                     "{}",
@@ -227,19 +227,19 @@ fn key_prefix(range: &KeyRange) -> String {
     }
 }
 
-fn whole(range: &KeyRange, snapshot: &Snapshot) -> Part {
+fn complete_read(range: &KeyRange, snapshot: &Snapshot) -> PrefixRead {
     let keys = snapshot.iter_from(&range.start);
     let keys = keys.take_while(|(key, _)| range.contains(key));
     let keys: Keys = keys
         .map(|(key, entry)| (key.clone(), entry.value.clone()))
         .collect();
-    Part {
-        asked: key_prefix(range),
-        answer: ReadResult::Whole(keys),
+    PrefixRead {
+        prefix: key_prefix(range),
+        result: ReadResult::Complete(keys),
     }
 }
 
-fn refusal(range: &KeyRange) -> SourceError {
+fn denied_error(range: &KeyRange) -> SourceError {
     let key_prefix = prefix::key_prefix(range);
     SourceError::hinted(
         format!("the store does not let this user read {key_prefix}"),
@@ -248,5 +248,5 @@ fn refusal(range: &KeyRange) -> SourceError {
              grant-permission ROLE read {key_prefix} --prefix"
         ),
     )
-    .because(Reason::Refused)
+    .with_reason(Reason::Refused)
 }

@@ -1,9 +1,9 @@
 //! The Vault backend, over its HTTP API (<https://developer.hashicorp.com/vault/api-docs>). Vault has no change
 //! notifications, so all secrets are polled. Renews the token before it expires; logs in again if it has expired.
-//! `answers.rs` interprets responses.
+//! `responses.rs` interprets responses.
 
-mod answers;
 mod login;
+mod responses;
 mod secrets;
 mod session;
 
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use self::login::IssuedToken;
 pub use self::login::Login;
 use self::session::{Root, Session, is_denied};
-use super::complete::{Part, ReadResult};
+use super::complete::{PrefixRead, ReadResult};
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
 use super::{Backend, Source};
@@ -35,13 +35,13 @@ const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(60);
 pub struct Vault {
     /// Tried in turn. Never empty.
     pub servers: Vec<Target>,
-    pub trust: TlsFiles,
+    pub tls: TlsFiles,
     pub login: Login,
     /// Mount path of the auth method, if not the default.
     pub mount: Option<String>,
     pub namespace: Option<String>,
     /// Interval between full reads.
-    pub poll: Duration,
+    pub poll_interval: Duration,
     /// Treat the secrets that the token can see as complete.
     pub accept_partial: bool,
 }
@@ -51,23 +51,23 @@ impl std::fmt::Debug for Vault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Vault")
             .field("servers", &self.servers)
-            .field("trust", &self.trust)
+            .field("trust", &self.tls)
             .field("login", &self.login.method())
             .field("mount", &self.mount)
             .field("namespace", &self.namespace)
-            .field("poll", &self.poll)
+            .field("poll", &self.poll_interval)
             .finish()
     }
 }
 
 impl Backend for Vault {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
-        let roots: BTreeSet<Root> = ranges.iter().map(Root::of).collect();
+        let roots: BTreeSet<Root> = ranges.iter().map(Root::from_range).collect();
         let reader = VaultReader {
             options: self.clone(),
             roots: roots.into_iter().collect(),
             next: 0,
-            open: None,
+            session: None,
             should_switch: false,
             read: Instant::now(),
         };
@@ -79,7 +79,7 @@ struct VaultReader {
     options: Vault,
     roots: Vec<Root>,
     next: usize,
-    open: Option<Session>,
+    session: Option<Session>,
     /// The current server failed, so the next read switches servers.
     should_switch: bool,
     /// Start of the last read.
@@ -89,7 +89,7 @@ struct VaultReader {
 impl VaultReader {
     /// Selects the next server if none is selected or the current one does not answer. Keeps the token.
     fn select_server(&mut self) -> Result<(), SourceError> {
-        if self.open.is_some() && !self.should_switch {
+        if self.session.is_some() && !self.should_switch {
             return Ok(());
         }
         let options = &self.options;
@@ -100,25 +100,25 @@ impl VaultReader {
             let namespace = HeaderValue::from_str(namespace);
             let namespace = namespace.map_err(|_| {
                 SourceError::new("Vault: VAULT_NAMESPACE is not a valid HTTP header value")
-                    .because(Reason::Invalid)
+                    .with_reason(Reason::Invalid)
             })?;
             headers.insert("x-vault-namespace", namespace);
         }
-        let client = Client::new(target, &options.trust, headers.clone());
-        let client = client.map_err(|why| SourceError::new(format!("Vault: {why}")))?;
+        let client = Client::new(target, &options.tls, headers.clone());
+        let client = client.map_err(|reason| SourceError::new(format!("Vault: {reason}")))?;
         self.should_switch = false;
-        match &mut self.open {
+        match &mut self.session {
             Some(open) => open.client = client,
             None => {
-                self.open = Some(Session {
+                self.session = Some(Session {
                     client,
-                    trust: options.trust.clone(),
+                    tls: options.tls.clone(),
                     headers,
-                    granted: None,
+                    issued: None,
                     renew_at: None,
                     mounts: Vec::new(),
-                    since: Instant::now(),
-                    proven: false,
+                    issued_at: Instant::now(),
+                    has_read_all: false,
                 });
             }
         }
@@ -127,45 +127,46 @@ impl VaultReader {
 
     /// Decides after a failed read whether to switch servers. The token is kept when a server is busy, because Vault
     /// has to store every token that it issues.
-    fn fail_over(&mut self, trouble: &SourceError) {
+    fn fail_over(&mut self, error: &SourceError) {
         let has_others = self.options.servers.len() > 1;
-        self.should_switch = match trouble.reason {
+        self.should_switch = match error.reason {
             Reason::Unreachable => true,
-            Reason::Busy => has_others && trouble.wait.is_none(),
+            Reason::Busy => has_others && error.retry_after.is_none(),
             Reason::Invalid => has_others,
             _ => false,
         };
-        let is_unproven = self.open.as_ref().is_some_and(|open| !open.proven);
-        if is_unproven && trouble.reason == Reason::Unreachable {
-            self.open = None;
+        let is_unproven = self.session.as_ref().is_some_and(|open| !open.has_read_all);
+        if is_unproven && error.reason == Reason::Unreachable {
+            self.session = None;
         }
     }
 
     /// Obtains a token, or looks up the TTL of the configured one.
     async fn log_in(&mut self) -> Result<(), SourceError> {
         let login = &self.options.login;
-        let Some(open) = &mut self.open else {
+        let Some(open) = &mut self.session else {
             return Ok(());
         };
         if let Login::Token(token) = login {
-            open.granted = Some(IssuedToken {
+            open.issued = Some(IssuedToken {
                 token: token.clone(),
                 ttl: None,
                 renewable: false,
             });
             // Some policies deny `lookup-self`. The token is then used without renewal until it expires.
             match open.get("auth/token/lookup-self").await {
-                Ok(answer) => {
-                    let json = answer.as_ref();
-                    if let Some(granted) = json.and_then(|json| IssuedToken::looked_up(token, json))
+                Ok(response) => {
+                    let json = response.as_ref();
+                    if let Some(issued) =
+                        json.and_then(|json| IssuedToken::from_lookup(token, json))
                     {
-                        open.take(granted);
+                        open.set_token(issued);
                     }
                 }
-                Err(trouble) if is_denied(&trouble) => {}
-                Err(trouble) => {
-                    open.granted = None;
-                    return Err(trouble);
+                Err(source_error) if is_denied(&source_error) => {}
+                Err(source_error) => {
+                    open.issued = None;
+                    return Err(source_error);
                 }
             }
             return Ok(());
@@ -186,22 +187,22 @@ impl VaultReader {
         let Some(request) = request else {
             return Ok(());
         };
-        open.granted = None;
-        let answer = open
+        open.issued = None;
+        let response = open
             .request(Method::POST, &percent::path(&request.path), &request.body)
             .await;
         let method = login.method();
-        let answer = answer.map_err(|trouble| match trouble.reason {
+        let response = response.map_err(|source_error| match source_error.reason {
             Reason::Refused | Reason::Invalid => SourceError::hinted(
-                trouble.message,
+                source_error.message,
                 format!("Vault rejected the login with auth type {method}"),
             )
-            .because(Reason::Refused),
-            _ => trouble,
+            .with_reason(Reason::Refused),
+            _ => source_error,
         })?;
-        match answer.as_ref().and_then(IssuedToken::read) {
-            Some(granted) => {
-                open.take(granted);
+        match response.as_ref().and_then(IssuedToken::read) {
+            Some(issued) => {
+                open.set_token(issued);
                 tracing::info!(method, "logged in to Vault");
                 Ok(())
             }
@@ -213,27 +214,33 @@ impl VaultReader {
 
     /// Whether the token has expired or is due for renewal.
     fn needs_refresh(&self) -> bool {
-        let renew_at = self.open.as_ref().and_then(|open| open.renew_at);
+        let renew_at = self.session.as_ref().and_then(|open| open.renew_at);
         renew_at.is_some_and(|renew_at| renew_at <= Instant::now())
     }
 
     async fn refresh_token(&mut self) -> Result<(), SourceError> {
-        let Some(open) = &mut self.open else {
+        let Some(open) = &mut self.session else {
             return Ok(());
         };
-        let ttl = open.granted.as_ref().and_then(|granted| granted.ttl);
-        let renewable = open.granted.as_ref().is_some_and(|held| held.renewable);
+        let ttl = open.issued.as_ref().and_then(|issued| issued.ttl);
+        let renewable = open
+            .issued
+            .as_ref()
+            .is_some_and(|current| current.renewable);
         if renewable && open.renew().await.is_ok() {
             // Near the token's maximum TTL each renewal gets shorter. Log in again before it runs out.
-            let left = open.granted.as_ref().and_then(|granted| granted.ttl);
-            if left.zip(ttl).is_none_or(|(left, ttl)| left * 2 > ttl) {
+            let remaining = open.issued.as_ref().and_then(|issued| issued.ttl);
+            if remaining
+                .zip(ttl)
+                .is_none_or(|(remaining, ttl)| remaining * 2 > ttl)
+            {
                 return Ok(());
             }
         }
         match self.options.login {
             // A configured token cannot be replaced, so use it until it expires.
             Login::Token(_) => {
-                if let Some(open) = &mut self.open {
+                if let Some(open) = &mut self.session {
                     open.renew_at = None;
                 }
                 Ok(())
@@ -242,24 +249,24 @@ impl VaultReader {
         }
     }
 
-    async fn all(&mut self) -> Result<Vec<Part>, SourceError> {
+    async fn read_all(&mut self) -> Result<Vec<PrefixRead>, SourceError> {
         self.select_server()?;
-        let granted = self.open.as_ref().and_then(|open| open.granted.as_ref());
-        if granted.is_none() {
+        let issued = self.session.as_ref().and_then(|open| open.issued.as_ref());
+        if issued.is_none() {
             self.log_in().await?;
         } else if self.needs_refresh() {
             self.refresh_token().await?;
         }
         let parts = self.walk().await?;
-        let is_whole = parts
+        let is_complete = parts
             .iter()
-            .all(|part| matches!(part.answer, ReadResult::Whole(_)));
-        if !is_whole && self.may_log_in() {
+            .all(|part| matches!(part.result, ReadResult::Complete(_)));
+        if !is_complete && self.may_log_in() {
             self.log_in().await?;
             return self.walk().await;
         }
-        if let Some(open) = &mut self.open {
-            open.proven |= is_whole;
+        if let Some(open) = &mut self.session {
+            open.has_read_all |= is_complete;
         }
         Ok(parts)
     }
@@ -267,28 +274,28 @@ impl VaultReader {
     /// Whether a new login may help, because the token may have expired or been revoked. If a fresh token never worked,
     /// the policy is the cause.
     fn may_log_in(&self) -> bool {
-        let worth = self.open.as_ref().is_some_and(|open| {
-            let ttl = open.granted.as_ref().and_then(|granted| granted.ttl);
+        let may_help = self.session.as_ref().is_some_and(|open| {
+            let ttl = open.issued.as_ref().and_then(|issued| issued.ttl);
             let long = LOGIN_INTERVAL_MIN.min(ttl.unwrap_or(LOGIN_INTERVAL_MIN));
-            open.proven || open.since.elapsed() > long
+            open.has_read_all || open.issued_at.elapsed() > long
         });
-        worth && !matches!(self.options.login, Login::Token(_))
+        may_help && !matches!(self.options.login, Login::Token(_))
     }
 
-    async fn walk(&mut self) -> Result<Vec<Part>, SourceError> {
+    async fn walk(&mut self) -> Result<Vec<PrefixRead>, SourceError> {
         let mut parts = Vec::new();
-        if let Some(open) = &mut self.open {
+        if let Some(open) = &mut self.session {
             for (_, is_current) in &mut open.mounts {
                 *is_current = false;
             }
             for root in &self.roots {
-                let answer = match open.walk(root).await {
-                    Err(trouble) if is_denied(&trouble) => ReadResult::Refused(trouble),
+                let result = match open.walk(root).await {
+                    Err(error) if is_denied(&error) => ReadResult::Denied(error),
                     other => other?,
                 };
-                parts.push(Part {
-                    asked: root.path.clone(),
-                    answer,
+                parts.push(PrefixRead {
+                    prefix: root.path.clone(),
+                    result,
                 });
             }
         }
@@ -297,12 +304,12 @@ impl VaultReader {
 }
 
 impl Reader for VaultReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<PrefixRead>, SourceError>> {
         async {
             self.read = Instant::now();
-            let parts = self.all().await;
-            if let Err(trouble) = &parts {
-                self.fail_over(trouble);
+            let parts = self.read_all().await;
+            if let Err(error) = &parts {
+                self.fail_over(error);
             }
             parts
         }
@@ -315,8 +322,8 @@ impl Reader for VaultReader {
 
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
-            let mut wake = self.read + self.options.poll;
-            if let Some(renew_at) = self.open.as_ref().and_then(|open| open.renew_at) {
+            let mut wake = self.read + self.options.poll_interval;
+            if let Some(renew_at) = self.session.as_ref().and_then(|open| open.renew_at) {
                 wake = wake.min(renew_at);
             }
             tokio::time::sleep_until(wake).await;
@@ -326,7 +333,7 @@ impl Reader for VaultReader {
     }
 
     fn endpoint(&self) -> String {
-        self.open
+        self.session
             .as_ref()
             .map(|open| open.client.name())
             .unwrap_or_default()

@@ -10,24 +10,24 @@ use serde_yaml::{Error, Value};
 pub(super) fn parse(text: &str) -> Result<Value, Error> {
     let text = &syntax::textfile::json_as_yaml(text);
     let mut value: Value = serde_yaml::from_str(text)?;
-    if holds_decimal(&value) {
+    if contains_decimal(&value) {
         Rewrite(&mut value).deserialize(serde_yaml::Deserializer::from_str(text))?;
     }
     value.apply_merge()?;
     Ok(value)
 }
 
-fn holds_decimal(value: &Value) -> bool {
+fn contains_decimal(value: &Value) -> bool {
     match value {
         Value::Number(number) => number.is_f64(),
-        Value::Sequence(list) => list.iter().any(holds_decimal),
-        Value::Mapping(map) => map.values().any(holds_decimal),
+        Value::Sequence(list) => list.iter().any(contains_decimal),
+        Value::Mapping(map) => map.values().any(contains_decimal),
         _ => false,
     }
 }
 
 /// Whether the text is a plain decimal such as `-1.10`. Forms like `1e3` and `.inf` stay numbers.
-fn is_plain(text: &str) -> bool {
+fn is_plain_decimal(text: &str) -> bool {
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let text = text.strip_prefix(['-', '+']).unwrap_or(text);
     text.split_once('.')
@@ -58,7 +58,7 @@ impl<'de> Visitor<'de> for Rewrite<'_> {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        if is_plain(text) {
+        if is_plain_decimal(text) {
             *self.0 = Value::String(text.to_owned());
         }
         Ok(())

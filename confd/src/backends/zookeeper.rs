@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use zookeeper::{Client, Error, Watch};
 
-use super::complete::Part;
+use super::complete::PrefixRead;
 use super::diff::Keys;
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
@@ -36,7 +36,7 @@ pub struct ZooKeeper {
     /// User and password for the `digest` auth scheme.
     pub user: Option<(String, String)>,
     /// Poll interval if the server has no recursive watches.
-    pub poll: Duration,
+    pub poll_interval: Duration,
 }
 
 impl std::fmt::Debug for ZooKeeper {
@@ -45,7 +45,7 @@ impl std::fmt::Debug for ZooKeeper {
         f.debug_struct("ZooKeeper")
             .field("servers", &self.servers)
             .field("user", &self.user.as_ref().map(|(name, _)| name))
-            .field("poll", &self.poll)
+            .field("poll", &self.poll_interval)
             .finish()
     }
 }
@@ -56,7 +56,7 @@ impl Backend for ZooKeeper {
         let reader = ZooKeeperReader {
             options: self.clone(),
             roots: roots.into_iter().collect(),
-            open: None,
+            session: None,
         };
         follow(reader, ranges, seed)
     }
@@ -66,7 +66,7 @@ struct ZooKeeperReader {
     options: ZooKeeper,
     /// Nodes at and below which everything is read.
     roots: Vec<String>,
-    open: Option<Session>,
+    session: Option<Session>,
 }
 
 /// A session and its cached nodes.
@@ -81,7 +81,7 @@ struct Session {
     /// Nodes to be read again.
     dirty: BTreeSet<String>,
     /// Time of the last full read; `None` if one is due.
-    complete: Option<Instant>,
+    last_full_read: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -92,14 +92,14 @@ enum WatchEvent {
     Disconnected,
 }
 
-fn trouble(error: &Error) -> SourceError {
+fn source_error(error: &Error) -> SourceError {
     let message = format!("ZooKeeper: {error}");
     match error {
         Error::NoAuth => SourceError::hinted(
             message,
             "set --username and --password of a user that may read these nodes",
         )
-        .because(Reason::Refused),
+        .with_reason(Reason::Refused),
         Error::ConnectionLoss | Error::SessionExpired | Error::Unreachable(_) => {
             SourceError::hinted(
                 message,
@@ -112,7 +112,7 @@ fn trouble(error: &Error) -> SourceError {
 
 async fn with_timeout<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match timeout(CALL_TIMEOUT, call).await {
-        Ok(answer) => answer,
+        Ok(response) => response,
         Err(_) => Err(Error::Unreachable(format!(
             "no response within {CALL_TIMEOUT:?}"
         ))),
@@ -139,7 +139,7 @@ impl ZooKeeperReader {
                     has_watches = false;
                     tracing::warn!(
                         "ZooKeeper before 3.6 has no recursive watches; reading all nodes every {:?}",
-                        self.options.poll
+                        self.options.poll_interval
                     );
                     break;
                 }
@@ -161,42 +161,42 @@ impl ZooKeeperReader {
             has_watches,
             nodes: BTreeMap::new(),
             dirty: BTreeSet::new(),
-            complete: None,
+            last_full_read: None,
         })
     }
 
-    async fn all(&mut self) -> Result<Keys, Error> {
-        if self.open.is_none() {
-            self.open = Some(self.connect().await?);
+    async fn read_all(&mut self) -> Result<Keys, Error> {
+        if self.session.is_none() {
+            self.session = Some(self.connect().await?);
         }
-        let Some(open) = &mut self.open else {
+        let Some(open) = &mut self.session else {
             return Ok(Keys::new());
         };
-        if open.complete.is_none() {
+        if open.last_full_read.is_none() {
             let now = Instant::now();
             open.dirty.clear();
             open.nodes = walk(&open.client, &self.roots).await?;
-            open.complete = Some(now);
+            open.last_full_read = Some(now);
         } else {
             open.refresh().await?;
         }
         Ok(leaves(&open.nodes))
     }
 
-    async fn change(&mut self) -> Result<(), SourceError> {
-        let Some(open) = &mut self.open else {
+    async fn next_change(&mut self) -> Result<(), SourceError> {
+        let Some(open) = &mut self.session else {
             return Ok(());
         };
         let wait = if open.has_watches {
             FULL_READ_INTERVAL
         } else {
-            self.options.poll.min(FULL_READ_INTERVAL)
+            self.options.poll_interval.min(FULL_READ_INTERVAL)
         };
-        let read = open.complete.unwrap_or_else(Instant::now);
+        let read = open.last_full_read.unwrap_or_else(Instant::now);
         let mut event = match timeout_at(read + wait, open.events.recv()).await {
             Ok(event) => Some(event.unwrap_or(WatchEvent::Disconnected)),
             Err(_) => {
-                open.complete = None;
+                open.last_full_read = None;
                 None
             }
         };
@@ -206,7 +206,7 @@ impl ZooKeeperReader {
                 WatchEvent::Node(path) => {
                     open.dirty.insert(path);
                 }
-                WatchEvent::Disconnected => return Err(trouble(&Error::ConnectionLoss)),
+                WatchEvent::Disconnected => return Err(source_error(&Error::ConnectionLoss)),
             }
             event = open.events.try_recv().ok();
         }
@@ -218,10 +218,10 @@ impl Session {
     /// Rereads the changed nodes.
     async fn refresh(&mut self) -> Result<(), Error> {
         let paths: Vec<String> = std::mem::take(&mut self.dirty).into_iter().collect();
-        for some in paths.chunks(IN_FLIGHT_MAX) {
-            let values = some.iter().map(|path| value(&self.client, path));
+        for batch in paths.chunks(IN_FLIGHT_MAX) {
+            let values = batch.iter().map(|path| value(&self.client, path));
             let values = try_join_all(values).await?;
-            for (path, value) in some.iter().zip(values) {
+            for (path, value) in batch.iter().zip(values) {
                 match value {
                     Some((value, _)) => self.nodes.insert(path.clone(), value),
                     None => self.nodes.remove(path),
@@ -239,9 +239,9 @@ async fn forward(mut watcher: Watch, sender: tokio::sync::mpsc::UnboundedSender<
             .changed()
             .await
             .map_or(WatchEvent::Disconnected, WatchEvent::Node);
-        let over = matches!(event, WatchEvent::Disconnected);
+        let is_disconnected = matches!(event, WatchEvent::Disconnected);
         // Sending fails only if the session was dropped.
-        if sender.send(event).is_err() || over {
+        if sender.send(event).is_err() || is_disconnected {
             return;
         }
     }
@@ -259,12 +259,12 @@ async fn value(client: &Client, path: &str) -> Result<Option<(Vec<u8>, i32)>, Er
 /// Reads all nodes at and below `roots`.
 async fn walk(client: &Client, roots: &[String]) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut nodes = BTreeMap::new();
-    let mut ahead: Vec<String> = roots.to_vec();
-    while !ahead.is_empty() {
-        let some = ahead.split_off(ahead.len().saturating_sub(IN_FLIGHT_MAX));
-        let values = try_join_all(some.iter().map(|path| value(client, path))).await?;
+    let mut pending: Vec<String> = roots.to_vec();
+    while !pending.is_empty() {
+        let batch = pending.split_off(pending.len().saturating_sub(IN_FLIGHT_MAX));
+        let values = try_join_all(batch.iter().map(|path| value(client, path))).await?;
         let mut folders = Vec::new();
-        for (path, value) in some.into_iter().zip(values) {
+        for (path, value) in batch.into_iter().zip(values) {
             if let Some((value, below)) = value {
                 if below > 0 {
                     folders.push(path.clone());
@@ -275,7 +275,7 @@ async fn walk(client: &Client, roots: &[String]) -> Result<BTreeMap<String, Vec<
         let below = folders.iter().map(|path| children(client, path));
         for (path, names) in folders.iter().zip(try_join_all(below).await?) {
             let path = path.trim_end_matches('/');
-            ahead.extend(names.iter().map(|name| format!("{path}/{name}")));
+            pending.extend(names.iter().map(|name| format!("{path}/{name}")));
         }
     }
     Ok(nodes)
@@ -307,25 +307,25 @@ fn leaves(nodes: &BTreeMap<String, Vec<u8>>) -> Keys {
 }
 
 impl Reader for ZooKeeperReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<PrefixRead>, SourceError>> {
         async {
-            let keys = self.all().await.map_err(|error| trouble(&error));
+            let keys = self.read_all().await.map_err(|error| source_error(&error));
             if keys.is_err() {
-                self.open = None;
+                self.session = None;
             }
             // A node that may not be read is an error (ZooKeeper Programmer's Guide, "ZooKeeper access control using ACLs").
-            keys.map(Part::everything)
+            keys.map(PrefixRead::complete)
         }
         .boxed()
     }
 
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
-            let moved = self.change().await;
-            if moved.is_err() {
-                self.open = None;
+            let changed = self.next_change().await;
+            if changed.is_err() {
+                self.session = None;
             }
-            moved
+            changed
         }
         .boxed()
     }

@@ -17,16 +17,16 @@ use crate::daemon::status::Status;
 use crate::daemon::systemd;
 use crate::decide::agent::Phase;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Change, Order, supervise};
+use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
 use crate::settings::confdir;
 use crate::settings::config::Verb;
 use crate::settings::config::{Args, Config};
-use crate::settings::front::place::{clear, with_front};
+use crate::settings::front::setup::{clear, with_front};
 
 /// Exit code for a failed start or check.
 const FAILED: u8 = 1;
 /// Exit code for invalid settings, the same as clap's.
-const USAGE: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 /// Runs confd until a signal arrives or, with `--onetime`, until every resource has had its pass. Requires a tokio
 /// runtime; the caller sets up logging (see [`Config::log_level`]).
@@ -36,7 +36,7 @@ const USAGE: u8 = 2;
 pub async fn main(args: Args) -> ExitCode {
     let config = match args.resolve() {
         Ok(config) => config,
-        Err(error) => return refuse(USAGE, &error, error.hint().as_deref()),
+        Err(error) => return fail(EXIT_USAGE, &error, error.hint().as_deref()),
     };
     run(config).await
 }
@@ -55,7 +55,7 @@ pub async fn run(config: Config) -> ExitCode {
         return check(&config).await;
     }
     if let Some(error) = confdir::missing(&config.confdir).filter(|_| config.onetime) {
-        return refuse(FAILED, &error, error.hint().as_deref());
+        return fail(FAILED, &error, error.hint().as_deref());
     }
     let config = match with_proxy(config) {
         Ok(config) => config,
@@ -67,26 +67,26 @@ pub async fn run(config: Config) -> ExitCode {
     let child = config.child.clone().filter(|_| !config.noop && !onetime);
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
-        Err(error) => return refuse(FAILED, &error, None),
+        Err(error) => return fail(FAILED, &error, None),
     };
     // Capacity 1: a blocked sender would have to wait for the reply anyway.
     let (change, changes) = mpsc::channel(1);
     let backend = run::backend(&config);
     let change = child.is_some().then_some(change);
-    let agent = match Agent::start_for(config, backend, change).await {
+    let agent = match Agent::start_with_exec(config, backend, change).await {
         Ok(agent) => agent,
-        Err(error) => return refuse(FAILED, &error, error.hint().as_deref()),
+        Err(error) => return fail(FAILED, &error, error.hint().as_deref()),
     };
     let code = if onetime {
         tokio::select! {
             // Both arms only observe.
-            code = finish(&agent, timeout, connect_timeout) => code,
-            () = signals.end() => ExitCode::FAILURE,
+            code = run_once(&agent, timeout, connect_timeout) => code,
+            () = signals.shutdown() => ExitCode::FAILURE,
         }
     } else {
         let serving = async {
             match child {
-                Some(child) => keep(&agent, child, changes, &mut signals).await,
+                Some(child) => serve_with_exec(&agent, child, changes, &mut signals).await,
                 None => serve(&agent, &mut signals).await,
             }
         };
@@ -94,7 +94,7 @@ pub async fn run(config: Config) -> ExitCode {
             // Completes on a shutdown signal.
             () = serving => {}
             // Only reports the status and never completes.
-            () = systemd::keep(&agent) => {}
+            () = systemd::run(&agent) => {}
         }
         ExitCode::SUCCESS
     };
@@ -105,14 +105,14 @@ pub async fn run(config: Config) -> ExitCode {
             code
         }
         // A second signal skips the graceful shutdown.
-        () = signals.end() => ExitCode::from(130),
+        () = signals.shutdown() => ExitCode::from(130),
     }
 }
 
 /// Adds the built-in proxy, if requested, to the configuration and logs its address.
 fn with_proxy(config: Config) -> Result<Config, ExitCode> {
     let config =
-        with_front(config).map_err(|error| refuse(FAILED, &error, error.hint().as_deref()))?;
+        with_front(config).map_err(|error| fail(FAILED, &error, error.hint().as_deref()))?;
     if let Some(front) = &config.front {
         tracing::info!("{}", front.summary());
     }
@@ -124,7 +124,7 @@ fn with_proxy(config: Config) -> Result<Config, ExitCode> {
 async fn check(config: &Config) -> ExitCode {
     let compiled_resources = match run::load(config) {
         Ok(compiled_resources) => compiled_resources,
-        Err(error) => return refuse(FAILED, &error, error.hint().as_deref()),
+        Err(error) => return fail(FAILED, &error, error.hint().as_deref()),
     };
     let mut faults = 0;
     for (name, compiled) in &compiled_resources {
@@ -196,7 +196,7 @@ fn is_key((key, _): &(&Bytes, &KeyState)) -> bool {
 }
 
 /// Like [`serve`], and supervises the `--exec` service. Returns after the service has stopped.
-async fn keep(
+async fn serve_with_exec(
     agent: &Agent,
     settings: Settings,
     changes: mpsc::Receiver<Change>,
@@ -208,31 +208,31 @@ async fn keep(
         Ok(forwarded) => forwarded,
         Err(error) => {
             tracing::warn!(%error, "cannot forward signals to the service");
-            ForwardedSignals::none()
+            ForwardedSignals::disabled()
         }
     };
     let supervisor = supervise(settings, changes, orders);
     tokio::pin!(supervisor);
-    let mut ending = false;
+    let mut stopping = false;
     loop {
         let next = tokio::select! {
             // The future is pinned outside the loop, so it keeps its state.
             () = &mut supervisor => return,
             // Signals stay pending until taken.
-            _ = signals.terminate.recv() => Order::Stop,
-            _ = signals.interrupt.recv() => Order::Stop,
+            _ = signals.terminate.recv() => SupervisorCommand::Stop,
+            _ = signals.interrupt.recv() => SupervisorCommand::Stop,
             _ = signals.hangup.recv() => {
                 agent.reload().await;
                 continue;
             }
-            other = forwarded.next() => Order::Signal(other),
+            other = forwarded.next() => SupervisorCommand::Signal(other),
         };
-        if ending && next == Order::Stop {
+        if stopping && next == SupervisorCommand::Stop {
             // A second signal skips the graceful shutdown.
             return;
         }
         // Fails if the supervisor has ended or its queue is full; the next signal then tries again.
-        ending |= order.try_send(next).is_ok() && next == Order::Stop;
+        stopping |= order.try_send(next).is_ok() && next == SupervisorCommand::Stop;
     }
 }
 
@@ -253,7 +253,7 @@ impl ForwardedSignals {
         all.collect::<std::io::Result<_>>().map(Self)
     }
 
-    fn none() -> Self {
+    fn disabled() -> Self {
         Self(Vec::new())
     }
 
@@ -270,7 +270,7 @@ impl ForwardedSignals {
 }
 
 /// Waits until every resource has had its pass. Gives up on an unreachable store after `connect_timeout`.
-async fn finish(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> ExitCode {
+async fn run_once(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> ExitCode {
     let mut status = agent.status();
     let listed = async {
         let mut status = agent.status();
@@ -284,20 +284,20 @@ async fn finish(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> 
             .await;
         known.is_ok()
     };
-    let is_out_of_reach = async {
+    let unreachable = async {
         tokio::time::sleep(connect_timeout).await;
         let mut status = agent.status();
-        let is_so = |status: &Status| {
+        let is_match = |status: &Status| {
             let source = &status.source;
             source.revision == 0 && source.endpoint.is_none() && source.error.is_some()
         };
         // An error means that the agent has ended, so stop waiting.
-        let _ = status.wait_for(is_so).await;
+        let _ = status.wait_for(is_match).await;
     };
     let timed_out = tokio::select! {
         // Both arms only observe.
         listed = tokio::time::timeout(timeout, listed) => listed.err().map(|_| timeout),
-        () = is_out_of_reach => Some(connect_timeout),
+        () = unreachable => Some(connect_timeout),
     };
     if let Some(timeout) = timed_out {
         let status = status.borrow();
@@ -327,7 +327,7 @@ async fn finish(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> 
 }
 
 #[expect(clippy::print_stderr, reason = "startup errors go to the terminal")]
-fn refuse(status: u8, error: &dyn std::error::Error, hint: Option<&str>) -> ExitCode {
+fn fail(status: u8, error: &dyn std::error::Error, hint: Option<&str>) -> ExitCode {
     eprintln!("error: {}", chain(error));
     if let Some(hint) = hint {
         eprintln!("hint: {hint}");
@@ -350,7 +350,7 @@ impl Signals {
         })
     }
 
-    async fn end(&mut self) {
+    async fn shutdown(&mut self) {
         tokio::select! {
             // Signals stay pending until taken.
             _ = self.terminate.recv() => {}

@@ -13,7 +13,7 @@ use crate::decide::resource;
 use crate::render::engine;
 use crate::settings::config;
 use crate::settings::config::Verb;
-use crate::settings::dialect::{FLAGS, SUBCOMMANDS, Takes};
+use crate::settings::dialect::{Arity, FLAGS, SUBCOMMANDS};
 
 /// Every entry, as its kind and its text.
 #[must_use]
@@ -25,11 +25,11 @@ pub fn entries() -> Vec<(&'static str, String)> {
     // The top-level program handles `-version`.
     let flags = FLAGS.iter().filter(|(name, ..)| *name != "version");
     let flags = flags.map(|(name, takes, _)| match takes {
-        Takes::Nothing => format!("muster confd -{name}"),
-        Takes::Value => format!("muster confd -{name}=VALUE"),
+        Arity::Nothing => format!("muster confd -{name}"),
+        Arity::Value => format!("muster confd -{name}=VALUE"),
     });
     let routes = ROUTES.map(|path| ("route", format!("confd GET {path}")));
-    let metrics = names_of_metrics().into_iter();
+    let metrics = metric_names().into_iter();
     commands
         .map(|word| ("command", format!("muster confd {word}")))
         .chain(flags.map(|flag| ("flag", flag)))
@@ -46,7 +46,7 @@ fn settings() -> impl Iterator<Item = Value> {
     let schema = config::schema();
     let own = examples(&schema["properties"]);
     let theirs = FLAGS.iter().map(|(name, ..)| name.replace('-', "_"));
-    let theirs = theirs.filter(|name| !own.contains_key(name) && config::takes(name));
+    let theirs = theirs.filter(|name| !own.contains_key(name) && config::accepts_key(name));
     let theirs: Vec<Value> = theirs.map(|name| json!({name: "1"})).collect();
     own.into_iter()
         .map(|(key, example)| json!({key: example}))
@@ -58,7 +58,7 @@ fn resources() -> impl Iterator<Item = Value> {
     let schema = resource::schema();
     let keys = &schema["$defs"]["resource"]["properties"];
     let own = examples(keys);
-    let of_files = examples(&keys["files"]["items"]["properties"]);
+    let file_examples = examples(&keys["files"]["items"]["properties"]);
     let drivers = keys["reload"]["allOf"].as_array().into_iter().flatten();
     let drivers = drivers.map(|form| {
         let mut settings = examples(&form["then"]["properties"]);
@@ -69,9 +69,9 @@ fn resources() -> impl Iterator<Item = Value> {
     let drivers: Vec<Value> = drivers.collect();
     let single = own
         .into_iter()
-        .map(|(key, example)| with_needs(&key, &example));
-    let in_files = of_files.into_iter().map(|(key, example)| {
-        let mut file = with_needs(&key, &example);
+        .map(|(key, example)| with_required_keys(&key, &example));
+    let in_files = file_examples.into_iter().map(|(key, example)| {
+        let mut file = with_required_keys(&key, &example);
         for (name, text) in [("src", "a.tera"), ("dest", "/etc/a")] {
             if file[name].is_null() {
                 file[name] = text.into();
@@ -82,7 +82,7 @@ fn resources() -> impl Iterator<Item = Value> {
     single.chain(drivers).chain(in_files)
 }
 
-fn with_needs(key: &str, example: &Value) -> Value {
+fn with_required_keys(key: &str, example: &Value) -> Value {
     match key {
         "for_each" => json!({key: example, "dest": "/etc/{{name}}"}),
         "on_missing" => json!({key: example, "for_each": "/sites", "dest": "/etc/{{name}}"}),
@@ -99,7 +99,7 @@ fn examples(properties: &Value) -> Map<String, Value> {
 }
 
 /// Reads the names from the metrics of an empty status, which already declare all of them.
-fn names_of_metrics() -> BTreeSet<String> {
+fn metric_names() -> BTreeSet<String> {
     let page = Status::default().to_metrics();
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types

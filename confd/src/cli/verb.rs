@@ -2,7 +2,7 @@
 //! Only `rollback` changes a destination file.
 
 mod cases;
-mod difference;
+mod diff;
 mod doctor;
 mod excerpt;
 mod history;
@@ -18,9 +18,9 @@ use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::daemon::run;
 use crate::daemon::run::instances::Instances;
-use crate::daemon::run::redact_output::hide_in;
+use crate::daemon::run::redact_output::redact_fault;
 use crate::decide::agent::{Fault, Output};
-use crate::decide::each;
+use crate::decide::for_each;
 use crate::decide::output::render;
 use crate::decide::plan::Manifest;
 use crate::render::engine::Globals;
@@ -32,7 +32,7 @@ use crate::settings::layers;
 /// Exit code: the command failed or found an error.
 const FAILED: u8 = 1;
 /// Exit code: a file would change.
-const PENDING: u8 = 2;
+const EXIT_PENDING: u8 = 2;
 
 /// The configuration for `confd dev`: an agent that prints diffs and writes nothing.
 pub(crate) fn preview(config: Config) -> Config {
@@ -48,7 +48,7 @@ pub(crate) fn preview(config: Config) -> Config {
 /// Runs the subcommand and returns its exit code.
 pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     let result = match request.verb {
-        Verb::Diff => difference::run(config, request.json).await,
+        Verb::Diff => diff::run(config, request.json).await,
         Verb::Render => rendering::run(config, request.explain).await,
         Verb::Lint => lint::run(config),
         Verb::Test => cases::run(config),
@@ -80,8 +80,8 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
 #[expect(clippy::print_stderr, reason = "errors go to the terminal")]
 fn print_error(config: &Config, fault: &Fault) {
     eprintln!("error: {}", fault.message);
-    if let Some(place) = excerpt::excerpt(&config.confdir, fault.place.as_deref()) {
-        eprint!("{place}");
+    if let Some(snippet) = excerpt::excerpt(&config.confdir, fault.location.as_deref()) {
+        eprint!("{snippet}");
     }
     if let Some(hint) = &fault.hint {
         eprintln!("hint: {hint}");
@@ -107,8 +107,8 @@ fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
 }
 
 /// Replaces each set with its files, named `set/file`.
-fn single(compiled_resources: CompiledResources) -> CompiledResources {
-    let each = compiled_resources
+fn flatten_sets(compiled_resources: CompiledResources) -> CompiledResources {
+    let flattened = compiled_resources
         .into_iter()
         .flat_map(|(name, compiled)| match compiled {
             Ok(compiled) if !compiled.files.is_empty() => {
@@ -117,18 +117,18 @@ fn single(compiled_resources: CompiledResources) -> CompiledResources {
             }
             compiled => vec![(name, compiled)],
         });
-    each.collect()
+    flattened.collect()
 }
 
 /// Reads the resources' keys at one revision. If only some backends respond, prints a note and returns their keys;
-/// [`rendered`] then fails for the resources that need the others.
+/// [`render_redacted`] then fails for the resources that need the others.
 pub(crate) async fn snapshot(
     config: &Config,
     compiled_resources: &CompiledResources,
 ) -> Result<Snapshot, Fault> {
-    let good = compiled_resources.values().flatten();
-    let ranges = good
-        .flat_map(|compiled| each::ranges(&compiled.resource))
+    let valid = compiled_resources.values().flatten();
+    let ranges = valid
+        .flat_map(|compiled| for_each::ranges(&compiled.resource))
         .collect();
     let rest = Arc::from(run::backend(config));
     let resources = compiled_resources
@@ -137,16 +137,16 @@ pub(crate) async fn snapshot(
         .map(|compiled| &*compiled.resource);
     let (ranges, seed) = (KeyRange::normalise(ranges), std::process::id().into());
     let mut source = layers::open(&rest, config, resources, ranges, seed);
-    let is_whole = |keys: &Snapshot| {
-        let mut good = compiled_resources.values().flatten();
-        good.all(|compiled| scope(compiled).may_render(keys))
+    let is_complete = |keys: &Snapshot| {
+        let mut valid = compiled_resources.values().flatten();
+        valid.all(|compiled| scope(compiled).may_render(keys))
     };
     let mut part = None;
-    let whole = async {
+    let complete = async {
         loop {
             match std::future::poll_fn(|context| source.poll_next(context)).await {
                 Some(Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) => {
-                    if is_whole(&snapshot) {
+                    if is_complete(&snapshot) {
                         return Some(snapshot);
                     }
                     part = Some(snapshot);
@@ -155,7 +155,7 @@ pub(crate) async fn snapshot(
             }
         }
     };
-    let problem = match tokio::time::timeout(config.startup_timeout, whole).await {
+    let problem = match tokio::time::timeout(config.startup_timeout, complete).await {
         Ok(Some(snapshot)) => return Ok(snapshot),
         Ok(None) => "the backend has stopped".to_owned(),
         Err(_) => source.status().borrow().error.clone().unwrap_or_default(),
@@ -164,8 +164,8 @@ pub(crate) async fn snapshot(
     let message = format!("no keys within {:?}: {problem}", config.startup_timeout);
     // A partial snapshot must at least contain the names of all `for_each` resources.
     let is_named = |keys: &Snapshot| {
-        let mut good = compiled_resources.values().flatten();
-        good.all(|compiled| compiled.resource.for_each.is_none() || scope(compiled).is_read(keys))
+        let mut valid = compiled_resources.values().flatten();
+        valid.all(|compiled| compiled.resource.for_each.is_none() || scope(compiled).is_read(keys))
     };
     match part.filter(is_named) {
         Some(part) => {
@@ -177,14 +177,14 @@ pub(crate) async fn snapshot(
 }
 
 /// Expands `for_each` resources, including the deleted names that the manifest records.
-fn expanded(
+fn expand_for_each(
     compiled_resources: CompiledResources,
     snapshot: &Snapshot,
     manifest: &Manifest,
 ) -> CompiledResources {
     let mut instances = Instances::default();
     instances.load(compiled_resources);
-    instances.make(Some(snapshot), manifest)
+    instances.expand(Some(snapshot), manifest)
 }
 
 fn scope(compiled: &CompiledResource) -> Scope {
@@ -192,7 +192,7 @@ fn scope(compiled: &CompiledResource) -> Scope {
 }
 
 /// Renders a resource and redacts secrets in its error.
-fn rendered(compiled: &CompiledResource, snapshot: &Snapshot, globals: &Globals) -> Output {
+fn render_redacted(compiled: &CompiledResource, snapshot: &Snapshot, globals: &Globals) -> Output {
     if !scope(compiled).may_render(snapshot) {
         let fault = Fault::new(format!(
             "resource {}: its backends were not read",
@@ -212,7 +212,7 @@ fn rendered(compiled: &CompiledResource, snapshot: &Snapshot, globals: &Globals)
         globals,
     );
     if let Err(fault) = &mut output.result {
-        hide_in(fault, compiled, snapshot);
+        redact_fault(fault, compiled, snapshot);
     }
     output
 }

@@ -19,7 +19,7 @@ use crate::settings::config::{BackendKind, Config};
 const CONTENT_DIGITS: usize = 12;
 
 /// Interval for counting requests in flight. 250 ms, because each count reads the process table.
-const RECOUNT: Duration = Duration::from_millis(250);
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Builds the summary from the agent's identity and status.
 struct Summarizer {
@@ -51,14 +51,14 @@ impl Announcement {
         if !config.publish_status || config.onetime || config.noop {
             return None;
         }
-        let mut place = config.confdir.display().to_string();
+        let mut path = config.confdir.display().to_string();
         if let Some(only) = &config.only {
-            place = format!("{place}/{only}");
+            path = format!("{path}/{only}");
         }
         let node = config.status_name.clone().unwrap_or(hostname);
         let options = Options {
             connect: connect.clone(),
-            key: agent::confd_key(&node, &place),
+            key: agent::confd_key(&node, &path),
             seed,
         };
         let mut summarizer = Summarizer {
@@ -78,7 +78,7 @@ impl Announcement {
                     changed = status.changed() => if changed.is_err() {
                         return;
                     },
-                    () = tokio::time::sleep(RECOUNT), if summarizer.proxies.are_busy() => {}
+                    () = tokio::time::sleep(RECOUNT_INTERVAL), if summarizer.proxies.has_requests_in_flight() => {}
                 }
                 let routings = proxies::routings(&status.borrow_and_update());
                 summarizer.proxies.update(routings).await;
@@ -105,11 +105,12 @@ impl Announcement {
 
 impl Summarizer {
     fn summary(&self, status: &Status) -> StatusValue {
-        let announced = |one: &Resource| resource(one, self.proxies.all.get(&one.name).cloned());
+        let announced =
+            |one: &Resource| resource(one, self.proxies.by_resource.get(&one.name).cloned());
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
         // Failures first, then proxies. The sort is stable, so ties keep their order by name.
         resources.sort_by_key(|resource| (resource.failure.is_none(), resource.proxy.is_none()));
-        let left_out = resources.len().saturating_sub(RESOURCES_MAX);
+        let omitted = resources.len().saturating_sub(RESOURCES_MAX);
         resources.truncate(RESOURCES_MAX);
         let error = status.source.error.as_ref().or(status.problems.first());
         let agent = Agent::Confd(Confd {
@@ -121,7 +122,7 @@ impl Summarizer {
             revision: status.source.revision,
             error: error.map(|error| agent::line(error)),
             resources,
-            left_out,
+            left_out: omitted,
         });
         StatusValue {
             value: agent.to_json(),
@@ -149,12 +150,12 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
         Phase::Quiet | Phase::Working if resource.stale.is_some() => Phase::Retrying,
         Phase::Quiet | Phase::Working if resource.succeeded_unix_ms.is_some() => Phase::Current,
         Phase::Quiet | Phase::Working => Phase::Waiting,
-        lasting => lasting,
+        other => other,
     };
     agent::Resource {
         name: resource.name.clone(),
         dest: resource.dest.clone(),
-        state: state.word().to_owned(),
+        state: state.as_str().to_owned(),
         revision: resource.revision,
         content: resource
             .applied

@@ -37,7 +37,7 @@ pub(crate) async fn serve(
         }
     };
     http::serve(listener, move |path| {
-        std::future::ready(answer(path, &status.borrow(), stale_max))
+        std::future::ready(respond(path, &status.borrow(), stale_max))
     })
     .await;
 }
@@ -49,11 +49,11 @@ pub(crate) fn bind(address: SocketAddr) -> std::io::Result<std::net::TcpListener
     Ok(listener)
 }
 
-fn answer(path: &str, status: &Status, stale_max: Option<Duration>) -> Response {
+fn respond(path: &str, status: &Status, stale_max: Option<Duration>) -> Response {
     match path {
         "/livez" => response(StatusCode::OK, TEXT, "ok\n".to_owned()),
         "/health" => response(StatusCode::OK, TEXT, "ok".to_owned()),
-        "/readyz" => match unready(status, stale_max) {
+        "/readyz" => match not_ready_reasons(status, stale_max) {
             None => response(StatusCode::OK, TEXT, "ok\n".to_owned()),
             Some(reasons) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, reasons),
         },
@@ -67,7 +67,7 @@ fn answer(path: &str, status: &Status, stale_max: Option<Duration>) -> Response 
                 Err(_) => StatusCode::SERVICE_UNAVAILABLE,
             };
             let now = jiff::Timestamp::now().to_string();
-            response(code, JSON, status.backend_in_detail(&now))
+            response(code, JSON, status.detailed_readiness(&now))
         }
         "/status" => response(StatusCode::OK, JSON, status.to_json()),
         "/metrics" => response(StatusCode::OK, METRICS, status.to_metrics()),
@@ -80,7 +80,7 @@ fn answer(path: &str, status: &Status, stale_max: Option<Duration>) -> Response 
 }
 
 /// The reasons why the agent is not ready, one per line; `None` if it is ready.
-fn unready(status: &Status, stale_max: Option<Duration>) -> Option<String> {
+fn not_ready_reasons(status: &Status, stale_max: Option<Duration>) -> Option<String> {
     let now = unix_time();
     let overdue = status.resources.iter().filter_map(|resource| {
         let stale = resource.stale.as_ref()?;
@@ -120,7 +120,7 @@ fn unready(status: &Status, stale_max: Option<Duration>) -> Option<String> {
             .as_ref()
             .map(|stale| &stale.problem)
             .or(resource.load_fault.as_ref());
-        let reason = problem.map_or(resource.state.word(), |problem| &problem.message);
+        let reason = problem.map_or(resource.state.as_str(), |problem| &problem.message);
         lines.push(format!("resource {}: {reason}", resource.name));
     }
     Some(lines.join("\n") + "\n")

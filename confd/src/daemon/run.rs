@@ -93,7 +93,7 @@ impl Agent {
         // Capacity 1: a blocked sender would have to wait for the reply anyway.
         let (change, changes) = mpsc::channel(1);
         let front = config.front.clone();
-        let agent = Self::start_for(config, backend, Some(change)).await?;
+        let agent = Self::start_with_exec(config, backend, Some(change)).await?;
         Ok(Self {
             service: Some(ExecService::start(settings, changes, front)),
             ..agent
@@ -102,11 +102,11 @@ impl Agent {
 
     /// Like [`Agent::start`], with the given backend and no `--exec` service.
     pub async fn start_with(config: Config, backend: Box<dyn Backend>) -> Result<Self, StartError> {
-        Self::start_for(config, backend, None).await
+        Self::start_with_exec(config, backend, None).await
     }
 
     /// Like [`Agent::start_with`], with a channel that starts and reloads the `--exec` service.
-    pub(crate) async fn start_for(
+    pub(crate) async fn start_with_exec(
         config: Config,
         backend: Box<dyn Backend>,
         exec: Option<mpsc::Sender<Change>>,
@@ -124,12 +124,12 @@ impl Agent {
         // Capacity 2, so that sending a stop does not wait for a queued reload.
         let (control, receive) = mpsc::channel(2);
         let (ended_tx, ended) = oneshot::channel();
-        let (begun_tx, begun) = oneshot::channel();
+        let (started_tx, started_rx) = oneshot::channel();
         let thread_main = move |runtime: Runtime| {
             runtime.block_on(async {
                 // Watch before loading, so that no change is missed.
                 let watcher = match config.onetime {
-                    true => ConfigWatcher::none(),
+                    true => ConfigWatcher::disabled(),
                     false => ConfigWatcher::watch(
                         &config.confdir,
                         config.config_file(),
@@ -139,7 +139,7 @@ impl Agent {
                 let compiled_resources = match load(&config) {
                     Ok(compiled_resources) => compiled_resources,
                     // Fails only if the caller has stopped waiting.
-                    Err(error) => return drop(begun_tx.send(Err(error))),
+                    Err(error) => return drop(started_tx.send(Err(error))),
                 };
                 let status = status_tx.subscribe();
                 let started = unix_time();
@@ -150,7 +150,7 @@ impl Agent {
                 runner.loaded(compiled_resources, &mut effects);
                 runner.publish();
                 // Fails only if the caller has stopped waiting.
-                let _ = begun_tx.send(Ok(()));
+                let _ = started_tx.send(Ok(()));
                 runner.run(effects, watcher, listener, receive).await;
                 if let Some(announcement) = announcement {
                     announcement.stop().await;
@@ -171,8 +171,8 @@ impl Agent {
             .spawn(move || thread_main(runtime))
             .map_err(thread)?;
         // Fails only if the thread has died, which also closes the status channel.
-        if let Ok(begun) = begun.await {
-            begun?;
+        if let Ok(started_rx) = started_rx.await {
+            started_rx?;
         }
         Ok(Self {
             control,
@@ -208,7 +208,7 @@ impl Agent {
     /// Stops the agent, after giving running steps a few seconds to finish.
     pub async fn stop(self) {
         if let Some(service) = self.service {
-            service.end().await;
+            service.stop().await;
         }
         // Both fail only if the task has already ended.
         let _ = self.control.send(Request::Stop).await;
@@ -223,7 +223,7 @@ pub(crate) fn load(config: &Config) -> Result<CompiledResources, confdir::Confdi
     if let Some(only) = &config.only {
         confdir::retain_only(&mut compiled_resources, only);
     }
-    layers::refuse(config, &mut compiled_resources);
+    layers::reject_invalid(config, &mut compiled_resources);
     let child = config.child.as_ref();
     if let Some(file) = child.and_then(|child| child.env_file.as_ref()) {
         confdir::require_env_format(&mut compiled_resources, file);
@@ -232,7 +232,7 @@ pub(crate) fn load(config: &Config) -> Result<CompiledResources, confdir::Confdi
 }
 
 pub(crate) fn backend(config: &Config) -> Box<dyn Backend> {
-    backends::of(&config.backend)
+    backends::from_kind(&config.backend)
 }
 
 struct Runner {
@@ -338,7 +338,7 @@ impl Runner {
             Some(state) if !self.config.onetime && !self.config.noop => {
                 Requests::listen(state).await
             }
-            _ => Requests::none(),
+            _ => Requests::disabled(),
         };
         loop {
             if self.machine.awaits_service() && self.knows_names() {
@@ -354,7 +354,7 @@ impl Runner {
                 .machine
                 .next_deadline()
                 .map(|deadline| self.started + deadline);
-            let is_debouncing = self.jobs.busy() == 0 && self.machine.is_debouncing();
+            let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
             let deadline = publish_at.into_iter().chain(deadline).min();
             tokio::select! {
@@ -394,7 +394,7 @@ impl Runner {
     /// Waits for running steps and records their results, without starting new steps.
     async fn drain(&mut self) {
         let end = Instant::now() + DRAIN_TIMEOUT;
-        while self.jobs.busy() > 0 {
+        while self.jobs.running_steps() > 0 {
             match tokio::time::timeout_at(end, self.jobs.step_finished()).await {
                 Ok(Some(result)) => {
                     let mut effects = Vec::new();
@@ -402,7 +402,7 @@ impl Runner {
                     effects.retain(|effect| {
                         matches!(
                             effect,
-                            Effect::Save { .. } | Effect::Keep { .. } | Effect::Discard { .. }
+                            Effect::Save { .. } | Effect::SaveCopy { .. } | Effect::Discard { .. }
                         )
                     });
                     effects
@@ -430,7 +430,7 @@ impl Runner {
             Some(event) => {
                 self.publish_now = false;
                 self.step(Input::Store(event), effects);
-                self.follow_names(effects);
+                self.refresh_for_each(effects);
             }
             // The source has ended; polling it again would spin.
             None => self.source = None,
@@ -438,7 +438,7 @@ impl Runner {
     }
 
     fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
-        self.jobs.hide(&mut result, self.machine.snapshot());
+        self.jobs.redact(&mut result, self.machine.snapshot());
         self.jobs.log(&result);
         self.step(
             Input::Done {
@@ -449,7 +449,7 @@ impl Runner {
             effects,
         );
         // The step may have removed a leftover `for_each` file.
-        self.follow_names(effects);
+        self.refresh_for_each(effects);
     }
 
     fn start_rollback(
@@ -502,7 +502,7 @@ impl Runner {
     }
 
     /// Expands the `for_each` resources again if their names have changed.
-    fn follow_names(&mut self, effects: &mut Vec<Effect>) {
+    fn refresh_for_each(&mut self, effects: &mut Vec<Effect>) {
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
         if self.instances.is_outdated(snapshot, manifest) {
             self.expand(effects);
@@ -511,7 +511,7 @@ impl Runner {
 
     fn expand(&mut self, effects: &mut Vec<Effect>) {
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
-        let compiled_resources = self.instances.make(snapshot, manifest);
+        let compiled_resources = self.instances.expand(snapshot, manifest);
         self.jobs.load(&compiled_resources);
         let ranges = self
             .jobs

@@ -750,7 +750,7 @@ async fn copies_are_kept_where_a_service_is_told() {
             to: None,
         };
         let state = home.path("state");
-        let answer = requests::ask(&state, &request).await.unwrap();
+        let answer = requests::send_request(&state, &request).await.unwrap();
         assert_eq!(answer.is_ok(), goes_back, "{more}: {answer:?}");
         if goes_back {
             wait_for(&agent, "the old content", |_| home.read("out/web") == "one").await;

@@ -49,7 +49,7 @@ pub struct Source {
 }
 
 impl Source {
-    pub(crate) fn of(backend: &'static str, feed: FeedStatus, revision: i64) -> Self {
+    pub(crate) fn new(backend: &'static str, feed: FeedStatus, revision: i64) -> Self {
         let listings = feed.stats.listings;
         let by_cause = Cause::ALL.map(|cause| {
             let count = listings.get(&cause).copied().unwrap_or_default();
@@ -179,8 +179,8 @@ impl Status {
             Kind::Gauge,
             "1 for the reason why some or all keys cannot be read",
             Reason::ALL.map(|reason| {
-                let is_so = source.reason == Some(reason.as_str());
-                ([("reason", reason.as_str())], flag(is_so))
+                let is_match = source.reason == Some(reason.as_str());
+                ([("reason", reason.as_str())], flag(is_match))
             }),
         );
         text.labelled(
@@ -192,7 +192,7 @@ impl Status {
                 .iter()
                 .map(|(cause, count)| ([("cause", *cause)], *count)),
         );
-        let each = |value: fn(&Resource) -> u64| {
+        let per_resource = |value: fn(&Resource) -> u64| {
             self.resources
                 .iter()
                 .map(move |resource| ([("resource", resource.name.as_str())], value(resource)))
@@ -201,13 +201,13 @@ impl Status {
             "confd_resource_revision",
             Kind::Gauge,
             "Newest revision at which the file is up to date",
-            each(|r| unsigned(r.revision)),
+            per_resource(|r| unsigned(r.revision)),
         );
         text.labelled(
             "confd_resource_stale",
             Kind::Gauge,
             "1 while the last pass failed",
-            each(|r| u64::from(r.stale.is_some())),
+            per_resource(|r| u64::from(r.stale.is_some())),
         );
         let stale = self.resources.iter().filter_map(|resource| {
             let step = resource.stale.as_ref()?.step;
@@ -224,55 +224,55 @@ impl Status {
             "confd_resource_load_fault",
             Kind::Gauge,
             "1 while the resource or template on disk cannot be used",
-            each(|r| u64::from(r.load_fault.is_some())),
+            per_resource(|r| u64::from(r.load_fault.is_some())),
         );
         text.labelled(
             "confd_resource_attempts",
             Kind::Gauge,
             "Failed passes since the last good one",
-            each(|r| u64::from(r.attempts)),
+            per_resource(|r| u64::from(r.attempts)),
         );
         text.labelled(
             "confd_resource_last_success_timestamp_seconds",
             Kind::Gauge,
             "When the last pass succeeded",
-            each(|r| r.succeeded_unix_ms.unwrap_or_default() / 1000),
+            per_resource(|r| r.succeeded_unix_ms.unwrap_or_default() / 1000),
         );
         text.labelled(
             "confd_resource_passes_total",
             Kind::Counter,
             "Passes started",
-            each(|r| r.passes),
+            per_resource(|r| r.passes),
         );
         text.labelled(
             "confd_resource_replaced_total",
             Kind::Counter,
             "Files put in place",
-            each(|r| r.replaced),
+            per_resource(|r| r.replaced),
         );
         text.labelled(
             "confd_resource_reloads_total",
             Kind::Counter,
             "Successful reloads",
-            each(|r| r.reloads),
+            per_resource(|r| r.reloads),
         );
         text.labelled(
             "confd_resource_failed_total",
             Kind::Counter,
             "Failed passes",
-            each(|r| r.failed),
+            per_resource(|r| r.failed),
         );
         text.labelled(
             "confd_resource_joined_total",
             Kind::Counter,
             "Changes merged into an already scheduled pass",
-            each(|r| r.joined),
+            per_resource(|r| r.joined),
         );
         text.labelled(
             "confd_resource_rolled_back_total",
             Kind::Counter,
             "Rollbacks to older content",
-            each(|r| r.rolled_back),
+            per_resource(|r| r.rolled_back),
         );
         let name = "confd_resource_reload_duration_seconds";
         let help = "Duration of reloads, including failed ones";
@@ -305,8 +305,8 @@ mod tests {
     #[test]
     fn metrics_are_lines_of_name_labels_and_value() {
         let mut reload_times = Durations::default();
-        reload_times.note(Duration::from_millis(20));
-        reload_times.note(Duration::from_millis(480));
+        reload_times.observe(Duration::from_millis(20));
+        reload_times.observe(Duration::from_millis(480));
         let resource = Resource {
             name: "a\"b".to_owned(),
             state: Phase::Retrying,

@@ -5,7 +5,7 @@ use crate::daemon::run::Agent;
 use crate::daemon::status::Status;
 
 /// Runs until it is dropped.
-pub(crate) async fn keep(agent: &Agent) {
+pub(crate) async fn run(agent: &Agent) {
     diagnostics::systemd::keep(agent.status(), line, || agent.ping()).await;
 }
 

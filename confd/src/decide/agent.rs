@@ -51,7 +51,7 @@ pub struct Options {
 
 /// One version of a resource. The daemon holds its compiled template.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadedResource {
     pub resource: Arc<Resource>,
     /// Hash of the resource file and its templates. A new version is rendered at once.
     pub version: ContentHash,
@@ -94,7 +94,7 @@ pub struct Replaced {
     /// Warnings, one line each.
     pub notes: Vec<String>,
     /// The previous content, if a copy was saved for rollback.
-    pub found: Option<ContentHash>,
+    pub original: Option<ContentHash>,
 }
 
 #[derive(Debug, Clone)]
@@ -102,7 +102,7 @@ pub enum Input {
     /// Keys were listed or changed.
     Store(Event),
     /// All resources, by name, after a (re)load. An invalid resource keeps its last valid version.
-    Resources(BTreeMap<String, Result<Loaded, Fault>>),
+    Resources(BTreeMap<String, Result<LoadedResource, Fault>>),
     /// A step ended.
     Done {
         /// Name of the resource.
@@ -115,7 +115,7 @@ pub enum Input {
     Tick,
 }
 
-/// An action for the caller to perform on the resource `name`. Except for `Keep`, `Save` and `Discard`, the caller
+/// An action for the caller to perform on the resource `name`. Except for `SaveCopy`, `Save` and `Discard`, the caller
 /// reports the result as [`Input::Done`] with the same `name` and `pass`.
 #[derive(Debug, Clone)]
 pub enum Effect {
@@ -160,12 +160,12 @@ pub enum Effect {
         manifest: Option<Arc<Manifest>>,
     },
     /// Save a copy of the current file for rollback.
-    Keep {
+    SaveCopy {
         name: String,
         /// The file's expected hash. A copy that does not match it is never restored.
         content: ContentHash,
         /// All rollback targets; other copies may be deleted.
-        kept: Arc<BTreeSet<ContentHash>>,
+        retained: Arc<BTreeSet<ContentHash>>,
     },
     /// Compare the text with the file and show the difference; change nothing.
     Compare {
@@ -238,18 +238,18 @@ impl Machine {
                 ..
             }) => {
                 // A reopened source does not report the keys that were deleted in the meantime.
-                changes.extend(self.gone(&snapshot));
-                self.store(now, snapshot, &changes);
+                changes.extend(self.deleted_keys(&snapshot));
+                self.on_store_event(now, snapshot, &changes);
             }
             Input::Store(Event::Advanced { snapshot, changes }) => {
-                self.store(now, snapshot, &changes);
+                self.on_store_event(now, snapshot, &changes);
             }
             Input::Resources(resources) => self.resources(now, resources),
             Input::Done {
                 done: Done::Started,
                 ..
             } => self.service_started(now),
-            Input::Done { name, pass, done } => self.done(now, &name, pass, &done, effects),
+            Input::Done { name, pass, done } => self.on_step_done(now, &name, pass, &done, effects),
             Input::Tick => {}
         }
         self.start_passes(now, effects);
@@ -288,12 +288,15 @@ impl Machine {
     /// When [`Input::Tick`] is due, if at all.
     pub fn next_deadline(&self) -> Option<Duration> {
         self.snapshot.as_ref()?;
-        if self.gave_up() {
+        if self.is_aborted() {
             return None;
         }
         let due = self.reconcilers.values().filter_map(Reconciler::due);
         due.filter(|due| *due > self.scheduled_at)
-            .chain(self.groups.due(self.scheduled_at, |group| self.gate(group)))
+            .chain(
+                self.groups
+                    .due(self.scheduled_at, |group| self.not_before(group)),
+            )
             .min()
     }
 
@@ -341,7 +344,7 @@ impl Machine {
         {
             return None;
         }
-        if self.gave_up() && !self.reconcilers.values().any(Reconciler::is_busy) {
+        if self.is_aborted() && !self.reconcilers.values().any(Reconciler::is_busy) {
             return Some(false);
         }
         let outcomes: Option<Vec<Outcome>> =
@@ -350,7 +353,7 @@ impl Machine {
     }
 
     /// The keys of the current snapshot that are missing from `listing`, as deletions.
-    fn gone(&self, listing: &Snapshot) -> Vec<Change> {
+    fn deleted_keys(&self, listing: &Snapshot) -> Vec<Change> {
         let before = self.snapshot.iter().flat_map(Snapshot::iter);
         let gone = before.filter(|(key, _)| listing.get(key).is_none());
         let change = |(key, entry): (&Bytes, &KeyState)| Change {
@@ -361,16 +364,20 @@ impl Machine {
         gone.map(change).collect()
     }
 
-    fn store(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
+    fn on_store_event(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
         for reconciler in self.reconcilers.values_mut() {
-            reconciler.changed(now, changes);
+            reconciler.on_key_changed(now, changes);
             reconciler.check_keys(Some(&snapshot));
         }
         self.snapshot = Some(snapshot);
         self.is_partial = false;
     }
 
-    fn resources(&mut self, now: Duration, resources: BTreeMap<String, Result<Loaded, Fault>>) {
+    fn resources(
+        &mut self,
+        now: Duration,
+        resources: BTreeMap<String, Result<LoadedResource, Fault>>,
+    ) {
         self.loaded = true;
         for (name, reconciler) in &mut self.reconcilers {
             if !resources.contains_key(name) {
@@ -381,7 +388,7 @@ impl Machine {
         self.broken.clear();
         for (name, result) in resources {
             match (result, self.reconcilers.get_mut(&name)) {
-                (Ok(loaded), Some(reconciler)) => reconciler.loaded(now, loaded),
+                (Ok(loaded), Some(reconciler)) => reconciler.on_loaded(now, loaded),
                 (Ok(loaded), None) => {
                     let dest = &loaded.resource.dest;
                     self.manifest
@@ -403,7 +410,7 @@ impl Machine {
         }
     }
 
-    fn done(
+    fn on_step_done(
         &mut self,
         now: Duration,
         name: &str,
@@ -425,7 +432,7 @@ impl Machine {
                         .status
                         .counts
                         .reloads
-                        .note(now.saturating_sub(started));
+                        .observe(now.saturating_sub(started));
                 }
             }
         }
@@ -436,7 +443,7 @@ impl Machine {
         };
         let peers = ended.iter().map(|(name, _)| match done {
             Done::Reloaded(Err(_)) | Done::Verified(Err(_)) => self
-                .others(name)
+                .group_peers(name)
                 .map(Reconciler::involvement)
                 .fold(at_least, Peers::max),
             _ => Peers::Uninvolved,
@@ -462,9 +469,9 @@ impl Machine {
         let Some(reconciler) = reconciler.filter(|reconciler| reconciler.pass() == pass) else {
             return;
         };
-        let next = reconciler.done(now, done, peers, &mut self.manifest);
+        let next = reconciler.on_step_done(now, done, peers, &mut self.manifest);
         let must_save = reconciler.record_failures(&mut self.manifest)
-            || matches!(next, Next::KeepAndSave(_) | Next::Save);
+            || matches!(next, Next::SaveCopyAndManifest(_) | Next::Save);
         match (next, reconciler.group()) {
             (Next::Nothing | Next::Save, _) => {}
             (Next::Perform(effect @ Effect::Reload { .. }), Some(group)) => {
@@ -474,13 +481,13 @@ impl Machine {
                     effect,
                     is_urgent: reconciler.is_reloading_restored(),
                 };
-                self.groups.wait(now, group.to_owned(), reload);
+                self.groups.enqueue(now, group.to_owned(), reload);
             }
             (Next::Perform(effect), _) => effects.push(effect),
-            (Next::KeepAndSave(content), _) => effects.push(Effect::Keep {
+            (Next::SaveCopyAndManifest(content), _) => effects.push(Effect::SaveCopy {
                 name,
                 content,
-                kept: Arc::new(self.manifest.kept().collect()),
+                retained: Arc::new(self.manifest.rollback_targets().collect()),
             }),
         }
         if must_save {
@@ -490,7 +497,7 @@ impl Machine {
     }
 
     /// The other members of the resource's reload group.
-    fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Reconciler> {
+    fn group_peers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Reconciler> {
         let group = self.reconcilers.get(name).and_then(Reconciler::group);
         let all = self.reconcilers.iter();
         all.filter(move |(other, reconciler)| {
@@ -505,7 +512,7 @@ impl Machine {
     }
 
     /// Whether `fail_fast` has stopped the run.
-    fn gave_up(&self) -> bool {
+    fn is_aborted(&self) -> bool {
         let failed = |reconciler: &Reconciler| reconciler.outcome() == Some(Outcome::Failed);
         self.options.once
             && self.options.fail_fast
@@ -518,7 +525,7 @@ impl Machine {
             .reconcilers
             .get(name)
             .is_some_and(Reconciler::is_isolated);
-        self.others(name)
+        self.group_peers(name)
             .any(|other| other.is_busy() && (is_isolated || other.is_isolated()))
     }
 
@@ -533,8 +540,8 @@ impl Machine {
             .values()
             .filter(|reconciler| reconciler.is_busy())
             .count();
-        let mut free = PASSES_MAX.saturating_sub(busy.saturating_sub(self.groups.idle()));
-        if free == 0 || self.gave_up() {
+        let mut free = PASSES_MAX.saturating_sub(busy.saturating_sub(self.groups.waiting_count()));
+        if free == 0 || self.is_aborted() {
             return;
         }
         let mut due: Vec<(Duration, String)> = self
@@ -559,7 +566,7 @@ impl Machine {
             };
             free -= 1;
             self.passes += 1;
-            reconciler.begin(now, self.passes, snapshot.revision());
+            reconciler.start_pass(now, self.passes, snapshot.revision());
             effects.push(Effect::Render {
                 name,
                 pass: self.passes,

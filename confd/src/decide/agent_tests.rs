@@ -40,7 +40,7 @@ pub(super) fn event(
     }
 }
 
-pub(super) fn loaded(name: &str, words: &[&str]) -> Loaded {
+pub(super) fn loaded(name: &str, words: &[&str]) -> LoadedResource {
     let mut text = format!("src: {name}.tera\ndest: /dest/{name}\nkeys: [/]\n");
     if !words.contains(&"hasty") && !words.contains(&"eager") {
         text.push_str("quiet_min: 50ms\n");
@@ -64,7 +64,7 @@ pub(super) fn loaded(name: &str, words: &[&str]) -> Loaded {
         &crate::decide::defaults::Defaults::default(),
     )
     .unwrap();
-    Loaded {
+    LoadedResource {
         resource: Arc::new(resource),
         version: ContentHash::of(words.concat().as_bytes()),
     }
@@ -111,8 +111,8 @@ impl Script {
             "options" => {
                 let mut options = options();
                 let mut keeps = None;
-                for word in rest {
-                    match *word {
+                for head in rest {
+                    match *head {
                         "once" => options.once = true,
                         "fail-fast" => options.fail_fast = true,
                         "noop" => options.noop = true,
@@ -143,8 +143,8 @@ impl Script {
                 String::new()
             }
             "resources" => {
-                let resources = rest.iter().map(|word| {
-                    let mut parts = word.split(',');
+                let resources = rest.iter().map(|head| {
+                    let mut parts = head.split(',');
                     let name = parts.next().unwrap();
                     let words: Vec<&str> = parts.collect();
                     let result = match words.first() {
@@ -157,10 +157,10 @@ impl Script {
             }
             "store" => {
                 let before = self.keys.clone();
-                for word in rest {
-                    match word.split_once('=') {
+                for head in rest {
+                    match head.split_once('=') {
                         Some((key, value)) => self.keys.insert(key.to_owned(), value.to_owned()),
-                        None => self.keys.remove(*word),
+                        None => self.keys.remove(*head),
                     };
                 }
                 self.revision += 1;
@@ -185,7 +185,7 @@ impl Script {
             "report" => {
                 let mut out = String::new();
                 for (name, report) in self.agent.reports() {
-                    write!(out, "{name} {}", report.phase.word()).unwrap();
+                    write!(out, "{name} {}", report.phase.as_str()).unwrap();
                     if report.phase != Phase::Broken {
                         write!(
                             out,
@@ -198,7 +198,7 @@ impl Script {
                         write!(
                             out,
                             " stale={}({}) since={since:?}",
-                            step.word(),
+                            step.as_str(),
                             fault.message
                         )
                         .unwrap();
@@ -218,16 +218,16 @@ impl Script {
             }
             step => {
                 let name = rest[0].to_owned();
-                let word = rest[1];
-                let result = |word: &str| match word {
+                let head = rest[1];
+                let result = |head: &str| match head {
                     "ok" => Ok(()),
                     _ => Err(fault("boom")),
                 };
                 let done = match step {
                     "rendered" => {
                         let mut reads = ReadSet::default();
-                        rest[2..].iter().for_each(|path| reads.exact(path));
-                        let result = match word {
+                        rest[2..].iter().for_each(|path| reads.record_key(path));
+                        let result = match head {
                             "fault" | "waits" => Err(fault("boom")),
                             text => Ok(Arc::from(text.as_bytes())),
                         };
@@ -235,24 +235,24 @@ impl Script {
                             result,
                             reads,
                             notes: Vec::new(),
-                            waits_for: (word == "waits").then(|| rest[2].to_owned()),
+                            waits_for: (head == "waits").then(|| rest[2].to_owned()),
                         })
                     }
-                    "staged" => Done::Staged(match word {
+                    "staged" => Done::Staged(match head {
                         "fault" => Err(fault("boom")),
-                        word => Ok(word == "same"),
+                        head => Ok(head == "same"),
                     }),
-                    "compared" => Done::Compared(Ok(word == "differs")),
-                    "checked" => Done::Checked(result(word)),
-                    "replaced" => Done::Replaced(result(word).map(|()| Replaced {
+                    "compared" => Done::Compared(Ok(head == "differs")),
+                    "checked" => Done::Checked(result(head)),
+                    "replaced" => Done::Replaced(result(head).map(|()| Replaced {
                         notes: Vec::new(),
-                        found: rest.get(2).map(|found| ContentHash::of(found.as_bytes())),
+                        original: rest.get(2).map(|found| ContentHash::of(found.as_bytes())),
                     })),
-                    "reloaded" => Done::Reloaded(result(word)),
-                    "verified" => Done::Verified(result(word)),
-                    "restored" => Done::Restored(match word {
+                    "reloaded" => Done::Reloaded(result(head)),
+                    "verified" => Done::Verified(result(head)),
+                    "restored" => Done::Restored(match head {
                         "fault" => Err(fault("boom")),
-                        word => Ok(word == "same"),
+                        head => Ok(head == "same"),
                     }),
                     other => panic!("command {other}"),
                 };
@@ -291,12 +291,12 @@ impl Script {
                 Effect::Restore { name, content, .. } => {
                     writeln!(out, "restore {name} {content:?}").unwrap();
                 }
-                Effect::Keep {
+                Effect::SaveCopy {
                     name,
                     content,
-                    kept,
+                    retained,
                 } => {
-                    writeln!(out, "keep {name} {content:?} of {}", kept.len()).unwrap();
+                    writeln!(out, "keep {name} {content:?} of {}", retained.len()).unwrap();
                 }
                 Effect::Compare { name, text, .. } => {
                     let text = String::from_utf8_lossy(&text);
@@ -454,7 +454,7 @@ impl World {
                 snapshot,
             } => {
                 let mut reads = ReadSet::default();
-                reads.exact("/a");
+                reads.record_key("/a");
                 let value = snapshot
                     .get(b"/a")
                     .map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
@@ -490,7 +490,7 @@ impl World {
                 if let Some(manifest) = manifest {
                     self.save(&manifest);
                 }
-                let found = self.disk.clone().filter(|_| first).map(|text| {
+                let original = self.disk.clone().filter(|_| first).map(|text| {
                     let hash = ContentHash::of(text.as_bytes());
                     self.kept.entry(hash).or_insert(text);
                     hash
@@ -499,7 +499,7 @@ impl World {
                     self.disk = self.staged.take();
                 }
                 let notes = Vec::new();
-                let replaced = result(3).map(|()| Replaced { notes, found });
+                let replaced = result(3).map(|()| Replaced { notes, original });
                 (name, pass, Done::Replaced(replaced))
             }
             Effect::Reload { name, pass, .. } => {
@@ -545,7 +545,9 @@ impl World {
                 });
                 (name, pass, Done::Restored(restored))
             }
-            Effect::Keep { content, kept, .. } => {
+            Effect::SaveCopy {
+                content, retained, ..
+            } => {
                 if let Some(text) = self
                     .disk
                     .clone()
@@ -553,7 +555,7 @@ impl World {
                 {
                     self.kept.insert(content, text);
                 }
-                self.kept.retain(|hash, _| kept.contains(hash));
+                self.kept.retain(|hash, _| retained.contains(hash));
                 return;
             }
             Effect::Save { manifest } => return self.save(&manifest),
@@ -677,7 +679,7 @@ fn live(moves: Vec<Move>) {
 #[test]
 fn only_what_was_read_wakes_a_resource() {
     let mut reads = ReadSet::default();
-    reads.exact("/a");
+    reads.record_key("/a");
     assert!(
         reads.matches("/a", ChangeKind::Modified) && !reads.matches("/b", ChangeKind::Modified)
     );

@@ -1,9 +1,9 @@
 //! Pure: Supervises the `--exec` child: starts it when all files are in place, signals or restarts it after a change,
 //! restarts it with backoff when it exits, and stops it with confd.
 //! ```text
-//!   waiting ─ files there ─► running ─ ended ─► backoff ─ waited ─► running
-//!                             │   └─ change ─► told, or ending ─ ended ─► running
-//!                             └─ stop ─► ending ─ ended ─► over
+//!   waiting ─ files ready ─► running ─ exit ─► backoff ─ delay ─► running
+//!                             │   └─ change ─► signal, or stopping ─ exit ─► running
+//!                             └─ stop ─► stopping ─ exit ─► stopped
 //! ```
 //! Level-triggered: it only tracks whether the child has seen the current files. It uses no processes and no clock.
 
@@ -22,9 +22,9 @@ pub struct Settings {
     /// Command for `/bin/sh`.
     pub command: String,
     /// Reload signal, without `SIG`; `None` restarts the child instead.
-    pub change: Option<&'static str>,
+    pub reload_signal: Option<&'static str>,
     /// Stop signal, without `SIG`.
-    pub end: &'static str,
+    pub stop_signal: &'static str,
     /// Time between the stop signal and `SIGKILL`.
     pub kill_timeout: Duration,
     /// File of environment variables, read at each start.
@@ -38,7 +38,7 @@ pub enum Input {
     /// All files are in place for the first time, or a file that the child reads has changed.
     Changed,
     /// The child exited or failed to start.
-    Ended,
+    Exited,
     /// confd is shutting down.
     Stop,
     /// [`Machine::next_deadline`] has passed.
@@ -47,7 +47,7 @@ pub enum Input {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Start the child, and report its exit with [`Input::Ended`].
+    /// Start the child, and report its exit with [`Input::Exited`].
     Start,
     /// Send this signal to the child.
     Signal(&'static str),
@@ -59,9 +59,9 @@ pub enum Effect {
 enum Phase {
     Waiting,
     Running { since: Duration },
-    Ending { kill_at: Duration, killed: bool },
+    Stopping { kill_at: Duration, killed: bool },
     Backoff { until: Duration },
-    Over,
+    Stopped,
 }
 
 #[derive(Debug)]
@@ -89,13 +89,13 @@ impl Machine {
     }
 
     /// Whether the shutdown is complete.
-    pub fn is_over(&self) -> bool {
-        self.phase == Phase::Over
+    pub fn is_stopped(&self) -> bool {
+        self.phase == Phase::Stopped
     }
 
     /// Whether the child was sent the stop signal and has not exited yet.
-    pub fn is_ending(&self) -> bool {
-        matches!(self.phase, Phase::Ending { .. })
+    pub fn is_stopping(&self) -> bool {
+        matches!(self.phase, Phase::Stopping { .. })
     }
 
     /// Whether the child is running and has been started or signalled since the last change.
@@ -106,7 +106,7 @@ impl Machine {
     /// When [`Input::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Duration> {
         match self.phase {
-            Phase::Ending {
+            Phase::Stopping {
                 kill_at,
                 killed: false,
             } => Some(kill_at),
@@ -118,14 +118,14 @@ impl Machine {
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Changed => self.version += 1,
-            Input::Ended => self.ended(now),
+            Input::Exited => self.on_exit(now),
             Input::Stop => self.stopping = true,
             Input::Tick => {}
         }
-        self.settle(now, effects);
+        self.reconcile(now, effects);
     }
 
-    fn ended(&mut self, now: Duration) {
+    fn on_exit(&mut self, now: Duration) {
         self.phase = match self.phase {
             Phase::Running { since } => {
                 if now.saturating_sub(since) >= STABLE_AFTER {
@@ -136,37 +136,39 @@ impl Machine {
                 }
             }
             // The exit was requested, so restart without backoff.
-            Phase::Ending { .. } => Phase::Waiting,
+            Phase::Stopping { .. } => Phase::Waiting,
             other => other,
         };
     }
 
-    fn settle(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+    fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let may_start = match self.phase {
             Phase::Waiting => true,
             Phase::Backoff { until } => until <= now,
             _ => false,
         };
         match self.phase {
-            Phase::Waiting | Phase::Backoff { .. } if self.stopping => self.phase = Phase::Over,
+            Phase::Waiting | Phase::Backoff { .. } if self.stopping => self.phase = Phase::Stopped,
             Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
                 self.notified = self.version;
                 self.phase = Phase::Running { since: now };
                 effects.push(Effect::Start);
             }
-            Phase::Running { .. } if self.stopping => self.end(now, effects),
-            Phase::Running { .. } if self.notified != self.version => match self.settings.change {
-                Some(signal) => {
-                    self.notified = self.version;
-                    effects.push(Effect::Signal(signal));
+            Phase::Running { .. } if self.stopping => self.stop_child(now, effects),
+            Phase::Running { .. } if self.notified != self.version => {
+                match self.settings.reload_signal {
+                    Some(signal) => {
+                        self.notified = self.version;
+                        effects.push(Effect::Signal(signal));
+                    }
+                    None => self.stop_child(now, effects),
                 }
-                None => self.end(now, effects),
-            },
-            Phase::Ending {
+            }
+            Phase::Stopping {
                 kill_at,
                 killed: false,
             } if kill_at <= now => {
-                self.phase = Phase::Ending {
+                self.phase = Phase::Stopping {
                     kill_at,
                     killed: true,
                 };
@@ -176,12 +178,12 @@ impl Machine {
         }
     }
 
-    fn end(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Ending {
+    fn stop_child(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        self.phase = Phase::Stopping {
             kill_at: now + self.settings.kill_timeout,
             killed: false,
         };
-        effects.push(Effect::Signal(self.settings.end));
+        effects.push(Effect::Signal(self.settings.stop_signal));
     }
 }
 
@@ -189,11 +191,11 @@ impl Machine {
 mod tests {
     use super::*;
 
-    fn machine(change: Option<&'static str>) -> Machine {
+    fn machine(reload_signal: Option<&'static str>) -> Machine {
         let settings = Settings {
             command: "x".to_owned(),
-            change,
-            end: "TERM",
+            reload_signal,
+            stop_signal: "TERM",
             kill_timeout: Duration::from_secs(5),
             env_file: None,
             only: None,
@@ -226,13 +228,13 @@ mod tests {
                 (5, Input::Tick),
                 (9, Input::Tick),
                 (10, Input::Tick),
-                (10, Input::Ended),
+                (10, Input::Exited),
             ],
         );
         let term = "Signal(\"TERM\")";
         let hup = "Signal(\"HUP\")";
         assert_eq!(lines, ["", "Start", "", hup, term, "", "Kill", "", ""]);
-        assert!(child.is_over());
+        assert!(child.is_stopped());
     }
 
     #[test]
@@ -244,7 +246,7 @@ mod tests {
                 (0, Input::Changed),
                 (1, Input::Changed),
                 (1, Input::Changed),
-                (2, Input::Ended),
+                (2, Input::Exited),
                 (3, Input::Tick),
             ],
         );
@@ -259,7 +261,7 @@ mod tests {
         let mut waits = Vec::new();
         child.step(now, Input::Changed, &mut effects);
         for _ in 0..8 {
-            child.step(now, Input::Ended, &mut effects);
+            child.step(now, Input::Exited, &mut effects);
             let due = child.next_deadline().unwrap();
             waits.push(due - now);
             // A change does not start it before; it reads all when it starts.
@@ -269,11 +271,11 @@ mod tests {
         }
         assert_eq!(effects, [Effect::Start; 9]);
         assert!(waits[0] < Duration::from_secs(1) && waits[7] > Duration::from_secs(10));
-        // Who ran for a while begins anew.
-        child.step(now + STABLE_AFTER, Input::Ended, &mut effects);
+        // A stable run resets the backoff.
+        child.step(now + STABLE_AFTER, Input::Exited, &mut effects);
         let wait = child.next_deadline().unwrap() - now - STABLE_AFTER;
         assert!(wait < Duration::from_secs(1));
         child.step(now + STABLE_AFTER, Input::Stop, &mut effects);
-        assert!(child.is_over());
+        assert!(child.is_stopped());
     }
 }

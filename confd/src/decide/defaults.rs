@@ -24,7 +24,7 @@ pub enum KeyOrigin {
 }
 
 impl KeyOrigin {
-    pub fn of(backend: &str) -> Self {
+    pub fn from_backend(backend: &str) -> Self {
         match backend {
             "env" => Self::Environment,
             "file" => Self::Files,
@@ -106,16 +106,16 @@ impl Defaults {
         )
     }
 
-    /// Combines the global prefix with a resource's `own` prefix.
-    pub fn prefix_of(&self, own: &str) -> String {
+    /// Combines the global prefix with the resource's prefix.
+    pub fn effective_prefix(&self, resource_prefix: &str) -> String {
         match (self.prefix.as_str(), self.prefix_rule) {
-            ("", _) => own.to_owned(),
+            ("", _) => resource_prefix.to_owned(),
             (all, PrefixRule::Replace) => all.to_owned(),
             (all, PrefixRule::Join) => {
                 format!(
                     "{}/{}",
                     all.trim_end_matches('/'),
-                    own.trim_start_matches('/')
+                    resource_prefix.trim_start_matches('/')
                 )
             }
         }
@@ -160,7 +160,7 @@ mod tests {
                 prefix_rule,
                 ..Defaults::default()
             };
-            assert_eq!(defaults.prefix_of(own), expected);
+            assert_eq!(defaults.effective_prefix(own), expected);
         }
     }
 

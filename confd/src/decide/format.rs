@@ -34,7 +34,7 @@ impl Format {
         "json", "yaml", "yml", "toml", "xml", "nginx", "haproxy", "env",
     ];
 
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "json" => Some(Self::Json),
             "yaml" | "yml" => Some(Self::Yaml),
@@ -189,7 +189,7 @@ mod tests {
             ),
         ];
         for (name, text, expected) in table {
-            let result = Format::named(name).unwrap().check(text);
+            let result = Format::from_name(name).unwrap().check(text);
             match (&result, expected) {
                 (Ok(()), None) => {}
                 (Err(message), Some(part)) => {
@@ -199,8 +199,8 @@ mod tests {
             }
         }
         for name in Format::NAMES {
-            assert!(Format::named(name).is_some());
+            assert!(Format::from_name(name).is_some());
         }
-        assert_eq!(Format::named("ini"), None);
+        assert_eq!(Format::from_name("ini"), None);
     }
 }

@@ -33,12 +33,15 @@ impl Guard {
     }
 
     /// Returns the reason to reject the new text, if there is one.
-    pub fn objection(&self, old: &str, new: &str) -> Option<String> {
-        let (then, now) = (groups(old), groups(new));
+    pub fn violation(&self, old: &str, new: &str) -> Option<String> {
+        let (old_groups, new_groups) = (groups(old), groups(new));
         if self.gone_max_percent.is_some() {
             let (all, gone) = (
-                then.len(),
-                then.keys().filter(|name| !now.contains_key(*name)).count(),
+                old_groups.len(),
+                old_groups
+                    .keys()
+                    .filter(|name| !new_groups.contains_key(*name))
+                    .count(),
             );
             if !self.allows_removal(gone, all) {
                 return Some(format!(
@@ -46,8 +49,8 @@ impl Guard {
                 ));
             }
         }
-        then.into_iter().find_map(|(group, before)| {
-            let after = now.get(&group).copied().unwrap_or_default();
+        old_groups.into_iter().find_map(|(group, before)| {
+            let after = new_groups.get(&group).copied().unwrap_or_default();
             if after == 0 && self.gone_max_percent.is_some() {
                 // Removed groups were checked above.
                 return None;
@@ -145,7 +148,7 @@ mod tests {
                 (2, 1, false),
                 (4, 9, false),
             ] {
-                let objection = half.objection(&file(before), &file(after));
+                let objection = half.violation(&file(before), &file(after));
                 assert_eq!(objection.is_some(), refused, "{before} -> {after}");
             }
         }
@@ -154,13 +157,13 @@ mod tests {
             keep_min: 2,
             gone_max_percent: None,
         };
-        assert_eq!(last.objection(&nginx(9), &nginx(2)), None);
+        assert_eq!(last.violation(&nginx(9), &nginx(2)), None);
         assert_eq!(
-            last.objection(&nginx(9), &nginx(1)).as_deref(),
+            last.violation(&nginx(9), &nginx(1)).as_deref(),
             Some("upstream shop would lose 8 of its 9 servers at once")
         );
-        // What never had so many may stay so.
-        assert_eq!(last.objection(&nginx(1), &nginx(1)), None);
+        // A group that was already below the minimum may stay there.
+        assert_eq!(last.violation(&nginx(1), &nginx(1)), None);
     }
 
     #[test]
@@ -187,21 +190,21 @@ mod tests {
             (50, &["x", "y", "z"], true),
             (0, &all[..3], true),
         ] {
-            let objection = guard(share).objection(&file(&all, 4), &file(left, 4));
+            let objection = guard(share).violation(&file(&all, 4), &file(left, 4));
             assert_eq!(objection.is_some(), refused, "{share}: {left:?}");
         }
         // The servers of those that stay are judged as ever.
-        let objection = guard(50).objection(&file(&all, 4), &file(&all[..3], 1));
+        let objection = guard(50).violation(&file(&all, 4), &file(&all[..3], 1));
         assert_eq!(
             objection.as_deref(),
             Some("upstream a would lose 3 of its 4 servers at once")
         );
-        let objection = guard(50).objection(&file(&all, 1), "");
+        let objection = guard(50).violation(&file(&all, 1), "");
         assert_eq!(
             objection.as_deref(),
             Some("4 of its 4 upstreams would be removed at once")
         );
-        assert_eq!(guard(50).objection("", &file(&all, 1)), None);
+        assert_eq!(guard(50).violation("", &file(&all, 1)), None);
     }
 
     #[test]
@@ -224,8 +227,8 @@ mod tests {
             gone_max_percent: Some(100),
         };
         let nobody = "upstream shop {\n  server 127.0.0.1:1 down;\n}\n";
-        assert!(guard.objection(&nginx(4), nobody).is_some());
-        assert_eq!(guard.objection(nobody, &nginx(4)), None);
+        assert!(guard.violation(&nginx(4), nobody).is_some());
+        assert_eq!(guard.violation(nobody, &nginx(4)), None);
     }
 
     #[test]
@@ -236,11 +239,11 @@ mod tests {
             gone_max_percent: None,
         };
         assert_eq!(
-            guard.objection(&haproxy(3), "").as_deref(),
+            guard.violation(&haproxy(3), "").as_deref(),
             Some("backend shop would lose 3 of its 3 servers at once")
         );
         let line = "upstream a { server x:1; server y:1; }";
         assert_eq!(groups(line).get("upstream a"), Some(&2));
-        assert!(guard.objection("any\ntext\n", "").is_none());
+        assert!(guard.violation("any\ntext\n", "").is_none());
     }
 }

@@ -15,13 +15,16 @@ use crate::render::tree::Reader;
 const HASH_DIGITS: usize = 32;
 
 /// Replaces each `config_hash()` placeholder with the hash of the text.
-fn hashed(text: Vec<u8>) -> Vec<u8> {
+fn insert_hash(text: Vec<u8>) -> Vec<u8> {
     // The placeholder starts with a NUL byte, which is rare in files and fast to search for.
     if !text.contains(&0) {
         return text;
     }
-    let place = HASH_PLACEHOLDER.as_bytes();
-    let find = |text: &[u8]| text.windows(place.len()).position(|part| part == place);
+    let placeholder = HASH_PLACEHOLDER.as_bytes();
+    let find = |text: &[u8]| {
+        text.windows(placeholder.len())
+            .position(|part| part == placeholder)
+    };
     let Some(mut next) = find(&text) else {
         return text;
     };
@@ -30,7 +33,7 @@ fn hashed(text: Vec<u8>) -> Vec<u8> {
     loop {
         out.extend(&rest[..next]);
         out.extend(hash[..HASH_DIGITS].bytes());
-        rest = &rest[next + place.len()..];
+        rest = &rest[next + placeholder.len()..];
         match find(rest) {
             Some(found) => next = found,
             None => break,
@@ -66,13 +69,13 @@ pub fn render(
             .map(|(name, texts)| (resource.dest.with_file_name(name), texts))
             .collect();
     }
-    let mut result = rendered.result.map(hashed).map_err(Fault::from);
+    let mut result = rendered.result.map(insert_hash).map_err(Fault::from);
     if let Some(path) = unlisted
         .iter()
-        .find(|path| rendered.reads.looks_below(path))
+        .find(|path| rendered.reads.depends_on_subtree(path))
     {
         // Retry like a render that depends on the host: the permission may be granted without any key changing.
-        rendered.reads.machine();
+        rendered.reads.record_host();
         result = Err(Fault::new(format!(
             "template {} reads below {path}, which may not be listed",
             resource.src
@@ -93,7 +96,7 @@ pub fn render(
         reads: rendered.reads,
         notes: rendered.notes,
         waits_for: rendered
-            .absent
+            .missing_key
             .filter(|_| resource.missing_keys == MissingKeys::Keep),
     }
 }
@@ -118,7 +121,7 @@ mod tests {
         assert_eq!(of("a\n", "a\n"), "a\n");
     }
 
-    /// What a template without a single key comes to under this policy, in both languages.
+    /// The output of a template without any keys under this policy, in both languages.
     fn rendered(policy: &str, tera: &str, go: &str) -> Output {
         let render = |src: &str, text: &str| {
             let resource = format!("src: {src}\ndest: /d\nkeys: [/]\n{policy}\n");

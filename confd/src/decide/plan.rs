@@ -123,13 +123,13 @@ impl Manifest {
     }
 
     /// Records the failure count. Returns whether the manifest changed.
-    pub fn set_failures(&mut self, dest: &Path, trials: Failures) -> bool {
-        if self.failures(dest) == trials {
+    pub fn set_failures(&mut self, dest: &Path, failures: Failures) -> bool {
+        if self.failures(dest) == failures {
             return false;
         }
-        match trials.failed {
+        match failures.failed {
             0 => self.trials.remove(dest),
-            _ => self.trials.insert(dest.to_owned(), trials),
+            _ => self.trials.insert(dest.to_owned(), failures),
         };
         self.version += 1;
         true
@@ -144,7 +144,7 @@ impl Manifest {
     }
 
     /// Forgets a deleted file.
-    pub fn forget(&mut self, dest: &Path) {
+    pub fn remove(&mut self, dest: &Path) {
         let was_tried = self.trials.remove(dest).is_some();
         if self.records.remove(dest).is_some() || was_tried {
             self.version += 1;
@@ -167,7 +167,7 @@ impl Manifest {
     }
 
     /// Records that the file is about to be replaced.
-    pub fn begin(&mut self, dest: &Path, desired: ContentHash, revision: i64) {
+    pub fn begin_replace(&mut self, dest: &Path, desired: ContentHash, revision: i64) {
         self.version += 1;
         let record = self.records.entry(dest.to_owned()).or_default();
         record.applied = Some(desired);
@@ -190,13 +190,13 @@ impl Manifest {
     }
 
     /// Whether a rollback target exists.
-    pub fn has_good(&self, dest: &Path) -> bool {
+    pub fn has_rollback_target(&self, dest: &Path) -> bool {
         self.record(dest)
             .is_some_and(|record| !record.good.is_empty())
     }
 
     /// Records that the service, if there is one, runs on this content. Returns whether the manifest changed.
-    pub fn settle(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
+    pub fn confirm(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
         let settled = (Some(content), Some(content), None);
         if (record.applied, record.reloaded, record.bad) == settled {
@@ -240,9 +240,9 @@ impl Manifest {
         to: Option<u64>,
     ) -> Result<(ContentHash, Generation), String> {
         let record = self.records.get(dest);
-        let there = record.and_then(|record| Some((record, record.applied?)));
-        let (record, there) = there.ok_or("no generation has been applied yet")?;
-        let other = |good: &&Generation| good.hash != there;
+        let applied = record.and_then(|record| Some((record, record.applied?)));
+        let (record, applied) = applied.ok_or("no generation has been applied yet")?;
+        let other = |good: &&Generation| good.hash != applied;
         let mut good = record.good.iter().rev();
         let found = match to {
             None => good.find(other),
@@ -250,12 +250,12 @@ impl Manifest {
         };
         match found {
             None => Err("there is no such generation".to_owned()),
-            Some(good) if good.hash == there => {
+            Some(good) if good.hash == applied => {
                 Err("that generation is already in place".to_owned())
             }
             Some(good) => {
                 let unwanted = record.bad.filter(|bad| *bad != good.hash);
-                Ok((unwanted.unwrap_or(there), *good))
+                Ok((unwanted.unwrap_or(applied), *good))
             }
         }
     }
@@ -286,8 +286,8 @@ impl Manifest {
 
     /// Clears the bad mark if another version set it; the resource may have been edited while confd was not running.
     pub fn clear_bad_of_other_version(&mut self, dest: &Path, version: ContentHash) {
-        let blamed = self.record(dest).and_then(|record| record.bad_by);
-        if blamed.is_some_and(|blamed| blamed != version) {
+        let bad_version = self.record(dest).and_then(|record| record.bad_by);
+        if bad_version.is_some_and(|bad_version| bad_version != version) {
             self.clear_bad(dest);
         }
     }
@@ -318,7 +318,7 @@ impl Manifest {
     }
 
     /// The rollback targets of all destinations.
-    pub fn kept(&self) -> impl Iterator<Item = ContentHash> {
+    pub fn rollback_targets(&self) -> impl Iterator<Item = ContentHash> {
         self.records
             .values()
             .flat_map(|record| &record.good)
@@ -345,7 +345,7 @@ mod tests {
             "a file that was right before we came"
         );
         assert_eq!(manifest.plan(dest, a, false, true), Plan::Replace);
-        manifest.begin(dest, a, 5);
+        manifest.begin_replace(dest, a, 5);
         assert_eq!(
             manifest.plan(dest, a, true, true),
             Plan::Reload,
@@ -354,17 +354,17 @@ mod tests {
         assert_eq!(
             manifest.plan(dest, a, true, false),
             Plan::Nothing,
-            "nobody to reload"
+            "no service to reload"
         );
         assert_eq!(
             manifest.plan(dest, a, false, true),
             Plan::Replace,
             "crash before rename"
         );
-        assert!(manifest.settle(dest, a, 5));
-        assert!(!manifest.settle(dest, a, 6));
+        assert!(manifest.confirm(dest, a, 5));
+        assert!(!manifest.confirm(dest, a, 6));
         assert_eq!(manifest.plan(dest, a, true, true), Plan::Nothing);
-        manifest.begin(dest, b, 7);
+        manifest.begin_replace(dest, b, 7);
         assert_eq!(
             manifest.plan(dest, a, true, true),
             Plan::Reload,
@@ -382,8 +382,8 @@ mod tests {
         let mut manifest = Manifest::default();
         assert!(manifest.plan_rollback(dest, None).is_err());
         for (revision, text) in [(1, "one"), (2, "two"), (3, "three")] {
-            manifest.begin(dest, hash(text), revision);
-            manifest.settle(dest, hash(text), revision);
+            manifest.begin_replace(dest, hash(text), revision);
+            manifest.confirm(dest, hash(text), revision);
         }
         assert!(
             manifest.plan_rollback(dest, Some(3)).is_err(),
@@ -419,8 +419,8 @@ mod tests {
         let dest = Path::new("/d");
         let mut manifest = Manifest::default();
         for text in ["one", "two"] {
-            manifest.begin(dest, hash(text), 1);
-            manifest.settle(dest, hash(text), 1);
+            manifest.begin_replace(dest, hash(text), 1);
+            manifest.confirm(dest, hash(text), 1);
         }
         let (bad, good) = manifest.plan_rollback(dest, None).unwrap();
         manifest.roll_back(dest, bad, good, true);
@@ -435,8 +435,8 @@ mod tests {
     #[test]
     fn books_survive_as_text_and_damage_is_an_empty_book() {
         let mut manifest = Manifest::default();
-        manifest.begin(Path::new("/d"), hash("a"), 5);
-        manifest.settle(Path::new("/e"), hash("b"), 6);
+        manifest.begin_replace(Path::new("/d"), hash("a"), 5);
+        manifest.confirm(Path::new("/e"), hash("b"), 6);
         let trials = Failures {
             failed: 2,
             content: Some(hash("c")),

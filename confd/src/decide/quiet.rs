@@ -20,7 +20,7 @@ const CHURN_MAX: Duration = Duration::from_secs(1);
 
 /// A window of changes that become one pass.
 #[derive(Debug, Clone)]
-pub(crate) struct Quiet {
+pub(crate) struct QuietPeriod {
     /// Delay of the first change after an idle period.
     first: Duration,
     min: Duration,
@@ -32,7 +32,7 @@ pub(crate) struct Quiet {
     fired: Option<Duration>,
 }
 
-impl Quiet {
+impl QuietPeriod {
     pub(crate) fn new(first: Duration, min: Duration, max: Duration) -> Self {
         Self {
             first,
@@ -45,14 +45,14 @@ impl Quiet {
     }
 
     /// Records a change.
-    pub(crate) fn note(&mut self, now: Duration) {
+    pub(crate) fn record_change(&mut self, now: Duration) {
         match &mut self.open {
             Some((_, last)) => *last = now,
             None => {
-                let calm = self.max.min(CHURN_MAX);
+                let churn_window = self.max.min(CHURN_MAX);
                 let churn = self
                     .fired
-                    .is_some_and(|fired| now.saturating_sub(fired) < calm);
+                    .is_some_and(|fired| now.saturating_sub(fired) < churn_window);
                 self.current = if churn {
                     (self.current * 2).clamp(self.min, self.max)
                 } else {
@@ -82,7 +82,7 @@ impl Quiet {
 pub(crate) struct Splay {
     max: Duration,
     /// Invariant: at most `max`.
-    wait: Duration,
+    delay: Duration,
     random: Backoff,
 }
 
@@ -90,22 +90,22 @@ impl Splay {
     pub(crate) fn new(seed: u64, max: Duration) -> Self {
         let mut splay = Self {
             max,
-            wait: Duration::ZERO,
+            delay: Duration::ZERO,
             // A backoff delay lies in the upper half of its step, here between `max` and twice `max`.
             random: Backoff::new(max * 2, max * 2, seed),
         };
-        splay.draw();
+        splay.randomize();
         splay
     }
 
-    pub(crate) fn wait(&self) -> Duration {
-        self.wait
+    pub(crate) fn delay(&self) -> Duration {
+        self.delay
     }
 
     /// Draws a new delay.
-    pub(crate) fn draw(&mut self) {
+    pub(crate) fn randomize(&mut self) {
         let delay = self.random.delay();
-        self.wait = delay.saturating_sub(self.max).min(self.max);
+        self.delay = delay.saturating_sub(self.max).min(self.max);
     }
 }
 
@@ -121,17 +121,17 @@ mod tests {
 
     /// Firing times for changes at the given times.
     fn firings(min: u64, max: u64, changes: &[u64]) -> Vec<u64> {
-        firings_of(Quiet::new(ms(min), ms(min), ms(max)), changes)
+        firings_of(QuietPeriod::new(ms(min), ms(min), ms(max)), changes)
     }
 
     /// The same where the first change does not wait.
     fn eager(min: u64, max: u64, changes: &[u64]) -> Vec<u64> {
-        firings_of(Quiet::new(ms(0), ms(min), ms(max)), changes)
+        firings_of(QuietPeriod::new(ms(0), ms(min), ms(max)), changes)
     }
 
-    fn firings_of(mut quiet: Quiet, changes: &[u64]) -> Vec<u64> {
+    fn firings_of(mut quiet: QuietPeriod, changes: &[u64]) -> Vec<u64> {
         let mut fired = Vec::new();
-        let mut fire_until = |quiet: &mut Quiet, until: Option<u64>| {
+        let mut fire_until = |quiet: &mut QuietPeriod, until: Option<u64>| {
             while let Some(due) = quiet
                 .due()
                 .filter(|due| until.is_none_or(|until| *due <= ms(until)))
@@ -142,7 +142,7 @@ mod tests {
         };
         for change in changes {
             fire_until(&mut quiet, Some(*change));
-            quiet.note(ms(*change));
+            quiet.record_change(ms(*change));
         }
         fire_until(&mut quiet, None);
         fired
@@ -202,13 +202,13 @@ mod tests {
         let mut eighths = [0; 8];
         for seed in 0..800 {
             let mut splay = Splay::new(seed, ms(800));
-            let first = splay.wait();
-            splay.draw();
-            assert_ne!(first, splay.wait(), "another time for the next one");
+            let first = splay.delay();
+            splay.randomize();
+            assert_ne!(first, splay.delay(), "another time for the next one");
             eighths[usize::try_from(first.as_millis() / 100).unwrap().min(7)] += 1;
         }
         assert!(eighths.iter().all(|agents| *agents > 50), "{eighths:?}");
-        assert_eq!(Splay::new(1, Duration::ZERO).wait(), Duration::ZERO);
+        assert_eq!(Splay::new(1, Duration::ZERO).delay(), Duration::ZERO);
     }
 
     proptest! {

@@ -85,7 +85,7 @@ impl Driver {
     ];
 
     /// Whether the driver needs the running configuration to compute a diff.
-    pub fn compares(&self) -> bool {
+    pub fn needs_running_config(&self) -> bool {
         matches!(self, Self::HaproxyRuntime { .. })
     }
 }

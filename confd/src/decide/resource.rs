@@ -7,10 +7,10 @@
 mod fields;
 mod files;
 mod guards;
+mod multiple;
 mod original;
 mod reloads;
 mod schema;
-mod several;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,9 +19,9 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use self::fields::Fields;
+pub use self::multiple::{Part, parse_all};
 pub(crate) use self::reloads::socket_file;
 pub use self::schema::schema;
-pub use self::several::{Part, parse_all};
 use crate::decide::defaults::Defaults;
 use crate::decide::format::Format;
 use crate::decide::guard::Guard;
@@ -85,13 +85,13 @@ pub struct Resource {
     pub splay: Duration,
     /// Minimum time between two reloads. Changes during the interval are combined into one reload at its end.
     pub min_reload_interval: Duration,
-    /// Creates one file per name below this path; `dest` must contain `{{name}}`. See [`crate::decide::each`].
+    /// Creates one file per name below this path; `dest` must contain `{{name}}`. See [`crate::decide::for_each`].
     pub for_each: Option<String>,
     pub on_missing: OnMissing,
     /// The `for_each` resource and the name that this resource was expanded from.
-    pub owner_of: Option<Owner>,
+    pub expanded_from: Option<Owner>,
     /// The `for_each` name was deleted, so `on_missing` applies to the file.
-    pub gone: bool,
+    pub deleted: bool,
     /// Limits how many servers a group may lose at once.
     pub guard: Option<Guard>,
     pub missing_keys: MissingKeys,
@@ -104,7 +104,7 @@ pub struct Resource {
     /// The resource is in confd's TOML format, so mistakes that confd tolerates are only warnings.
     pub lenient: bool,
     /// `keys` are string prefixes, so `/a` also matches `/ab`, as in confd's env and file backends.
-    pub by_beginning: bool,
+    pub matches_prefixes: bool,
     /// Settings that are accepted but probably mistakes, one line each.
     pub warnings: Vec<String>,
 }
@@ -129,7 +129,7 @@ impl Resource {
         whole.chain(&self.files).any(|one| one.check_cmd.is_some())
     }
 
-    /// The namespace that holds the keys of its backends, see [`Scope::within`].
+    /// The namespace that holds the keys of its backends, see [`Scope::in_space`].
     pub fn space(&self) -> String {
         if self.layers.is_empty() {
             return String::new();
@@ -142,15 +142,15 @@ impl Resource {
     /// The keys that the template may read.
     pub fn scope(&self) -> Scope {
         let space = self.space();
-        match self.by_beginning {
-            true => Scope::of_prefixes(&space, &self.prefix, &self.keys),
-            false => Scope::within(&space, &self.prefix, &self.keys),
+        match self.matches_prefixes {
+            true => Scope::from_prefixes(&space, &self.prefix, &self.keys),
+            false => Scope::in_space(&space, &self.prefix, &self.keys),
         }
     }
 
     /// Whether the file must be deleted.
     pub fn is_removed(&self) -> bool {
-        self.gone && self.on_missing == OnMissing::Delete
+        self.deleted && self.on_missing == OnMissing::Delete
     }
 
     pub fn has_reload(&self) -> bool {
@@ -161,7 +161,7 @@ impl Resource {
     /// on the individual file has no group.
     pub fn group(&self) -> Option<String> {
         match (&self.reload, &self.reload_cmd) {
-            (Some(driver), _) if driver.compares() => None,
+            (Some(driver), _) if driver.needs_running_config() => None,
             (Some(driver), _) => Some(format!("{driver:?}")),
             (None, Some(command)) if !command.contains("{{") => Some(command.clone()),
             _ => None,
@@ -184,7 +184,7 @@ pub enum Layer {
     /// Refers to a backend defined in `confd.toml`.
     Named(String),
     /// Inline settings, with the same keys as in `confd.toml`.
-    Own(Map<String, Value>),
+    Inline(Map<String, Value>),
 }
 
 impl Layer {
@@ -193,7 +193,7 @@ impl Layer {
         match self {
             Self::Named(name) => name.clone(),
             // The settings may hold secrets.
-            Self::Own(settings) => {
+            Self::Inline(settings) => {
                 let text = Value::Object(settings.clone()).to_string();
                 let hash = String::from(ContentHash::of(text.as_bytes()));
                 format!("own-{}", &hash[..16])
@@ -251,24 +251,24 @@ pub enum Account {
 
 /// A resource file that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("resource {place}: {message}")]
+#[error("resource {location}: {message}")]
 pub struct ResourceError {
     /// `file`, `file:line` or `file:line:column`.
-    pub place: String,
+    pub location: String,
     pub message: String,
     pub hint: Option<String>,
 }
 
 impl ResourceError {
-    fn new(place: &str, message: impl Into<String>) -> Self {
+    fn new(location: &str, message: impl Into<String>) -> Self {
         Self {
-            place: place.to_owned(),
+            location: location.to_owned(),
             message: message.into(),
             hint: None,
         }
     }
 
-    fn hinted(mut self, hint: impl Into<String>) -> Self {
+    fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
@@ -329,14 +329,16 @@ fn is_toml(file: &str) -> bool {
 
 /// Strips a resource file's extension.
 pub(crate) fn without_extension(name: &str) -> &str {
-    let endings = [".toml", ".yaml", ".yml"];
-    let short = endings.iter().find_map(|ending| name.strip_suffix(ending));
+    let extensions = [".toml", ".yaml", ".yml"];
+    let short = extensions
+        .iter()
+        .find_map(|extension| name.strip_suffix(extension));
     short.unwrap_or(name)
 }
 
 /// Parses a file with one resource, using `defaults` for omitted settings. Stops at the first error.
 pub fn parse(file: &str, text: &str, defaults: &Defaults) -> Result<Resource, ResourceError> {
-    of_document(file, text, document(file, text)?, defaults)
+    from_document(file, text, document(file, text)?, defaults)
 }
 
 fn document(file: &str, text: &str) -> Result<Value, ResourceError> {
@@ -347,7 +349,7 @@ fn document(file: &str, text: &str) -> Result<Value, ResourceError> {
     }
 }
 
-fn of_document(
+fn from_document(
     file: &str,
     text: &str,
     document: Value,
@@ -355,7 +357,7 @@ fn of_document(
 ) -> Result<Resource, ResourceError> {
     let mut warnings = Vec::new();
     let document = match is_toml(file) {
-        true => original::known(document, &mut warnings),
+        true => original::normalize_keys(document, &mut warnings),
         false => document,
     };
     let fields = Fields {
@@ -364,7 +366,7 @@ fn of_document(
         map: template_table(file, document)?,
         warnings,
     };
-    fields.refuse_unknown()?;
+    fields.reject_unknown()?;
     fields.resource(defaults)
 }
 
@@ -372,10 +374,10 @@ fn toml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
     let table: toml::Table = toml::from_str(text).map_err(|error| {
         let at = error.span().map_or(text.len(), |span| span.start);
         let line = text[..at].matches('\n').count() + 1;
-        let place = place_of(file, text, at);
+        let location = location_at(file, text, at);
         ResourceError {
             hint: syntax::textfile::lookalike(text, line),
-            ..ResourceError::new(&place, format!("not TOML: {}", error.message()))
+            ..ResourceError::new(&location, format!("not TOML: {}", error.message()))
         }
     })?;
     serde_json::to_value(table).map_err(|error| ResourceError::new(file, error.to_string()))
@@ -383,19 +385,19 @@ fn toml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
 
 fn yaml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
     serde_yaml::from_str(text).map_err(|error| {
-        let place = match error.location() {
+        let location = match error.location() {
             Some(at) => format!("{file}:{}:{}", at.line(), at.column()),
             None => file.to_owned(),
         };
         let line = error.location().map_or(usize::MAX, |at| at.line());
         ResourceError {
             hint: syntax::textfile::lookalike(text, line),
-            ..ResourceError::new(&place, format!("not YAML: {error}"))
+            ..ResourceError::new(&location, format!("not YAML: {error}"))
         }
     })
 }
 
-fn place_of(file: &str, text: &str, offset: usize) -> String {
+fn location_at(file: &str, text: &str, offset: usize) -> String {
     let head = text.get(..offset).unwrap_or(text);
     let line_start = head.rfind('\n').map_or(0, |newline| newline + 1);
     format!(
@@ -409,7 +411,7 @@ fn place_of(file: &str, text: &str, offset: usize) -> String {
 fn template_table(file: &str, document: Value) -> Result<Map<String, Value>, ResourceError> {
     let Value::Object(mut top) = document else {
         return Err(ResourceError::new(file, "is not a table of keys")
-            .hinted("it needs at least src, dest and keys"));
+            .with_hint("it needs at least src, dest and keys"));
     };
     if let Some(inner) = top.remove("template") {
         // confd's fork uses this section for a per-resource backend.
@@ -417,7 +419,7 @@ fn template_table(file: &str, document: Value) -> Result<Map<String, Value>, Res
         if let Some(other) = top.keys().next() {
             return Err(
                 ResourceError::new(file, format!("unknown section {other:?}"))
-                    .hinted("put all keys of a resource under \"template\""),
+                    .with_hint("put all keys of a resource under \"template\""),
             );
         }
         return match inner {
@@ -429,7 +431,7 @@ fn template_table(file: &str, document: Value) -> Result<Map<String, Value>, Res
                         file,
                         "backends cannot be combined with [backend]",
                     )
-                    .hinted("keep one of them"));
+                    .with_hint("keep one of them"));
                 }
                 Ok(inner)
             }
@@ -469,8 +471,8 @@ pub fn duplicates(resources: &[Resource]) -> BTreeMap<String, ResourceError> {
     let mut losers = BTreeMap::new();
     for resource in resources {
         let dests = || resource.parts().iter().map(|part| part.dest.as_path());
-        let taken = dests().find_map(|dest| Some((dest, *first.get(dest)?)));
-        if let Some((dest, owner)) = taken {
+        let conflict = dests().find_map(|dest| Some((dest, *first.get(dest)?)));
+        if let Some((dest, owner)) = conflict {
             let error = ResourceError::new(
                 &resource.name,
                 format!(

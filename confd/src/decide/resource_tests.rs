@@ -359,7 +359,9 @@ fn backends_of_a_resource_s_own() {
     let fork = "[template]\nsrc = \"a.tmpl\"\ndest = \"/etc/a\"\nkeys = [\"/a\"]\n\
                 [backend]\nbackend = \"redis\"\npassword = \"secret\"\n";
     let fork = parse("a.toml", fork, &Defaults::default()).unwrap();
-    assert!(matches!(&fork.layers[..], [Layer::Own(settings)] if settings["backend"] == "redis"));
+    assert!(
+        matches!(&fork.layers[..], [Layer::Inline(settings)] if settings["backend"] == "redis")
+    );
     assert!(!format!("{fork:?}").contains("secret"));
     for text in ["5", "[[a]]", "['a/b']", "['']"] {
         let error = yaml(&format!("{MINIMAL}backends: {text}\n")).unwrap_err();

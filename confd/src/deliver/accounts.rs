@@ -27,15 +27,15 @@ pub(crate) enum AccountError {
 
 /// The id of a user.
 pub(crate) fn user(account: &Account) -> Result<u32, AccountError> {
-    look_up(account, "user", PASSWD)
+    lookup(account, "user", PASSWD)
 }
 
 /// The id of a group.
 pub(crate) fn group(account: &Account) -> Result<u32, AccountError> {
-    look_up(account, "group", GROUP)
+    lookup(account, "group", GROUP)
 }
 
-fn look_up(account: &Account, kind: &'static str, file: &'static str) -> Result<u32, AccountError> {
+fn lookup(account: &Account, kind: &'static str, file: &'static str) -> Result<u32, AccountError> {
     let name = match account {
         Account::Id(id) => return Ok(*id),
         Account::Name(name) => name,

@@ -25,29 +25,29 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    #[error("{what} could not be started")]
+    #[error("{setting} could not be started")]
     Start {
         /// `check_cmd` or `reload_cmd`.
-        what: &'static str,
+        setting: &'static str,
         #[source]
         source: io::Error,
     },
     /// The command exited with a non-zero status.
-    #[error("{what} failed ({status}){}", summary(output))]
+    #[error("{setting} failed ({status}){}", summary(output))]
     Failed {
         /// `check_cmd` or `reload_cmd`.
-        what: &'static str,
+        setting: &'static str,
         status: ExitStatus,
         /// The tail of stdout and stderr.
         output: String,
     },
     /// The command timed out and its process group was killed.
-    #[error("{what} was killed after {after:?}{}", summary(output))]
+    #[error("{setting} was killed after {timeout:?}{}", summary(output))]
     TimedOut {
         /// `check_cmd` or `reload_cmd`.
-        what: &'static str,
+        setting: &'static str,
         /// The time limit.
-        after: Duration,
+        timeout: Duration,
         /// The tail of stdout and stderr.
         output: String,
     },
@@ -61,12 +61,13 @@ impl CommandError {
                 "the shell did not find the program; use its full path".to_owned()
             }
             Self::Failed {
-                what: "check_cmd", ..
+                setting: "check_cmd",
+                ..
             } => "the old file is unchanged".to_owned(),
             // The pass adds this hint, because the outcome of a failed reload depends on the previous content.
             Self::Failed { .. } => return None,
-            Self::TimedOut { what, .. } => {
-                format!("check whether the command hangs, or raise {what}_timeout")
+            Self::TimedOut { setting, .. } => {
+                format!("check whether the command hangs, or raise {setting}_timeout")
             }
         })
     }
@@ -120,13 +121,13 @@ fn without_time_and_pid(line: &str) -> String {
 
 /// Substitutes `{{src}}` (the staged file) and `{{dest}}` in a command. confd's spelling `{{.src}}` works too.
 pub fn expand(command: &str, src: &Path, dest: &Path) -> String {
-    let places = Placeholders {
+    let placeholders = Placeholders {
         src,
         dest,
         set: None,
         wrap: None,
     };
-    places.in_command(command)
+    placeholders.in_command(command)
 }
 
 /// The values of the path placeholders in a resource's commands and texts.
@@ -163,7 +164,7 @@ impl Placeholders<'_> {
             let inner = tail
                 .find("}}")
                 .map(|close| (tail[2..close].trim(), &tail[close + 2..]));
-            let path = inner.and_then(|(name, behind)| {
+            let path = inner.and_then(|(name, suffix)| {
                 let path = match name.trim_start_matches('.') {
                     "src" => Some(self.src),
                     "dest" => Some(self.dest),
@@ -171,12 +172,12 @@ impl Placeholders<'_> {
                     "wrap" => self.wrap,
                     _ => None,
                 };
-                Some((path?, behind))
+                Some((path?, suffix))
             });
             match path {
-                Some((path, behind)) => {
+                Some((path, suffix)) => {
                     out.push_str(&form(&path.to_string_lossy()));
-                    rest = behind;
+                    rest = suffix;
                 }
                 None => {
                     out.push_str("{{");
@@ -190,9 +191,9 @@ impl Placeholders<'_> {
 }
 
 /// Kills the process group if the future is dropped early, as on shutdown.
-struct Group(Option<Pid>);
+struct ProcessGroup(Option<Pid>);
 
-impl Group {
+impl ProcessGroup {
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.0 {
             // Fails only if the group has already exited.
@@ -201,7 +202,7 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
     }
@@ -219,18 +220,18 @@ impl Tail {
         self.bytes.extend_from_slice(bytes);
         // Cut in large steps: each byte is moved at most once.
         if self.bytes.len() > 2 * OUTPUT_BYTES_MAX {
-            self.cut();
+            self.truncate();
         }
     }
 
-    fn cut(&mut self) {
+    fn truncate(&mut self) {
         let excess = self.bytes.len().saturating_sub(OUTPUT_BYTES_MAX);
         self.bytes.drain(..excess);
         self.dropped += excess;
     }
 
     fn text(mut self) -> String {
-        self.cut();
+        self.truncate();
         let text = String::from_utf8_lossy(&self.bytes);
         match self.dropped {
             0 => text.into_owned(),
@@ -240,10 +241,14 @@ impl Tail {
 }
 
 /// Runs a command until it exits or times out. After a timeout no process of its group remains.
-pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result<(), CommandError> {
-    let start = |source| CommandError::Start { what, source };
+pub async fn run(
+    setting: &'static str,
+    command: &str,
+    timeout: Duration,
+) -> Result<(), CommandError> {
+    let start = |source| CommandError::Start { setting, source };
     let (mut child, mut output) = spawn(command).map_err(start)?;
-    let mut group = Group(
+    let mut group = ProcessGroup(
         child
             .id()
             .and_then(|id| i32::try_from(id).ok())
@@ -272,8 +277,8 @@ pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result
         group.0 = None;
         drain(&mut output, &mut tail).await;
         return Err(CommandError::TimedOut {
-            what,
-            after: timeout,
+            setting,
+            timeout,
             output: tail.text(),
         });
     };
@@ -283,7 +288,7 @@ pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result
     match status.success() {
         true => Ok(()),
         false => Err(CommandError::Failed {
-            what,
+            setting,
             status,
             output: tail.text(),
         }),

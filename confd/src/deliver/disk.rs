@@ -9,7 +9,7 @@ use rustix::fs::{FallocateFlags, XattrFlags, fallocate, getxattr, listxattr, set
 use rustix::io::Errno;
 
 /// The kernel's limit on a file's list of extended attribute names, and on one value (xattr(7)).
-const EXTENDED_BYTES_MAX: usize = 64 << 10;
+const XATTR_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stat {
@@ -54,7 +54,7 @@ pub trait Disk: Send + Sync {
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Creates a directory and its missing parents.
-    fn make_dirs(&self, path: &Path) -> io::Result<()>;
+    fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Creates a new file with these attributes and syncs it. Returns false if an optional `chown` was denied. After an
     /// error the file may exist.
     fn write_new(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool>;
@@ -63,7 +63,7 @@ pub trait Disk: Send + Sync {
     fn overwrite(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool>;
     /// Copies extended attributes and syncs the file. ACLs (`system.posix_acl_…`) also contain permission bits, so they
     /// are copied only with `with_access`. After an error some attributes may be set.
-    fn copy_extended(&self, _from: &Path, _to: &Path, _with_access: bool) -> io::Result<()> {
+    fn copy_xattrs(&self, _from: &Path, _to: &Path, _with_access: bool) -> io::Result<()> {
         Ok(())
     }
     /// Atomically replaces `to`.
@@ -108,7 +108,7 @@ impl Disk for OsDisk {
         fs::read(path)
     }
 
-    fn make_dirs(&self, path: &Path) -> io::Result<()> {
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path)
     }
 
@@ -137,12 +137,12 @@ impl Disk for OsDisk {
         })
     }
 
-    fn copy_extended(&self, from: &Path, to: &Path, with_access: bool) -> io::Result<()> {
-        let names = extended(from)?;
+    fn copy_xattrs(&self, from: &Path, to: &Path, with_access: bool) -> io::Result<()> {
+        let names = xattr_names(from)?;
         if names.is_empty() {
             return Ok(());
         }
-        let mut value = vec![0; EXTENDED_BYTES_MAX];
+        let mut value = vec![0; XATTR_BYTES_MAX];
         for name in names {
             if !with_access && name.starts_with(b"system.posix_acl_") {
                 continue;
@@ -170,8 +170,8 @@ impl Disk for OsDisk {
 }
 
 /// The names of a file's extended attributes; empty if the file system does not support them.
-fn extended(path: &Path) -> io::Result<Vec<Vec<u8>>> {
-    let mut names = vec![0; EXTENDED_BYTES_MAX];
+fn xattr_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let mut names = vec![0; XATTR_BYTES_MAX];
     let len = match listxattr(path, &mut names[..]) {
         Err(Errno::NOTSUP) => return Ok(Vec::new()),
         len => len?,

@@ -52,14 +52,15 @@ async fn perform(
         } => http::docker(label, action, socket).await,
         Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
-        Driver::HaproxyMaster { socket } => haproxy::master(socket).await,
+        Driver::HaproxyMaster { socket } => haproxy::reload_master(socket).await,
         Driver::HaproxyRuntime { socket, master } => {
-            let Err(reason) = haproxy::runtime(resource, socket, running.as_deref()).await else {
+            let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await
+            else {
                 return Ok(());
             };
             tracing::info!(resource = resource.name, "reload needed: {reason}");
             match (master, &resource.reload_cmd) {
-                (Some(master), _) => haproxy::master(master).await,
+                (Some(master), _) => haproxy::reload_master(master).await,
                 (None, Some(command)) => {
                     let command = command::expand(command, &resource.dest, &resource.dest);
                     let limit = resource.reload_cmd_timeout;
@@ -82,14 +83,14 @@ pub(crate) async fn verify(
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<(), Fault> {
     let mut last = fault("no response within reload_cmd_timeout");
-    let asking = async {
+    let request = async {
         loop {
             match http::request("GET", url).await {
                 Ok(response) if is_wanted(&response) => return,
                 Ok(response) => {
-                    let said: String = response.trim().chars().take(SHOWN_CHARS_MAX).collect();
-                    last = hinted(
-                        format!("{url}: the response {said:?} does not appear in the file"),
+                    let excerpt: String = response.trim().chars().take(DISPLAY_CHARS_MAX).collect();
+                    last = fault_with_hint(
+                        format!("{url}: the response {excerpt:?} does not appear in the file"),
                         "the service still uses an older file, or the URL does not return config_hash()",
                     );
                 }
@@ -98,7 +99,7 @@ pub(crate) async fn verify(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    match tokio::time::timeout(resource.reload_cmd_timeout, asking).await {
+    match tokio::time::timeout(resource.reload_cmd_timeout, request).await {
         Ok(()) => Ok(()),
         Err(_) => Err(last),
     }
@@ -110,7 +111,7 @@ pub(crate) async fn fetch(url: &str) -> Result<String, Fault> {
 }
 
 /// How much of a response an error message shows. Enough for the expected hash.
-const SHOWN_CHARS_MAX: usize = 80;
+const DISPLAY_CHARS_MAX: usize = 80;
 
 /// Poll interval while a service reloads. 20 ms is about the time that new workers need to start.
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
@@ -119,6 +120,6 @@ fn fault(message: impl Into<String>) -> Fault {
     Fault::new(message)
 }
 
-fn hinted(message: impl Into<String>, hint: &str) -> Fault {
+fn fault_with_hint(message: impl Into<String>, hint: &str) -> Fault {
     Fault::new(message).with_hint(hint)
 }

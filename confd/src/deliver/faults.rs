@@ -25,7 +25,7 @@ impl From<TemplateError> for Fault {
         Self {
             message: chain(&error),
             hint: error.hint(),
-            place: Some(Box::new(error.place)),
+            location: Some(Box::new(error.location)),
         }
     }
 }

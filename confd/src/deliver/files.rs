@@ -18,7 +18,7 @@ const MODE_DEFAULT: u32 = 0o644;
 #[derive(Debug)]
 pub enum Staging {
     /// The file is up to date; nothing was written.
-    Same,
+    Unchanged,
     /// The new content has been written and synced next to the target.
     Staged(Staged),
 }
@@ -103,7 +103,7 @@ struct Target {
 }
 
 fn target(disk: &dyn Disk, dest: &Path) -> Result<Target, FileError> {
-    let unfit = |problem| {
+    let invalid = |problem| {
         Err(FileError::InvalidDest {
             path: dest.to_owned(),
             problem,
@@ -115,26 +115,26 @@ fn target(disk: &dyn Disk, dest: &Path) -> Result<Target, FileError> {
         path = match disk.resolve(dest) {
             Ok(path) => path,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return unfit("is a dangling symlink");
+                return invalid("is a dangling symlink");
             }
             Err(error) => return Err(io_error("follow", dest)(error)),
         };
         let parent = path.parent().unwrap_or(Path::new("/"));
         let parent_stat = disk.stat(parent).map_err(io_error("stat", parent))?;
         if parent_stat.is_some_and(|stat| stat.mode & 0o002 != 0) {
-            return unfit("is a symlink into a world-writable directory");
+            return invalid("is a symlink into a world-writable directory");
         }
         stat = disk.stat(&path).map_err(io_error("stat", &path))?;
     }
     match stat.map(|stat| stat.kind) {
-        Some(Kind::Directory) => unfit("is a directory"),
-        Some(Kind::Special | Kind::Link) => unfit("is not a regular file"),
+        Some(Kind::Directory) => invalid("is a directory"),
+        Some(Kind::Special | Kind::Link) => invalid("is not a regular file"),
         Some(Kind::File) | None => Ok(Target { path, stat }),
     }
 }
 
 /// Whether the destination does not exist.
-pub fn is_gone(disk: &dyn Disk, dest: &Path) -> Result<bool, FileError> {
+pub fn is_missing(disk: &dyn Disk, dest: &Path) -> Result<bool, FileError> {
     let stat = disk.stat(dest).map_err(io_error("stat", dest))?;
     Ok(stat.is_none())
 }
@@ -155,7 +155,7 @@ pub fn remove(disk: &dyn Disk, dest: &Path) -> Result<(), FileError> {
 
 /// Resolves the configured owner or group. The original confd writes the file even if the account is missing or `chown`
 /// is not permitted, so for a TOML resource both cases only produce a note.
-fn id_of(
+fn resolve_id(
     resource: &Resource,
     account: Option<&Account>,
     look_up: fn(&Account) -> Result<u32, AccountError>,
@@ -169,8 +169,8 @@ fn id_of(
         }
         id => id?,
     };
-    let may_give = !resource.lenient || rustix::process::geteuid().is_root();
-    if let Some(id) = id.filter(|id| !may_give && *id != own) {
+    let may_chown = !resource.lenient || rustix::process::geteuid().is_root();
+    if let Some(id) = id.filter(|id| !may_chown && *id != own) {
         notes.push(format!(
             "only root can change the file's owner or group to {id}"
         ));
@@ -187,8 +187,8 @@ fn attributes(
 ) -> Result<Attributes, FileError> {
     let (user, group) = (resource.owner.as_ref(), resource.group.as_ref());
     let (own, own_group) = (rustix::process::geteuid(), rustix::process::getegid());
-    let uid = id_of(resource, user, accounts::user, own.as_raw(), notes)?;
-    let gid = id_of(resource, group, accounts::group, own_group.as_raw(), notes)?;
+    let uid = resolve_id(resource, user, accounts::user, own.as_raw(), notes)?;
+    let gid = resolve_id(resource, group, accounts::group, own_group.as_raw(), notes)?;
     Ok(Attributes {
         mode: resource
             .mode
@@ -200,7 +200,7 @@ fn attributes(
     })
 }
 
-fn is_same(
+fn is_up_to_date(
     disk: &dyn Disk,
     target: &Target,
     content: &[u8],
@@ -227,8 +227,8 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
     let target = target(disk, &resource.dest)?;
     let mut notes = Vec::new();
     let attributes = attributes(resource, target.stat, &mut notes)?;
-    if is_same(disk, &target, content, attributes)? {
-        return Ok(Staging::Same);
+    if is_up_to_date(disk, &target, content, attributes)? {
+        return Ok(Staging::Unchanged);
     }
     let directory = target.path.parent().unwrap_or(Path::new("/"));
     if disk
@@ -236,7 +236,7 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
         .map_err(io_error("stat", directory))?
         .is_none()
     {
-        disk.make_dirs(directory)
+        disk.create_dir_all(directory)
             .map_err(io_error("create directory", directory))?;
         notes.push(format!("directory {} was created", directory.display()));
     }
@@ -250,7 +250,7 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
         written => written,
     };
     if written.is_ok() && target.stat.is_some() {
-        let copied = disk.copy_extended(&target.path, &path, resource.mode.is_none());
+        let copied = disk.copy_xattrs(&target.path, &path, resource.mode.is_none());
         if let Err(error) = copied {
             notes.push(format!(
                 "extended attributes of the old file could not be kept: {error}"
@@ -290,7 +290,7 @@ fn staged_path(target: &Path) -> PathBuf {
 /// in place has its old content, unless the error reports otherwise.
 pub fn replace(disk: &dyn Disk, staged: &Staged) -> Result<Vec<String>, FileError> {
     let mut notes = staged.notes.clone();
-    if !move_over(disk, &staged.path, &staged.target, staged.attributes)? {
+    if !rename_over(disk, &staged.path, &staged.target, staged.attributes)? {
         notes.push(format!(
             "{} is a mount point: written in place, a reader may see it half written; mount its directory instead",
             staged.target.display()
@@ -300,7 +300,7 @@ pub fn replace(disk: &dyn Disk, staged: &Staged) -> Result<Vec<String>, FileErro
 }
 
 /// Renames durably. Returns false if `to` had to be overwritten in place, with `attributes`. Fails like [`replace`].
-pub(crate) fn move_over(
+pub(crate) fn rename_over(
     disk: &dyn Disk,
     from: &Path,
     to: &Path,
@@ -336,14 +336,14 @@ pub fn discard(disk: &dyn Disk, staged: &Staged) {
 }
 
 /// A unified diff from the destination to `content`; `None` if the destination is up to date.
-pub fn difference(
+pub fn diff(
     disk: &dyn Disk,
     resource: &Resource,
     content: &[u8],
 ) -> Result<Option<String>, FileError> {
     let target = target(disk, &resource.dest)?;
     let attributes = attributes(resource, target.stat, &mut Vec::new())?;
-    if is_same(disk, &target, content, attributes)? {
+    if is_up_to_date(disk, &target, content, attributes)? {
         return Ok(None);
     }
     let old = match target.stat {

@@ -36,7 +36,7 @@ fn apply(
     content: &str,
 ) -> Result<Option<Vec<String>>, FileError> {
     match stage(disk, resource, content.as_bytes())? {
-        Staging::Same => Ok(None),
+        Staging::Unchanged => Ok(None),
         Staging::Staged(staged) => replace(disk, &staged).map(Some),
     }
 }
@@ -176,7 +176,7 @@ fn differences_are_shown_and_nothing_is_written() {
     let home = tempfile::tempdir().unwrap();
     let dest = home.path().join("a.conf");
     std::fs::write(&dest, "a\nb\nc\n").unwrap();
-    let text = difference(&OsDisk, &resource(&dest, "mode: \"0600\"\n"), b"a\nB\nc\n")
+    let text = diff(&OsDisk, &resource(&dest, "mode: \"0600\"\n"), b"a\nB\nc\n")
         .unwrap()
         .unwrap();
     assert!(
@@ -184,7 +184,7 @@ fn differences_are_shown_and_nothing_is_written() {
         "{text}"
     );
     assert_eq!(
-        difference(&OsDisk, &resource(&dest, ""), b"a\nb\nc\n").unwrap(),
+        diff(&OsDisk, &resource(&dest, ""), b"a\nb\nc\n").unwrap(),
         None
     );
     assert_eq!(names(home.path()), ["a.conf"]);
@@ -229,8 +229,8 @@ impl Disk for Shared {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         OsDisk.read(path)
     }
-    fn make_dirs(&self, path: &Path) -> io::Result<()> {
-        self.write(|| OsDisk.make_dirs(path))
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.write(|| OsDisk.create_dir_all(path))
     }
     fn write_new(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool> {
         // A kill in the middle leaves half a file.

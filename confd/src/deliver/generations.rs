@@ -33,7 +33,7 @@ impl Generations {
     }
 
     /// Stores a copy unless it already exists.
-    pub(crate) fn keep(&self, hash: ContentHash, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn save(&self, hash: ContentHash, content: &[u8]) -> io::Result<()> {
         match self {
             Self::Memory(copies) => {
                 let mut copies = copies.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,12 +72,12 @@ impl Generations {
         if ContentHash::of(&content) == hash {
             return Ok(content);
         }
-        self.forget(hash);
-        let what = "the saved copy does not match its hash";
-        Err(io::Error::new(io::ErrorKind::InvalidData, what))
+        self.remove(hash);
+        let message = "the saved copy does not match its hash";
+        Err(io::Error::new(io::ErrorKind::InvalidData, message))
     }
 
-    fn forget(&self, hash: ContentHash) {
+    fn remove(&self, hash: ContentHash) {
         match self {
             Self::Memory(copies) => {
                 let mut copies = copies.lock().unwrap_or_else(PoisonError::into_inner);
@@ -126,9 +126,9 @@ mod tests {
         for state in [None, Some(home.path().join("state"))] {
             let generations = Generations::open(state).unwrap();
             let (one, two) = (ContentHash::of(b"one"), ContentHash::of(b"two"));
-            generations.keep(one, b"one").unwrap();
-            generations.keep(one, b"one").unwrap();
-            generations.keep(two, b"two").unwrap();
+            generations.save(one, b"one").unwrap();
+            generations.save(one, b"one").unwrap();
+            generations.save(two, b"two").unwrap();
             assert_eq!(&*generations.content(one).unwrap(), b"one");
             generations.retain(&BTreeSet::from([two]));
             assert!(generations.content(one).is_err());
@@ -141,7 +141,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let generations = Generations::open(Some(home.path().to_owned())).unwrap();
         let hash = ContentHash::of(b"secret");
-        generations.keep(hash, b"secret").unwrap();
+        generations.save(hash, b"secret").unwrap();
         let path = home.path().join("generations").join(hash.to_string());
         let mode =
             |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
@@ -151,7 +151,7 @@ mod tests {
             generations.content(hash).unwrap_err().to_string(),
             "the saved copy does not match its hash"
         );
-        generations.keep(hash, b"secret").unwrap();
+        generations.save(hash, b"secret").unwrap();
         assert_eq!(&*generations.content(hash).unwrap(), b"secret");
     }
 }

@@ -22,12 +22,12 @@ pub(crate) struct StateFile {
 impl StateFile {
     /// Loads the state, creating the directory if needed. With `None` nothing is persisted.
     pub(crate) fn open(directory: Option<PathBuf>) -> io::Result<(Self, Manifest)> {
-        let nowhere = Self {
+        let in_memory = Self {
             path: None,
             written: Mutex::new(0),
         };
         let Some(directory) = directory else {
-            return Ok((nowhere, Manifest::default()));
+            return Ok((in_memory, Manifest::default()));
         };
         std::fs::create_dir_all(&directory)?;
         let manifest = Self::read(Some(&directory))?;
@@ -78,9 +78,9 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().join("a/b");
         let (file, mut manifest) = StateFile::open(Some(directory.clone())).unwrap();
-        manifest.begin(Path::new("/d"), ContentHash::of(b"1"), 1);
+        manifest.begin_replace(Path::new("/d"), ContentHash::of(b"1"), 1);
         let older = manifest.clone();
-        manifest.begin(Path::new("/d"), ContentHash::of(b"2"), 2);
+        manifest.begin_replace(Path::new("/d"), ContentHash::of(b"2"), 2);
         file.save(&manifest).unwrap();
         file.save(&older).unwrap();
         assert_eq!(StateFile::open(Some(directory)).unwrap().1, manifest);

@@ -23,7 +23,7 @@ const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An external request to the supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum SupervisorCommand {
     /// Stop the child, then the supervisor.
     Stop,
     /// Forward a signal to the child.
@@ -38,16 +38,16 @@ pub(crate) type Change = oneshot::Sender<Result<(), String>>;
 pub(crate) async fn supervise(
     settings: Settings,
     mut changes: mpsc::Receiver<Change>,
-    mut orders: mpsc::Receiver<Order>,
+    mut commands: mpsc::Receiver<SupervisorCommand>,
 ) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let seed = u64::from(std::process::id());
     let mut supervisor = Supervisor {
         command: settings.command.clone(),
         env_file: settings.env_file.clone(),
-        restarts_on_change: settings.change.is_none(),
+        restarts_on_change: settings.reload_signal.is_none(),
         child: None,
-        ended: BTreeSet::new(),
+        zombies: BTreeSet::new(),
     };
     let mut machine = Machine::new(settings, seed);
     let mut effects = Vec::new();
@@ -55,10 +55,10 @@ pub(crate) async fn supervise(
     let mut unanswered: Vec<Change> = Vec::new();
     let mut input = Input::Tick;
     loop {
-        machine.step(begun.elapsed(), input, &mut effects);
+        machine.step(started.elapsed(), input, &mut effects);
         let failed = effects.drain(..).any(|effect| !supervisor.perform(effect));
         if failed {
-            input = Input::Ended;
+            input = Input::Exited;
             continue;
         }
         if machine.is_up_to_date() {
@@ -67,10 +67,10 @@ pub(crate) async fn supervise(
                 let _ = change.send(Ok(()));
             }
         }
-        if machine.is_over() {
+        if machine.is_stopped() {
             return;
         }
-        let deadline = machine.next_deadline().map(|deadline| begun + deadline);
+        let deadline = machine.next_deadline().map(|deadline| started + deadline);
         input = loop {
             tokio::select! {
                 // Cancel safe: a change stays in the channel until received.
@@ -84,17 +84,17 @@ pub(crate) async fn supervise(
                 },
                 // Cancel safe: the exit status stays available.
                 ended = supervisor.wait() => {
-                    match machine.is_ending() {
+                    match machine.is_stopping() {
                         true => tracing::info!("the service ended: {ended}"),
                         false => tracing::warn!("the service ended: {ended}"),
                     }
-                    break Input::Ended;
+                    break Input::Exited;
                 }
                 () = sleep_until(deadline) => break Input::Tick,
                 // Cancel safe: an order stays in the channel until received.
-                order = orders.recv() => match order {
-                    Some(Order::Signal(signal)) => supervisor.signal(signal),
-                    Some(Order::Stop) | None => break Input::Stop,
+                order = commands.recv() => match order {
+                    Some(SupervisorCommand::Signal(signal)) => supervisor.signal(signal),
+                    Some(SupervisorCommand::Stop) | None => break Input::Stop,
                 },
                 // Cancel safe: a missed tick fires immediately.
                 _ = reaping.tick() => supervisor.reap(),
@@ -117,7 +117,7 @@ struct Supervisor {
     restarts_on_change: bool,
     child: Option<Child>,
     /// The zombies found by the previous scan.
-    ended: BTreeSet<i32>,
+    zombies: BTreeSet<i32>,
 }
 
 impl Supervisor {
@@ -148,7 +148,7 @@ impl Supervisor {
         command.arg("-c").arg(format!("exec {}", self.command));
         command.process_group(0).kill_on_drop(true);
         let environment = self.environment();
-        let spawned = environment.and_then(|given| command.envs(given).spawn());
+        let spawned = environment.and_then(|variables| command.envs(variables).spawn());
         match spawned {
             Ok(child) => {
                 tracing::info!(pid = child.id(), "service started");
@@ -177,12 +177,12 @@ impl Supervisor {
         let Some(path) = &self.env_file else {
             return Ok(Vec::new());
         };
-        let named = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
+        let with_path = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
         let text = std::fs::read(path)
             .and_then(|bytes| Ok(syntax::textfile::decode(bytes)?))
-            .map_err(|error| io::Error::new(error.kind(), named(&error)))?;
+            .map_err(|error| io::Error::new(error.kind(), with_path(&error)))?;
         let variables = env_file::variables(&text)
-            .map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, named(&fault)))?;
+            .map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, with_path(&fault)))?;
         let owned = variables.into_iter();
         Ok(owned
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -221,13 +221,13 @@ impl Supervisor {
             return;
         }
         let found: BTreeSet<i32> = zombies().into_iter().collect();
-        for pid in found.intersection(&self.ended) {
+        for pid in found.intersection(&self.zombies) {
             if let Some(pid) = Pid::from_raw(*pid) {
                 // Fails only if the process has been reaped meanwhile.
                 let _ = waitpid(Some(pid), WaitOptions::NOHANG);
             }
         }
-        self.ended = found;
+        self.zombies = found;
     }
 }
 
@@ -238,8 +238,8 @@ fn zombies() -> Vec<i32> {
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     pids.filter(|pid| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let behind = stat.rsplit_once(')').map_or("", |(_, behind)| behind);
-        let mut words = behind.split_whitespace();
+        let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+        let mut words = rest.split_whitespace();
         words.next() == Some("Z") && words.next() == Some(&own)
     })
     .collect()
@@ -282,8 +282,8 @@ mod tests {
         let settings = Settings {
             command: format!("/bin/sh {}", script.display()),
             // Not HUP: started by nohup, a shell can do nothing about that one.
-            change: Some("USR2"),
-            end: "TERM",
+            reload_signal: Some("USR2"),
+            stop_signal: "TERM",
             kill_timeout: Duration::from_secs(20),
             env_file: None,
             only: None,
@@ -295,12 +295,18 @@ mod tests {
         says(&log, "start\n").await;
         change(&changes).await;
         says(&log, "start\ntold\n").await;
-        order.send(Order::Signal(Signal::USR1)).await.unwrap();
+        order
+            .send(SupervisorCommand::Signal(Signal::USR1))
+            .await
+            .unwrap();
         says(&log, "start\ntold\nother\n").await;
         // It ends by itself, and is started again.
-        order.send(Order::Signal(Signal::TERM)).await.unwrap();
+        order
+            .send(SupervisorCommand::Signal(Signal::TERM))
+            .await
+            .unwrap();
         says(&log, "start\ntold\nother\nend\nstart\n").await;
-        order.send(Order::Stop).await.unwrap();
+        order.send(SupervisorCommand::Stop).await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), running)
             .await
             .expect("it ends")
@@ -317,8 +323,8 @@ mod tests {
                 "sh -c 'echo $SHOP $PLACE >> {}; exec sleep 60'",
                 log.display()
             ),
-            change: None,
-            end: "TERM",
+            reload_signal: None,
+            stop_signal: "TERM",
             kill_timeout: Duration::from_secs(20),
             env_file: Some(file.clone()),
             only: None,
@@ -342,7 +348,7 @@ mod tests {
         std::fs::write(&file, "SHOP=closed\n").unwrap();
         change(&changes).await;
         says(&log, "open all day here\nclosed\n").await;
-        order.send(Order::Stop).await.unwrap();
+        order.send(SupervisorCommand::Stop).await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), running)
             .await
             .expect("it ends")

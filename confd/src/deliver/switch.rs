@@ -31,26 +31,26 @@ pub enum Recovery {
     /// No switch had been interrupted.
     Nothing,
     /// The new files are all in place now.
-    New,
+    Completed,
     /// The old files are all in place again.
-    Old,
+    RolledBack,
 }
 
 /// The journal of a set is stored next to its first file.
-fn journal(resource: &Resource) -> PathBuf {
-    beside(&resource.dest, "switch")
+fn journal_path(resource: &Resource) -> PathBuf {
+    sibling_path(&resource.dest, "switch")
 }
 
 /// The directory in which the set is assembled for its check. [`crate::deliver::files`] explains the leading dot.
-pub fn folder(resource: &Resource) -> PathBuf {
-    beside(&resource.dest, "set")
+pub fn check_folder(resource: &Resource) -> PathBuf {
+    sibling_path(&resource.dest, "set")
 }
 
-fn beside(path: &Path, ending: &str) -> PathBuf {
+fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
     let mut name = std::ffi::OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(".");
-    name.push(ending);
+    name.push(suffix);
     path.with_file_name(name)
 }
 
@@ -86,12 +86,12 @@ fn write(
 /// files.
 ///
 /// An error rolls all destinations back. If the rollback fails too, the next [`recover`] repairs the set.
-pub fn all(
+pub fn replace_all(
     disk: &dyn Disk,
     resource: &Resource,
     staged: &[Staged],
 ) -> Result<Vec<String>, FileError> {
-    let journal = journal(resource);
+    let journal = journal_path(resource);
     let mut steps = Vec::new();
     for one in staged {
         let read = |path: &Path| disk.read(path).map_err(failed("read", path));
@@ -100,10 +100,10 @@ pub fn all(
             .map_err(failed("stat", &one.target))?;
         let before = match stat {
             Some(stat) => {
-                let copy = beside(&one.target, "before");
-                write(disk, &copy, &read(&one.target)?, of(stat))?;
+                let copy = sibling_path(&one.target, "before");
+                write(disk, &copy, &read(&one.target)?, attributes_of(stat))?;
                 // Best effort: for a rollback the content is what matters.
-                let _ = disk.copy_extended(&one.target, &copy, true);
+                let _ = disk.copy_xattrs(&one.target, &copy, true);
                 Some(copy)
             }
             None => None,
@@ -125,14 +125,14 @@ pub fn all(
     write(disk, &journal, text.as_bytes(), private)?;
     sync_folder(disk, &journal)?;
     let mut notes = Vec::new();
-    for (place, one) in staged.iter().enumerate() {
+    for (index, one) in staged.iter().enumerate() {
         match files::replace(disk, one) {
-            Ok(more) => notes.extend(more),
+            Ok(extra) => notes.extend(extra),
             Err(error) => {
-                let back = steps[..=place]
+                let rolled_back = steps[..=index]
                     .iter()
                     .try_for_each(|step| restore(disk, step));
-                if back
+                if rolled_back
                     .and_then(|()| clean_up(disk, &journal, &steps))
                     .is_err()
                 {
@@ -154,15 +154,15 @@ pub fn all(
 }
 
 /// Moves a file over another and keeps its attributes.
-fn move_over(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), FileError> {
+fn rename_over(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), FileError> {
     // A missing source has already been moved.
     match disk.stat(from).map_err(failed("stat", from))? {
-        Some(stat) => files::move_over(disk, from, to, of(stat)).map(drop),
+        Some(stat) => files::rename_over(disk, from, to, attributes_of(stat)).map(drop),
         None => Ok(()),
     }
 }
 
-fn of(stat: Stat) -> Attributes {
+fn attributes_of(stat: Stat) -> Attributes {
     Attributes {
         mode: stat.mode,
         uid: Some(stat.uid),
@@ -174,7 +174,7 @@ fn of(stat: Stat) -> Attributes {
 /// Rolls back one file: restores its backup, or removes it if it was newly created.
 fn restore(disk: &dyn Disk, step: &Step) -> Result<(), FileError> {
     match &step.before {
-        Some(before) => move_over(disk, before, &step.target),
+        Some(before) => rename_over(disk, before, &step.target),
         None if has_content(disk, &step.target, step.hash) => {
             disk.remove(&step.target)
                 .map_err(failed("remove", &step.target))?;
@@ -196,7 +196,7 @@ fn clean_up(disk: &dyn Disk, journal: &Path, steps: &[Step]) -> Result<(), FileE
 
 /// Completes or rolls back an interrupted switch. After an error the journal remains for the next attempt.
 pub fn recover(disk: &dyn Disk, resource: &Resource) -> Result<Recovery, FileError> {
-    let journal = journal(resource);
+    let journal = journal_path(resource);
     let text = match disk.read(&journal) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Recovery::Nothing),
@@ -215,7 +215,7 @@ pub fn recover(disk: &dyn Disk, resource: &Resource) -> Result<Recovery, FileErr
         if !on {
             restore(disk, step)?;
         } else if !done(step) {
-            move_over(disk, &step.staged, &step.target)?;
+            rename_over(disk, &step.staged, &step.target)?;
         }
     }
     for step in &steps {
@@ -223,7 +223,11 @@ pub fn recover(disk: &dyn Disk, resource: &Resource) -> Result<Recovery, FileErr
             .map_err(failed("remove", &step.staged))?;
     }
     clean_up(disk, &journal, &steps)?;
-    Ok(if on { Recovery::New } else { Recovery::Old })
+    Ok(if on {
+        Recovery::Completed
+    } else {
+        Recovery::RolledBack
+    })
 }
 
 #[cfg(test)]

@@ -45,8 +45,8 @@ impl Disk for Failing {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.operate().and_then(|()| OsDisk.read(path))
     }
-    fn make_dirs(&self, path: &Path) -> io::Result<()> {
-        self.operate().and_then(|()| OsDisk.make_dirs(path))
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.operate().and_then(|()| OsDisk.create_dir_all(path))
     }
     fn write_new(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool> {
         let whole = self.operate();
@@ -92,7 +92,7 @@ fn staged(home: &Path) -> (Resource, Vec<Staged>) {
         let name = part.dest.file_name().unwrap().to_str().unwrap();
         match stage(&OsDisk, part, format!("new {name}").as_bytes()).unwrap() {
             Staging::Staged(staged) => staged,
-            Staging::Same => panic!("{name} is not new"),
+            Staging::Unchanged => panic!("{name} is not new"),
         }
     });
     let staged = staged.collect();
@@ -118,7 +118,7 @@ fn whenever_it_ends_all_are_new_or_all_are_old() {
         let home = tempfile::tempdir().unwrap();
         let (set, staged) = staged(home.path());
         let failing = Failing::new(operations, false);
-        let _ = all(&failing, &set, &staged);
+        let _ = replace_all(&failing, &set, &staged);
         if failing.is_whole() {
             break;
         }
@@ -129,8 +129,8 @@ fn whenever_it_ends_all_are_new_or_all_are_old() {
         let found = recover(&OsDisk, &set).unwrap();
         let new = is_new(home.path(), operations);
         match found {
-            Recovery::New => assert!(new, "{operations}"),
-            Recovery::Old => assert!(!new, "{operations}"),
+            Recovery::Completed => assert!(new, "{operations}"),
+            Recovery::RolledBack => assert!(!new, "{operations}"),
             Recovery::Nothing => {}
         }
         assert_eq!(recover(&OsDisk, &set).unwrap(), Recovery::Nothing);
@@ -145,7 +145,7 @@ fn one_failure_puts_all_back_at_once() {
         let home = tempfile::tempdir().unwrap();
         let (set, staged) = staged(home.path());
         let failing = Failing::new(operations, true);
-        let switched = all(&failing, &set, &staged);
+        let switched = replace_all(&failing, &set, &staged);
         assert_eq!(
             is_new(home.path(), operations),
             switched.is_ok(),
@@ -161,12 +161,15 @@ fn one_failure_puts_all_back_at_once() {
 fn what_is_switched_leaves_nothing_behind() {
     let home = tempfile::tempdir().unwrap();
     let (set, staged) = staged(home.path());
-    assert_eq!(all(&OsDisk, &set, &staged).unwrap(), Vec::<String>::new());
+    assert_eq!(
+        replace_all(&OsDisk, &set, &staged).unwrap(),
+        Vec::<String>::new()
+    );
     assert!(is_new(home.path(), 0));
     let left = std::fs::read_dir(home.path()).unwrap().count();
     assert_eq!(left, 3);
     // A journal that was torn says nothing.
-    std::fs::write(journal(&set), "[{\"staged\"").unwrap();
+    std::fs::write(journal_path(&set), "[{\"staged\"").unwrap();
     assert_eq!(recover(&OsDisk, &set).unwrap(), Recovery::Nothing);
-    assert!(!journal(&set).exists());
+    assert!(!journal_path(&set).exists());
 }

@@ -16,7 +16,7 @@ pub enum Kind {
     /// The whole subtree below a path.
     Tree,
     /// Host state or the time, so the output may change without a key change.
-    Outside,
+    Host,
 }
 
 /// A call in a template.
@@ -50,19 +50,19 @@ const FUNCTIONS: &[(&str, Kind)] = &[
     ("tree", Kind::Tree),
     ("services", Kind::Tree),
     ("service_names", Kind::Tree),
-    ("lookup_ip", Kind::Outside),
-    ("lookupIP", Kind::Outside),
-    ("lookupIPV4", Kind::Outside),
-    ("lookupIPV6", Kind::Outside),
-    ("lookup_srv", Kind::Outside),
-    ("lookupSRV", Kind::Outside),
-    ("interface_ip", Kind::Outside),
-    ("lookupIfaceIPV4", Kind::Outside),
-    ("lookupIfaceIPV6", Kind::Outside),
-    ("file_exists", Kind::Outside),
-    ("fileExists", Kind::Outside),
-    ("now", Kind::Outside),
-    (GO_TIME, Kind::Outside),
+    ("lookup_ip", Kind::Host),
+    ("lookupIP", Kind::Host),
+    ("lookupIPV4", Kind::Host),
+    ("lookupIPV6", Kind::Host),
+    ("lookup_srv", Kind::Host),
+    ("lookupSRV", Kind::Host),
+    ("interface_ip", Kind::Host),
+    ("lookupIfaceIPV4", Kind::Host),
+    ("lookupIfaceIPV6", Kind::Host),
+    ("file_exists", Kind::Host),
+    ("fileExists", Kind::Host),
+    ("now", Kind::Host),
+    (GO_TIME, Kind::Host),
 ];
 
 /// This Go function takes no arguments and its result has methods: `datetime.Format "2006"`.
@@ -178,8 +178,8 @@ fn function_names(tag: &str) -> Vec<(usize, &'static str, Kind)> {
 /// Finds Tera's `"/a" is key` and `"/a" is not key`. Returns the offset of each, with its path if it is a literal.
 fn key_tests(tag: &str) -> Vec<(usize, Option<String>)> {
     let found = tag.match_indices(" key").filter_map(|(at, word)| {
-        let behind = tag[at + word.len()..].chars().next();
-        if behind.is_some_and(|char| char.is_alphanumeric() || matches!(char, '_' | '=')) {
+        let suffix = tag[at + word.len()..].chars().next();
+        if suffix.is_some_and(|char| char.is_alphanumeric() || matches!(char, '_' | '=')) {
             return None;
         }
         let before = tag[..at].trim_end();
@@ -215,11 +215,11 @@ fn tera_argument(rest: &str) -> Option<Option<String>> {
         return Some(None);
     }
     let text = literal(&inner[open + 1..], quote);
-    let behind = text
+    let suffix = text
         .as_ref()
         .and_then(|text| inner.get(open + text.len() + 2..));
     // A literal that is concatenated with `~` is only part of the path.
-    let joined = behind.is_none_or(|behind| behind.trim_start().starts_with('~'));
+    let joined = suffix.is_none_or(|suffix| suffix.trim_start().starts_with('~'));
     Some(text.filter(|_| !joined))
 }
 
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     fn shown(file: &str, text: &str) -> Vec<String> {
-        let calls = calls(EngineName::of(file, None), [(file, text)]);
+        let calls = calls(EngineName::select(file, None), [(file, text)]);
         let shown = calls.iter().map(|call| {
             let path = call.path.as_deref().unwrap_or("?");
             format!("{}:{} {path}", call.line, call.function)

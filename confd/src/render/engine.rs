@@ -5,8 +5,8 @@ mod filters;
 mod frame;
 mod functions;
 mod gotmpl;
+mod host;
 mod lines;
-mod outside;
 mod quote;
 mod routes;
 mod tera;
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use jiff::ZonedDateTime;
 
 pub use self::gotmpl::GoTemplates;
-pub use self::outside::{EmptyHost, Outside, SrvRecord};
-pub(crate) use self::quote::{shell_quote, written};
+pub use self::host::{EmptyHost, Host, SrvRecord};
+pub(crate) use self::quote::{encoded_forms, shell_quote};
 pub use self::tera::Tera;
 use crate::render::reads::ReadSet;
 use crate::render::tree::{ReadLog, Reader};
@@ -31,12 +31,12 @@ pub(crate) fn names() -> Vec<(&'static str, String)> {
     let functions = functions::NAMES.iter().copied();
     let filters = filters::NAMES.iter().copied();
     let tests = filters::tests();
-    let of_go = gotmpl::names();
+    let go_names = gotmpl::names();
     functions
         .map(named("function", "tera"))
         .chain(filters.map(named("filter", "tera")))
         .chain(tests.into_iter().map(named("test", "tera")))
-        .chain(of_go.into_iter().map(named("function", "gotmpl")))
+        .chain(go_names.into_iter().map(named("function", "gotmpl")))
         .collect()
 }
 
@@ -81,7 +81,7 @@ pub struct Globals {
     /// The time of the render.
     pub now: ZonedDateTime,
     /// Access to the host's files and to DNS.
-    pub outside: Arc<dyn Outside>,
+    pub host: Arc<dyn Host>,
 }
 
 impl Default for Globals {
@@ -91,7 +91,7 @@ impl Default for Globals {
             env: Arc::default(),
             hostname: String::new(),
             now: ZonedDateTime::default(),
-            outside: Arc::new(EmptyHost),
+            host: Arc::new(EmptyHost),
         }
     }
 }
@@ -105,13 +105,13 @@ pub struct Rendered {
     /// One line for each skipped item, with the reason.
     pub notes: Vec<String>,
     /// The missing key, if that caused the error.
-    pub absent: Option<String>,
+    pub missing_key: Option<String>,
 }
 
 impl Rendered {
     fn new(result: Result<Vec<u8>, TemplateError>, seen: ReadLog) -> Self {
         Self {
-            absent: seen.absent.filter(|_| result.is_err()),
+            missing_key: seen.missing_key.filter(|_| result.is_err()),
             result,
             reads: seen.reads,
             notes: seen.notes,
@@ -130,20 +130,20 @@ impl Rendered {
 
 /// A location in a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     pub file: String,
     /// Line and column, both counted from 1.
     pub position: Option<(usize, usize)>,
 }
 
-impl Place {
+impl Location {
     pub fn new(file: &str, position: Option<(usize, usize)>) -> Self {
         let file = file.to_owned();
         Self { file, position }
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.position {
             Some((line, column)) => write!(f, "{}:{line}:{column}", self.file),
@@ -154,9 +154,9 @@ impl std::fmt::Display for Place {
 
 /// An error in a template or in its input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("template {place}: {message}")]
+#[error("template {location}: {message}")]
 pub struct TemplateError {
-    pub place: Place,
+    pub location: Location,
     pub message: String,
     /// How to fix the error.
     pub hint: Option<String>,
@@ -164,9 +164,9 @@ pub struct TemplateError {
 
 impl TemplateError {
     /// An error without a line and column.
-    pub fn of_file(name: &str, message: impl Into<String>) -> Self {
+    pub fn in_file(name: &str, message: impl Into<String>) -> Self {
         Self {
-            place: Place::new(name, None),
+            location: Location::new(name, None),
             message: message.into(),
             hint: None,
         }
@@ -186,7 +186,7 @@ impl TemplateError {
 /// Selects the engine: Go templates for `.tmpl`, the extension that confd's documentation uses, and Tera otherwise.
 /// `named` overrides the extension.
 pub fn for_file(name: &str, named: Option<EngineName>) -> &'static dyn Engine {
-    match EngineName::of(name, named) {
+    match EngineName::select(name, named) {
         EngineName::GoTemplates => &GoTemplates,
         EngineName::Tera => &Tera,
     }
@@ -203,7 +203,7 @@ pub enum EngineName {
 
 impl EngineName {
     /// The engine for a template file and everything it includes; see [`for_file`].
-    pub fn of(name: &str, named: Option<Self>) -> Self {
+    pub fn select(name: &str, named: Option<Self>) -> Self {
         named.unwrap_or(match name.ends_with(".tmpl") {
             true => Self::GoTemplates,
             false => Self::Tera,

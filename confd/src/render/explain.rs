@@ -5,7 +5,7 @@ use store_client::mirror::Snapshot;
 use crate::render::calls::{Call, Kind};
 use crate::render::glob::Glob;
 use crate::render::reads::{Read, ReadSet};
-use crate::render::redact::{HIDDEN, Secrets, is_secret};
+use crate::render::redact::{REDACTED, Secrets, is_secret};
 use crate::render::tree::Scope;
 
 /// Longer values are truncated for display.
@@ -15,7 +15,7 @@ const VALUE_CHARS_MAX: usize = 60;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     /// The key, pattern or directory that the template requested.
-    pub asked: String,
+    pub query: String,
     /// The key in the store; `None` if no key matched.
     pub key: Option<String>,
     /// The value, truncated and with secrets redacted.
@@ -44,11 +44,11 @@ pub fn rows(
             };
             let value = String::from_utf8_lossy(&entry.value);
             let value = match is_secret(path) {
-                true => HIDDEN.to_owned(),
-                false => shortened(&secrets.hide(&value)),
+                true => REDACTED.to_owned(),
+                false => truncate(&secrets.redact(&value)),
             };
             rows.push(Row {
-                asked: asked(&read),
+                query: describe_read(&read),
                 key: Some(String::from_utf8_lossy(key).into_owned()),
                 value,
                 revision: entry.mod_revision,
@@ -57,7 +57,7 @@ pub fn rows(
         }
         if rows.len() == before {
             rows.push(Row {
-                asked: asked(&read),
+                query: describe_read(&read),
                 key: None,
                 value: String::new(),
                 revision: 0,
@@ -68,7 +68,7 @@ pub fn rows(
     rows
 }
 
-fn asked(read: &Read<'_>) -> String {
+fn describe_read(read: &Read<'_>) -> String {
     match read {
         Read::Key(path) => (*path).to_owned(),
         Read::Pattern(glob) => glob.text().to_owned(),
@@ -97,19 +97,21 @@ fn lines(read: &Read<'_>, calls: &[Call]) -> Vec<String> {
         Read::Names(_) => Kind::Names,
         Read::Tree(_) => Kind::Tree,
     };
-    let says = |path: &str| match read {
-        Read::Key(key) => rooted(path) == *key,
-        Read::Pattern(glob) => rooted(path) == glob.text(),
+    let is_match = |path: &str| match read {
+        Read::Key(key) => absolute(path) == *key,
+        Read::Pattern(glob) => absolute(path) == glob.text(),
         Read::Names(directory) | Read::Tree(directory) => {
-            rooted(path).trim_end_matches('/') == *directory
+            absolute(path).trim_end_matches('/') == *directory
         }
     };
-    let of_kind = || calls.iter().filter(move |call| call.kind == kind);
-    let mut found: Vec<&Call> = of_kind()
-        .filter(|call| call.path.as_deref().is_some_and(says))
+    let matching_calls = || calls.iter().filter(move |call| call.kind == kind);
+    let mut found: Vec<&Call> = matching_calls()
+        .filter(|call| call.path.as_deref().is_some_and(is_match))
         .collect();
     if found.is_empty() {
-        found = of_kind().filter(|call| call.path.is_none()).collect();
+        found = matching_calls()
+            .filter(|call| call.path.is_none())
+            .collect();
     }
     let mut lines: Vec<String> = found
         .iter()
@@ -119,11 +121,11 @@ fn lines(read: &Read<'_>, calls: &[Call]) -> Vec<String> {
     lines
 }
 
-fn rooted(path: &str) -> String {
+fn absolute(path: &str) -> String {
     format!("/{}", path.trim_start_matches('/'))
 }
 
-fn shortened(text: &str) -> String {
+fn truncate(text: &str) -> String {
     let line = text.replace('\n', "\\n");
     match line.char_indices().nth(VALUE_CHARS_MAX) {
         Some((at, _)) => format!("{}…", &line[..at]),
@@ -132,7 +134,7 @@ fn shortened(text: &str) -> String {
 }
 
 /// The first call that decrypts a value or reads a key whose name suggests a secret.
-pub fn secret(calls: &[Call]) -> Option<&Call> {
+pub fn first_secret_call(calls: &[Call]) -> Option<&Call> {
     let is_named = |call: &Call| call.path.as_deref().is_some_and(is_secret);
     calls
         .iter()
@@ -140,13 +142,13 @@ pub fn secret(calls: &[Call]) -> Option<&Call> {
 }
 
 /// Checks a template's calls against the resource's `keys`. Returns `(is_error, message)` pairs.
-pub fn remarks(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
-    let clean = |path: &str| rooted(path).trim_end_matches('/').to_owned();
+pub fn lint_calls(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
+    let clean = |path: &str| absolute(path).trim_end_matches('/').to_owned();
     let keys: Vec<String> = keys.iter().map(|key| clean(key)).collect();
-    let touches = |key: &str, call: &Call| {
+    let overlaps = |key: &str, call: &Call| {
         let Some(path) = &call.path else { return true };
         let start = match call.kind {
-            Kind::Pattern => Glob::parse(&rooted(path))
+            Kind::Pattern => Glob::parse(&absolute(path))
                 .map_or_else(|_| clean(path), |glob| glob.literal_prefix()),
             _ => clean(path),
         };
@@ -162,37 +164,40 @@ pub fn remarks(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
             _ => within(&start, key) || within(key, &start),
         }
     };
-    let mut remarks = Vec::new();
+    let mut findings = Vec::new();
     for call in calls {
-        let place = format!("{}:{}", call.file, call.line);
-        if call.kind == Kind::Outside {
-            remarks.push((
+        let location = format!("{}:{}", call.file, call.line);
+        if call.kind == Kind::Host {
+            findings.push((
                 false,
                 format!(
-                    "{place}: the result of {} can change without triggering a render",
+                    "{location}: the result of {} can change without triggering a render",
                     call.function
                 ),
             ));
         } else if let Some(path) = &call.path
-            && !keys.iter().any(|key| touches(key, call))
+            && !keys.iter().any(|key| overlaps(key, call))
         {
-            remarks.push((
+            findings.push((
                 true,
                 format!(
-                    "{place}: {} reads {path}, which is not within keys",
+                    "{location}: {} reads {path}, which is not within keys",
                     call.function
                 ),
             ));
         }
     }
     for key in &keys {
-        let reads = |call: &Call| call.kind != Kind::Outside && touches(key, call);
+        let reads = |call: &Call| call.kind != Kind::Host && overlaps(key, call);
         if !calls.iter().any(reads) {
-            let shown = if key.is_empty() { "/" } else { key };
-            remarks.push((false, format!("keys has {shown}, which no template reads")));
+            let display_text = if key.is_empty() { "/" } else { key };
+            findings.push((
+                false,
+                format!("keys has {display_text}, which no template reads"),
+            ));
         }
     }
-    remarks
+    findings
 }
 
 #[cfg(test)]
@@ -236,7 +241,7 @@ mod tests {
                 let key = row.key.as_deref().unwrap_or("-");
                 format!(
                     "{} {key} {} {} {}",
-                    row.asked,
+                    row.query,
                     row.value,
                     row.revision,
                     row.lines.join(",")
@@ -260,7 +265,7 @@ mod tests {
         let calls = calls(EngineName::GoTemplates, [("t.tmpl", text)]);
         let keys = ["/a", "/upstream", "/c"].map(str::to_owned);
         assert_eq!(
-            remarks(&calls, &keys),
+            lint_calls(&calls, &keys),
             [
                 (
                     true,
@@ -275,7 +280,7 @@ mod tests {
             ]
         );
         assert!(
-            remarks(&calls, &["/".to_owned()])
+            lint_calls(&calls, &["/".to_owned()])
                 .iter()
                 .all(|(fault, _)| !fault)
         );

@@ -13,9 +13,9 @@ pub struct Glob {
 enum Part {
     Literal(char),
     /// One character except a slash.
-    One,
+    AnyChar,
     /// Any number of characters except slashes.
-    Many,
+    AnySequence,
     Class {
         negated: bool,
         ranges: Vec<(char, char)>,
@@ -41,15 +41,15 @@ impl Glob {
         let mut rest = pattern.chars();
         while let Some(char) = rest.next() {
             parts.push(match char {
-                '*' => Part::Many,
-                '?' => Part::One,
+                '*' => Part::AnySequence,
+                '?' => Part::AnyChar,
                 '[' => class(&mut rest).map_err(fault)?,
                 '\\' => Part::Literal(rest.next().ok_or_else(|| fault("ends in a backslash"))?),
                 other => Part::Literal(other),
             });
         }
         // Consecutive stars are equivalent to one.
-        parts.dedup_by(|a, b| *a == Part::Many && *b == Part::Many);
+        parts.dedup_by(|a, b| *a == Part::AnySequence && *b == Part::AnySequence);
         Ok(Self {
             pattern: pattern.to_owned(),
             parts,
@@ -68,13 +68,13 @@ impl Glob {
         let mut retry: Option<(usize, usize)> = None;
         loop {
             match self.parts.get(part) {
-                Some(Part::Many) => {
+                Some(Part::AnySequence) => {
                     retry = Some((part + 1, at));
                     part += 1;
                     continue;
                 }
                 Some(one) => {
-                    if let Some(char) = char_at(at).filter(|char| one.takes(*char)) {
+                    if let Some(char) = char_at(at).filter(|char| one.matches_char(*char)) {
                         part += 1;
                         at += char.len_utf8();
                         continue;
@@ -110,11 +110,11 @@ impl Glob {
 }
 
 impl Part {
-    fn takes(&self, char: char) -> bool {
+    fn matches_char(&self, char: char) -> bool {
         match self {
             Self::Literal(literal) => *literal == char,
-            Self::One => char != '/',
-            Self::Many => false,
+            Self::AnyChar => char != '/',
+            Self::AnySequence => false,
             Self::Class { negated, ranges } => {
                 ranges
                     .iter()
@@ -205,7 +205,7 @@ mod tests {
     fn twin(parts: &[Part], text: &[char]) -> bool {
         match parts.split_first() {
             None => text.is_empty(),
-            Some((Part::Many, rest)) => {
+            Some((Part::AnySequence, rest)) => {
                 twin(rest, text)
                     || text
                         .split_first()
@@ -213,7 +213,7 @@ mod tests {
             }
             Some((part, rest)) => text
                 .split_first()
-                .is_some_and(|(char, tail)| part.takes(*char) && twin(rest, tail)),
+                .is_some_and(|(char, tail)| part.matches_char(*char) && twin(rest, tail)),
         }
     }
 

@@ -4,24 +4,24 @@
 use std::borrow::Cow;
 
 /// The code point that represents byte 0. Only bytes from 0x80 are ever mapped.
-const FIRST: u32 = 0x10_ff00;
+const ESCAPE_BASE: u32 = 0x10_ff00;
 
-fn stands_for_byte(char: char) -> bool {
-    u32::from(char) >= FIRST
+fn is_escaped_byte(char: char) -> bool {
+    u32::from(char) >= ESCAPE_BASE
 }
 
 /// Encodes each invalid byte as one character. Valid characters in the reserved range are encoded byte by byte too.
 pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes)
-        && !text.contains(stands_for_byte)
+        && !text.contains(is_escaped_byte)
     {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(bytes.len() + 16);
-    let byte = |byte: u8| char::from_u32(FIRST + u32::from(byte)).unwrap_or_default();
+    let byte = |byte: u8| char::from_u32(ESCAPE_BASE + u32::from(byte)).unwrap_or_default();
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
-            match stands_for_byte(char) {
+            match is_escaped_byte(char) {
                 true => out.extend(char.encode_utf8(&mut [0; 4]).bytes().map(byte)),
                 false => out.push(char),
             }
@@ -33,12 +33,12 @@ pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
 
 /// The inverse of [`text`].
 pub(crate) fn bytes(text: &str) -> Cow<'_, [u8]> {
-    if !text.contains(stands_for_byte) {
+    if !text.contains(is_escaped_byte) {
         return Cow::Borrowed(text.as_bytes());
     }
     let mut out = Vec::with_capacity(text.len());
     for char in text.chars() {
-        match u32::from(char).checked_sub(FIRST) {
+        match u32::from(char).checked_sub(ESCAPE_BASE) {
             Some(byte) => out.extend(u8::try_from(byte)),
             None => out.extend(char.encode_utf8(&mut [0; 4]).bytes()),
         }

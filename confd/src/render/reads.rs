@@ -25,7 +25,7 @@ pub struct ReadSet {
     /// Whether the template read the time. The passing of time does not trigger a render.
     time: bool,
     /// Whether the template queried the host. The results can change without notification.
-    machine: bool,
+    host: bool,
     /// Present if the template asked for routes.
     pub(crate) routes: Option<Box<RoutesRead>>,
 }
@@ -67,47 +67,47 @@ impl ReadSet {
     }
 
     /// Records a read of one key, present or not.
-    pub fn exact(&mut self, path: &str) {
+    pub fn record_key(&mut self, path: &str) {
         self.exact.insert(path.to_owned());
     }
 
     /// Records a read of all keys that match.
-    pub fn glob(&mut self, glob: Glob) {
+    pub fn record_glob(&mut self, glob: Glob) {
         self.globs.insert(glob);
     }
 
     /// Records a listing of the names at and below `path`.
-    pub fn names(&mut self, path: &str) {
+    pub fn record_names(&mut self, path: &str) {
         self.names.insert(trimmed(path).to_owned());
     }
 
     /// Records a read of everything at and below `path`.
-    pub fn tree(&mut self, path: &str) {
+    pub fn record_tree(&mut self, path: &str) {
         self.trees.insert(trimmed(path).to_owned());
     }
 
     /// Records a read of the time.
-    pub fn time(&mut self) {
+    pub fn record_time(&mut self) {
         self.time = true;
     }
 
     /// Whether the output depends on the time.
-    pub fn has_time(&self) -> bool {
+    pub fn depends_on_time(&self) -> bool {
         self.time
     }
 
     /// Records a query about the host.
-    pub fn machine(&mut self) {
-        self.machine = true;
+    pub fn record_host(&mut self) {
+        self.host = true;
     }
 
     /// Whether the output depends on the host, so that the same keys may render differently.
-    pub fn has_machine(&self) -> bool {
-        self.machine
+    pub fn depends_on_host(&self) -> bool {
+        self.host
     }
 
     /// Adds the reads of `other`.
-    pub fn join(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         self.exact.extend(other.exact);
         self.globs.extend(other.globs);
         self.names.extend(other.names);
@@ -119,18 +119,18 @@ impl ReadSet {
         }
         self.routes = self.routes.take().or(other.routes);
         self.time |= other.time;
-        self.machine |= other.machine;
+        self.host |= other.host;
     }
 
     /// Whether a key below `folder` could change what was read.
-    pub fn looks_below(&self, folder: &str) -> bool {
+    pub fn depends_on_subtree(&self, folder: &str) -> bool {
         let folder = format!("{}/", trimmed(folder));
-        let meets =
-            |beginning: &str| beginning.starts_with(&folder) || folder.starts_with(beginning);
+        let overlaps =
+            |key_prefix: &str| key_prefix.starts_with(&folder) || folder.starts_with(key_prefix);
         self.entries().any(|read| match read {
             Read::Key(path) => path.starts_with(&folder),
-            Read::Pattern(glob) => meets(&glob.literal_prefix()),
-            Read::Names(path) | Read::Tree(path) => meets(&format!("{path}/")),
+            Read::Pattern(glob) => overlaps(&glob.literal_prefix()),
+            Read::Names(path) | Read::Tree(path) => overlaps(&format!("{path}/")),
         })
     }
 
@@ -143,8 +143,8 @@ impl ReadSet {
         };
         self.exact.contains(path)
             || self.globs.iter().any(|glob| glob.matches(path))
-            || within(&self.trees, path)
-            || (existence && within(&self.names, path))
+            || contains_ancestor(&self.trees, path)
+            || (existence && contains_ancestor(&self.names, path))
     }
 }
 
@@ -154,7 +154,7 @@ fn trimmed(path: &str) -> &str {
 }
 
 /// True if `path` or a directory above it is in the set.
-fn within(set: &BTreeSet<String>, path: &str) -> bool {
+fn contains_ancestor(set: &BTreeSet<String>, path: &str) -> bool {
     if set.is_empty() {
         return false;
     }
@@ -178,10 +178,10 @@ mod tests {
     fn what_wakes_whom() {
         use ChangeKind::{Created, Deleted, Modified, Rewritten};
         let mut reads = ReadSet::default();
-        reads.exact("/one");
-        reads.glob(Glob::parse("/glob/*").unwrap());
-        reads.names("/names/");
-        reads.tree("/tree");
+        reads.record_key("/one");
+        reads.record_glob(Glob::parse("/glob/*").unwrap());
+        reads.record_names("/names/");
+        reads.record_tree("/tree");
         for (path, kind, wanted) in [
             ("/one", Modified, true),
             ("/one", Created, true),
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn the_root_holds_everything() {
         let mut reads = ReadSet::default();
-        reads.tree("/");
+        reads.record_tree("/");
         assert!(reads.matches("/a/b", ChangeKind::Modified));
     }
 }

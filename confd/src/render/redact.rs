@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::render::engine::written;
+use crate::render::engine::encoded_forms;
 
 /// Substrings that mark a name as secret.
 const SECRET_WORDS: &[&str] = &[
@@ -20,7 +20,7 @@ const SECRET_WORDS: &[&str] = &[
 ];
 
 /// The replacement for a secret.
-pub const HIDDEN: &str = "[redacted]";
+pub const REDACTED: &str = "[redacted]";
 
 /// Shorter values are not redacted, because they would match too much unrelated text.
 const LENGTH_MIN: usize = 4;
@@ -40,7 +40,7 @@ pub fn is_secret(name: &str) -> bool {
 
 impl Secrets {
     /// Collects the secrets from key-value pairs, including those inside JSON values.
-    pub fn of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+    pub fn from_pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let mut values = BTreeSet::new();
         for (key, value) in pairs {
             if is_secret(key) {
@@ -52,19 +52,19 @@ impl Secrets {
                 secrets_in(&json, is_secret(key), &mut values);
             }
         }
-        Self::default().and(values)
+        Self::default().with_values(values)
     }
 
     /// Adds more secret values.
     #[must_use]
-    pub fn and(self, more: impl IntoIterator<Item = String>) -> Self {
-        let more = more.into_iter().collect::<Vec<_>>();
-        let lines = more.iter().flat_map(|value| value.lines());
+    pub fn with_values(self, extra: impl IntoIterator<Item = String>) -> Self {
+        let extra = extra.into_iter().collect::<Vec<_>>();
+        let lines = extra.iter().flat_map(|value| value.lines());
         let mut all: BTreeSet<String> = self.values.into_iter().collect();
         for line in lines {
             let value = line.trim();
             if value.len() >= LENGTH_MIN {
-                all.extend(written(value));
+                all.extend(encoded_forms(value));
                 all.insert(value.to_owned());
             }
         }
@@ -74,33 +74,33 @@ impl Secrets {
     }
 
     /// Redacts the secret values and the values of settings with secret names.
-    pub fn hide(&self, text: &str) -> String {
+    pub fn redact(&self, text: &str) -> String {
         text.split_inclusive('\n')
-            .map(|line| self.hide_in(line))
+            .map(|line| self.redact_line(line))
             .collect()
     }
 
     /// Redacts a diff. An old secret is recognized by having the same surrounding text as a secret in an added line.
-    pub fn hide_in_difference(&self, difference: &str) -> String {
-        let places: Vec<(&str, &str)> = difference
+    pub fn redact_diff(&self, difference: &str) -> String {
+        let contexts: Vec<(&str, &str)> = difference
             .lines()
             .filter_map(|line| line.strip_prefix('+'))
-            .flat_map(|line| self.places(line))
+            .flat_map(|line| self.secret_contexts(line))
             .collect();
         let mut out = String::with_capacity(difference.len());
         for line in difference.split_inclusive('\n') {
             let body = line.trim_end_matches('\n');
             let old = body.strip_prefix('-').filter(|_| !body.starts_with("---"));
-            let place = old.and_then(|old| {
-                places.iter().find(|(head, tail)| {
+            let context = old.and_then(|old| {
+                contexts.iter().find(|(head, tail)| {
                     old.len() > head.len() + tail.len()
                         && old.starts_with(head)
                         && old.ends_with(tail)
                 })
             });
-            match place {
-                Some((head, tail)) => out.push_str(&format!("-{head}{HIDDEN}{tail}\n")),
-                None => out.push_str(&self.hide_in(line)),
+            match context {
+                Some((head, tail)) => out.push_str(&format!("-{head}{REDACTED}{tail}\n")),
+                None => out.push_str(&self.redact_line(line)),
             }
         }
         out
@@ -108,7 +108,7 @@ impl Secrets {
 
     /// The text before and after each secret in a line. A secret at the start of the line is skipped: it has too little
     /// context.
-    fn places<'a>(&'a self, line: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    fn secret_contexts<'a>(&'a self, line: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.values.iter().filter_map(|value| {
             let (head, tail) = line.split_once(value.as_str())?;
             (!head.trim().is_empty()).then_some((head, tail))
@@ -116,18 +116,18 @@ impl Secrets {
     }
 
     /// Redacts only the known values, not settings with secret names. For text that is not a configuration file.
-    pub fn hide_values(&self, text: &str) -> String {
+    pub fn redact_values(&self, text: &str) -> String {
         let hide = |text: String, value: &String| match text.contains(value.as_str()) {
-            true => text.replace(value.as_str(), HIDDEN),
+            true => text.replace(value.as_str(), REDACTED),
             false => text,
         };
         self.values.iter().fold(text.to_owned(), hide)
     }
 
-    fn hide_in(&self, line: &str) -> String {
-        let line = self.hide_values(line);
-        match named(&line) {
-            Some((head, tail)) => format!("{}{HIDDEN}{}", &line[..head], &line[tail..]),
+    fn redact_line(&self, line: &str) -> String {
+        let line = self.redact_values(line);
+        match secret_value_range(&line) {
+            Some((head, tail)) => format!("{}{REDACTED}{}", &line[..head], &line[tail..]),
             None => line,
         }
     }
@@ -151,7 +151,7 @@ fn secrets_in(json: &serde_json::Value, secret: bool, values: &mut BTreeSet<Stri
 }
 
 /// The byte range of the value in a line like `password = x`, `"token": "x",` or `auth_token x;`.
-fn named(line: &str) -> Option<(usize, usize)> {
+fn secret_value_range(line: &str) -> Option<(usize, usize)> {
     let body = line.trim_end();
     let start = body.len() - body.trim_start_matches(['+', '-', ' ', '\t']).len();
     let name_end = body[start..]
@@ -163,7 +163,7 @@ fn named(line: &str) -> Option<(usize, usize)> {
     let value = body[name_end..].trim_start_matches(['=', ':', ' ', '\t', '"', '\'']);
     let head = body.len() - value.len();
     let tail = head + value.trim_end_matches(['"', '\'', ',', ';']).len();
-    (tail > head && body.get(head..tail) != Some(HIDDEN)).then_some((head, tail))
+    (tail > head && body.get(head..tail) != Some(REDACTED)).then_some((head, tail))
 }
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
             ("/cfg", r#"{"api_key": "k-123456", "port": 80}"#),
             ("/token", "x"),
         ];
-        Secrets::of(pairs.into_iter())
+        Secrets::from_pairs(pairs.into_iter())
     }
 
     #[test]
@@ -201,7 +201,7 @@ mod tests {
             ("# about tokens\n", "# about tokens\n"),
             ("password\n", "password\n"),
         ] {
-            assert_eq!(secrets.hide(text), expected);
+            assert_eq!(secrets.redact(text), expected);
         }
     }
 
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_secret_is_hidden_however_it_is_written() {
         let secret = r#"it's "<5=>" & c\o/é"#;
-        let hidden = Secrets::of([("/password", secret)].into_iter());
+        let hidden = Secrets::from_pairs([("/password", secret)].into_iter());
         let tera = [
             "json_quote",
             "yaml_quote",
@@ -255,9 +255,9 @@ mod tests {
             (function, made("a.tmpl", &GoTemplates, &text, secret))
         });
         for (filter, text) in tera.into_iter().chain(go) {
-            let shown = hidden.hide(&text);
+            let shown = hidden.redact(&text);
             let shown = shown.trim_matches(['"', '\'']);
-            assert_eq!(shown, HIDDEN, "{filter}: {text}");
+            assert_eq!(shown, REDACTED, "{filter}: {text}");
         }
     }
 
@@ -265,7 +265,7 @@ mod tests {
     fn the_old_secret_in_the_place_of_the_new_one_is_hidden() {
         let difference = "--- /f\n+++ /f\n@@ -1,2 +1,2 @@\n-url db://shop:old-one@h\n+url db://shop:hunter22@h\n x\n";
         assert_eq!(
-            secrets().hide_in_difference(difference),
+            secrets().redact_diff(difference),
             "--- /f\n+++ /f\n@@ -1,2 +1,2 @@\n-url db://shop:[redacted]@h\n+url db://shop:[redacted]@h\n x\n"
         );
     }

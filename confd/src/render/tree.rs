@@ -15,11 +15,11 @@ use crate::render::reads::ReadSet;
 pub const UNREAD: &str = "()";
 
 /// The marker key for a prefix that its backend has not delivered yet.
-pub fn unread(beginning: &str) -> String {
-    format!("{UNREAD}{beginning}")
+pub fn unread_marker(key_prefix: &str) -> String {
+    format!("{UNREAD}{key_prefix}")
 }
 
-/// Value of an [`unread`] marker: the path itself is known to hold no key, but the keys below it could not be listed.
+/// Value of an [`unread_marker`] marker: the path itself is known to hold no key, but the keys below it could not be listed.
 pub const UNLISTED: &str = "unlisted";
 
 /// Selects the keys that a resource can read and maps them to paths.
@@ -41,11 +41,11 @@ impl Scope {
     /// Takes the resource's `prefix` and `keys`; no keys give an empty view. A key with a trailing slash selects only
     /// the keys below it, so a user with read access to just that prefix can watch it.
     pub fn new(prefix: &str, keys: &[String]) -> Self {
-        Self::within("", prefix, keys)
+        Self::in_space("", prefix, keys)
     }
 
     /// Like [`Scope::new`], in the key space `space`; empty for the default space.
-    pub fn within(space: &str, prefix: &str, keys: &[String]) -> Self {
+    pub fn in_space(space: &str, prefix: &str, keys: &[String]) -> Self {
         let prefix = format!("{space}{}", clean(prefix));
         let range = |key: &String| {
             let slash = if key.ends_with('/') { "/" } else { "" };
@@ -60,15 +60,15 @@ impl Scope {
         }
     }
 
-    /// Like [`Scope::within`], but `keys` match as string prefixes, as in the original's env and file backends.
-    pub fn of_prefixes(space: &str, prefix: &str, keys: &[String]) -> Self {
-        let scope = Self::within(space, prefix, keys);
+    /// Like [`Scope::in_space`], but `keys` match as string prefixes, as in the original's env and file backends.
+    pub fn from_prefixes(space: &str, prefix: &str, keys: &[String]) -> Self {
+        let scope = Self::in_space(space, prefix, keys);
         let ranges = scope.keys.iter().map(|key| {
-            let beginning = format!("{}{key}", scope.prefix);
+            let key_prefix = format!("{}{key}", scope.prefix);
             KeyRange::prefix(
                 match key.is_empty() {
-                    true => format!("{beginning}/"),
-                    false => beginning,
+                    true => format!("{key_prefix}/"),
+                    false => key_prefix,
                 }
                 .as_bytes(),
             )
@@ -92,11 +92,11 @@ impl Scope {
 
     /// Like [`Scope::is_read`], but tolerates paths that could not be listed; see [`Scope::unlisted`].
     pub fn may_render(&self, snapshot: &Snapshot) -> bool {
-        let is_there = match self.space.is_empty() {
+        let exists = match self.space.is_empty() {
             true => snapshot.get(UNREAD.as_bytes()).is_none(),
             false => snapshot.get(self.space.as_bytes()).is_some(),
         };
-        is_there && self.missing(snapshot).all(|(_, is_unlisted)| is_unlisted)
+        exists && self.missing(snapshot).all(|(_, is_unlisted)| is_unlisted)
     }
 
     /// The paths whose contents are unknown. A render that reads below one of them must be discarded.
@@ -114,14 +114,14 @@ impl Scope {
     fn missing(&self, snapshot: &Snapshot) -> impl Iterator<Item = (String, bool)> {
         let marks = format!("{}{UNREAD}", self.space);
         let all = snapshot.prefix(marks.as_bytes()).map(|(mark, entry)| {
-            let beginning = String::from_utf8_lossy(&mark[marks.len()..]);
+            let key_prefix = String::from_utf8_lossy(&mark[marks.len()..]);
             (
-                format!("{}{beginning}", self.space),
+                format!("{}{key_prefix}", self.space),
                 entry.value == UNLISTED,
             )
         });
-        Vec::from_iter(all).into_iter().filter(|(beginning, _)| {
-            let missing = KeyRange::prefix(beginning.as_bytes());
+        Vec::from_iter(all).into_iter().filter(|(key_prefix, _)| {
+            let missing = KeyRange::prefix(key_prefix.as_bytes());
             self.ranges.iter().any(|range| overlap(range, &missing))
         })
     }
@@ -131,20 +131,20 @@ impl Scope {
         let path = std::str::from_utf8(key)
             .ok()?
             .strip_prefix(self.prefix.as_str())?;
-        let is_meant = |key: &String| match self.matches_prefixes {
+        let is_selected = |key: &String| match self.matches_prefixes {
             true => path.starts_with(key.as_str()),
             false => below(key, path).is_some(),
         };
-        let shown = path.starts_with('/') && self.keys.iter().any(is_meant);
-        shown.then_some(path)
+        let is_visible = path.starts_with('/') && self.keys.iter().any(is_selected);
+        is_visible.then_some(path)
     }
 }
 
 /// Whether two ranges overlap.
 fn overlap(one: &KeyRange, other: &KeyRange) -> bool {
-    let begins_before =
+    let starts_before_end =
         |a: &KeyRange, b: &KeyRange| b.end.as_ref().is_none_or(|end| a.start < *end);
-    begins_before(one, other) && begins_before(other, one)
+    starts_before_end(one, other) && starts_before_end(other, one)
 }
 
 /// Normalizes a path to one leading slash and no trailing slash; the root becomes empty.
@@ -207,7 +207,7 @@ impl Registration {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ReadError {
     #[error("key {key} does not exist")]
-    Absent {
+    NotFound {
         /// Path in the view.
         key: String,
     },
@@ -231,7 +231,7 @@ pub struct Reader {
     /// The value returned for missing keys. With `None`, reading a missing key fails.
     default: Option<String>,
     /// The first key that was read, did not exist, and had no default.
-    absent: Option<String>,
+    missing_key: Option<String>,
 }
 
 /// The data that a [`Reader`] recorded during a render.
@@ -241,7 +241,7 @@ pub struct ReadLog {
     /// One line for each skipped item, with the reason.
     pub notes: Vec<String>,
     /// The first key that was read, did not exist, and had no default.
-    pub absent: Option<String>,
+    pub missing_key: Option<String>,
 }
 
 impl Reader {
@@ -252,7 +252,7 @@ impl Reader {
             reads: ReadSet::default(),
             notes: Vec::new(),
             default: None,
-            absent: None,
+            missing_key: None,
         }
     }
 
@@ -268,22 +268,22 @@ impl Reader {
         ReadLog {
             reads: self.reads,
             notes: self.notes,
-            absent: self.absent,
+            missing_key: self.missing_key,
         }
     }
 
     /// Records that the output depends on the time.
-    pub fn time(&mut self) {
-        self.reads.time();
+    pub fn record_time(&mut self) {
+        self.reads.record_time();
     }
 
     /// Records that the output depends on the host.
-    pub fn machine(&mut self) {
-        self.reads.machine();
+    pub fn record_host(&mut self) {
+        self.reads.record_host();
     }
 
     /// Records that routes were built from these records below `root`.
-    pub fn routed(&mut self, root: &str, found: &[Registration]) {
+    pub fn record_routes(&mut self, root: &str, found: &[Registration]) {
         let records = found.iter().map(|one| &one.record);
         let drained =
             records.filter(|record| matches!(record.state, State::Draining | State::Maintenance));
@@ -315,49 +315,49 @@ impl Reader {
         if let Some(pair) = self.find(path) {
             return Ok(pair);
         }
-        let key = rooted(path);
+        let key = absolute(path);
         match &self.default {
             Some(value) => Ok(Pair {
                 key,
                 value: value.clone().into(),
             }),
             None => {
-                self.absent.get_or_insert_with(|| key.clone());
-                Err(ReadError::Absent { key })
+                self.missing_key.get_or_insert_with(|| key.clone());
+                Err(ReadError::NotFound { key })
             }
         }
     }
 
     /// The value of one key, if it exists.
     pub fn find(&mut self, path: &str) -> Option<Pair> {
-        let key = rooted(path);
-        self.reads.exact(&key);
+        let key = absolute(path);
+        self.reads.record_key(&key);
         self.entry(&key).map(|entry| pair(&key, entry))
     }
 
     /// True if the key exists; a directory alone does not count.
     pub fn exists(&mut self, path: &str) -> bool {
-        let key = rooted(path);
-        self.reads.exact(&key);
+        let key = absolute(path);
+        self.reads.record_key(&key);
         self.entry(&key).is_some()
     }
 
     /// True if there are keys below the path.
     pub fn exists_dir(&mut self, path: &str) -> bool {
         let directory = clean(path);
-        self.reads.names(&directory);
+        self.reads.record_names(&directory);
         self.below(&directory).next().is_some()
     }
 
     /// All pairs whose key matches the pattern, sorted by key. Fails if the pattern is invalid.
     pub fn gets(&mut self, pattern: &str) -> Result<Vec<Pair>, ReadError> {
-        let glob = Glob::parse(&rooted(pattern))?;
-        self.reads.glob(glob.clone());
+        let glob = Glob::parse(&absolute(pattern))?;
+        self.reads.record_glob(glob.clone());
         let from = format!("{}{}", self.scope.prefix, glob.literal_prefix());
         let found = self.snapshot.prefix(from.as_bytes());
         Ok(found
             .filter_map(|(key, entry)| Some((self.scope.path(key)?, entry)))
-            .filter(|(path, entry)| !is_folder_mark(path, entry) && glob.matches(path))
+            .filter(|(path, entry)| !is_directory_marker(path, entry) && glob.matches(path))
             .map(|(path, entry)| pair(path, entry))
             .collect())
     }
@@ -376,10 +376,10 @@ impl Reader {
     /// The distinct names directly below a path. If the path is itself a key, its last element is included.
     pub fn ls(&mut self, path: &str) -> Vec<String> {
         let directory = clean(path);
-        self.reads.names(&directory);
+        self.reads.record_names(&directory);
         let mut names: BTreeSet<String> = self
             .below(&directory)
-            .map(|(rest, _)| first(rest).0.to_owned())
+            .map(|(rest, _)| split_first(rest).0.to_owned())
             .collect();
         // A trailing slash selects only the directory.
         if !path.ends_with('/') && self.entry(&directory).is_some() {
@@ -390,21 +390,21 @@ impl Reader {
 
     /// The names of keys right below the root.
     pub fn leaves(&mut self) -> Vec<String> {
-        self.reads.names("");
-        let pairs = self.below("").map(|(rest, _)| first(rest));
-        let leaves = pairs.filter(|(_, deeper)| deeper.is_empty());
+        self.reads.record_names("");
+        let pairs = self.below("").map(|(rest, _)| split_first(rest));
+        let leaves = pairs.filter(|(_, descendants)| descendants.is_empty());
         leaves.map(|(name, _)| name.to_owned()).collect()
     }
 
     /// The names of the directories directly below a path.
     pub fn lsdir(&mut self, path: &str) -> Vec<String> {
         let directory = clean(path);
-        self.reads.names(&directory);
+        self.reads.record_names(&directory);
         let names: BTreeSet<String> = self
             .below(&directory)
             .filter_map(|(rest, _)| {
-                let (name, deeper) = first(rest);
-                (!deeper.is_empty()).then(|| name.to_owned())
+                let (name, descendants) = split_first(rest);
+                (!descendants.is_empty()).then(|| name.to_owned())
             })
             .collect();
         names.into_iter().collect()
@@ -413,10 +413,10 @@ impl Reader {
     /// Reads everything below a path as a nested map. Fails if a value is not UTF-8.
     pub fn tree(&mut self, path: &str) -> Result<Node, ReadError> {
         let directory = clean(path);
-        self.reads.tree(&directory);
+        self.reads.record_tree(&directory);
         let mut root = BTreeMap::new();
         let pairs = self.below(&directory);
-        for (rest, entry) in pairs.filter(|(rest, entry)| !is_folder_mark(rest, entry)) {
+        for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
             let value = pair(rest, entry).text()?.to_owned();
             insert_path(&mut root, rest, value);
         }
@@ -431,11 +431,11 @@ impl Reader {
             Some(name) => format!("{root}{}", clean(name)),
             None => root,
         };
-        self.reads.tree(&directory);
+        self.reads.record_tree(&directory);
         let mut found = Vec::new();
         let mut notes = Vec::new();
         let pairs = self.below(&directory);
-        for (rest, entry) in pairs.filter(|(rest, entry)| !is_folder_mark(rest, entry)) {
+        for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
             let key = format!("{directory}{rest}");
             match Record::from_json(&entry.value) {
                 Ok(record) => found.push(Registration {
@@ -482,12 +482,12 @@ impl Reader {
 }
 
 /// Whether this is a directory marker of the etcd v2 keys API: a key with a trailing slash and an empty value.
-fn is_folder_mark(path: &str, entry: &KeyState) -> bool {
+fn is_directory_marker(path: &str, entry: &KeyState) -> bool {
     path.ends_with('/') && entry.value.is_empty()
 }
 
 /// Templates may leave out the first slash.
-fn rooted(path: &str) -> String {
+fn absolute(path: &str) -> String {
     if path.starts_with('/') {
         path.to_owned()
     } else {
@@ -503,14 +503,14 @@ fn pair(key: &str, entry: &KeyState) -> Pair {
 }
 
 /// Splits `/a/b/c` into `a` and `/b/c`.
-fn first(rest: &str) -> (&str, &str) {
+fn split_first(rest: &str) -> (&str, &str) {
     let rest = rest.strip_prefix('/').unwrap_or(rest);
     rest.split_at(rest.find('/').unwrap_or(rest.len()))
 }
 
 fn insert_path(directory: &mut BTreeMap<String, Node>, rest: &str, value: String) {
-    let (name, deeper) = first(rest);
-    if deeper.is_empty() {
+    let (name, descendants) = split_first(rest);
+    if descendants.is_empty() {
         // In key order, a key comes before the keys below it.
         directory.insert(name.to_owned(), Node::Leaf(value));
         return;
@@ -525,7 +525,7 @@ fn insert_path(directory: &mut BTreeMap<String, Node>, rest: &str, value: String
         )]));
     }
     if let Node::Directory(inner) = node {
-        insert_path(inner, deeper, value);
+        insert_path(inner, descendants, value);
     }
 }
 

@@ -72,7 +72,7 @@ fn values_by_key_and_by_pattern() {
     assert_eq!(reader.get("/app/name").unwrap().value, "n");
     assert_eq!(
         reader.get("/none"),
-        Err(ReadError::Absent {
+        Err(ReadError::NotFound {
             key: "/none".to_owned()
         })
     );
@@ -90,7 +90,7 @@ fn values_by_key_and_by_pattern() {
     );
     assert_eq!(reader.gets("/none/*").unwrap(), []);
     assert!(matches!(reader.gets("/["), Err(ReadError::Pattern(_))));
-    assert_eq!(reader.finish().absent.as_deref(), Some("/none"));
+    assert_eq!(reader.finish().missing_key.as_deref(), Some("/none"));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn keys_that_do_not_exist_may_hold_something() {
     assert!(!reader.exists("/none"));
     assert_eq!(reader.find("/none"), None);
     assert_eq!(reader.gets("/none/*").unwrap(), []);
-    assert_eq!(reader.finish().absent, None);
+    assert_eq!(reader.finish().missing_key, None);
 }
 
 #[test]
@@ -125,11 +125,11 @@ fn the_prefix_is_stripped_and_the_scope_is_kept() {
 #[test]
 fn keys_may_be_beginnings() {
     let pairs = [("/app/db", "a"), ("/apple", "b"), ("/b", "c")];
-    let scope = Scope::of_prefixes("", "", &["/app".to_owned()]);
+    let scope = Scope::from_prefixes("", "", &["/app".to_owned()]);
     assert_eq!(scope.ranges(), [KeyRange::prefix(b"/app")]);
     let mut reader = Reader::new(snapshot(&pairs), scope);
     assert!(reader.exists("/app/db") && reader.exists("/apple") && !reader.exists("/b"));
-    let root = Scope::of_prefixes("", "/p", &["/".to_owned()]);
+    let root = Scope::from_prefixes("", "/p", &["/".to_owned()]);
     assert_eq!(root.ranges(), [KeyRange::prefix(b"/p/")]);
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::decide::agent::{Fault, Loaded};
+use crate::decide::agent::{Fault, LoadedResource};
 use crate::decide::defaults::Defaults;
 use crate::decide::format::Format;
 use crate::decide::resource::{self, Resource};
@@ -45,7 +45,7 @@ impl std::fmt::Debug for CompiledResource {
     }
 }
 
-impl From<&CompiledResource> for Loaded {
+impl From<&CompiledResource> for LoadedResource {
     fn from(unit: &CompiledResource) -> Self {
         Self {
             resource: unit.resource.clone(),
@@ -61,8 +61,8 @@ pub type CompiledResources = BTreeMap<String, Result<CompiledResource, Fault>>;
 pub fn missing(confdir: &Path) -> Option<ConfdirError> {
     let path = confdir.join("conf.d");
     let source = std::fs::metadata(&path).err()?;
-    let is_so = source.kind() == io::ErrorKind::NotFound && confdir.exists();
-    is_so.then_some(ConfdirError { path, source })
+    let is_match = source.kind() == io::ErrorKind::NotFound && confdir.exists();
+    is_match.then_some(ConfdirError { path, source })
 }
 
 /// Loads all resources. A missing directory counts as empty. Fails only if `conf.d` or `templates` cannot be listed.
@@ -88,14 +88,14 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
             Ok(parts) => parts
                 .into_iter()
                 .map(|part| {
-                    let made = part.resource.map_err(Fault::from).and_then(|mut resource| {
+                    let built = part.resource.map_err(Fault::from).and_then(|mut resource| {
                         if resource.lenient {
-                            settle(&mut resource, &templates, &mut sources, &mut unreadable);
+                            resolve_paths(&mut resource, &templates, &mut sources, &mut unreadable);
                         }
-                        let said = format!("{}\0{}", defaults.fingerprint(), part.source);
-                        compiled(resource, &said, &sources, &unreadable)
+                        let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
+                        compile_resource(resource, &source_text, &sources, &unreadable)
                     });
-                    (part.name, made)
+                    (part.name, built)
                 })
                 .collect(),
             Err(fault) => vec![(stem.to_owned(), Err(fault))],
@@ -110,13 +110,13 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
             units.insert(key, unit);
         }
     }
-    refuse_duplicates(&mut units);
+    reject_duplicates(&mut units);
     Ok(units)
 }
 
 /// Completes a TOML resource from the file system: makes `dest` absolute, and loads a template that is outside the
 /// template directory or whose name starts with a dot.
-fn settle(
+fn resolve_paths(
     resource: &mut Resource,
     templates: &Path,
     sources: &mut Sources,
@@ -127,7 +127,7 @@ fn settle(
         resource.dest = dest;
     }
     for part in &mut resource.files {
-        settle(part, templates, sources, unreadable);
+        resolve_paths(part, templates, sources, unreadable);
     }
     let path = templates.join(&resource.src);
     if sources.contains_key(&resource.src) || !path.is_file() {
@@ -145,12 +145,12 @@ pub(crate) fn retain_only(units: &mut CompiledResources, only: &str) {
         return units.retain(|name, _| name == only);
     }
     // `only` has had its extension stripped, but a resource's name may include one.
-    let is_it = |name: &str| resource::without_extension(name) == only;
+    let is_match = |name: &str| resource::without_extension(name) == only;
     let is_within = |name: &str| {
         name.strip_prefix(only)
             .is_some_and(|rest| rest.starts_with('/'))
     };
-    units.retain(|name, _| is_it(name) || is_within(name));
+    units.retain(|name, _| is_match(name) || is_within(name));
 }
 
 /// Compiles a resource that muster generates instead of reading it from a file.
@@ -161,14 +161,14 @@ pub(crate) fn built_in(
     defaults: &Defaults,
 ) -> Result<CompiledResource, Fault> {
     let resource = resource::parse(&format!("{name}.yaml"), text, defaults)?;
-    compiled(resource, text, sources, &BTreeMap::new())
+    compile_resource(resource, text, sources, &BTreeMap::new())
 }
 
 /// Marks a resource as failed if another has the same destination. Between two TOML resources, the later one wins.
-pub(crate) fn refuse_duplicates(units: &mut CompiledResources) {
+pub(crate) fn reject_duplicates(units: &mut CompiledResources) {
     let resources = |units: &CompiledResources| -> Vec<Resource> {
-        let good = units.values().flatten();
-        good.map(|unit| (*unit.resource).clone()).collect()
+        let valid = units.values().flatten();
+        valid.map(|unit| (*unit.resource).clone()).collect()
     };
     for (earlier, later) in resource::overwritten(&resources(units)) {
         units.remove(&earlier);
@@ -188,8 +188,8 @@ pub(crate) fn require_env_format(units: &mut CompiledResources, file: &Path) {
     let Ok(file) = std::path::absolute(file) else {
         return;
     };
-    let good = units.values_mut().flatten();
-    for unit in good {
+    let valid = units.values_mut().flatten();
+    for unit in valid {
         let files = unit.files.iter_mut().map(|part| &mut part.resource);
         for resource in files.chain([&mut unit.resource]) {
             if resource.dest == file && resource.output_format.is_none() {
@@ -199,10 +199,10 @@ pub(crate) fn require_env_format(units: &mut CompiledResources, file: &Path) {
     }
 }
 
-/// Compiles the templates of a resource or set. `said` is the resource's source text, for the version hash.
-fn compiled(
+/// Compiles the templates of a resource or set. `source_text` is the resource's source text, for the version hash.
+fn compile_resource(
     resource: Resource,
-    said: &str,
+    source_text: &str,
     sources: &Sources,
     unreadable: &BTreeMap<String, String>,
 ) -> Result<CompiledResource, Fault> {
@@ -217,7 +217,7 @@ fn compiled(
         sources,
         &options,
     )?;
-    let mut all = said.as_bytes().to_vec();
+    let mut all = source_text.as_bytes().to_vec();
     for file in template.files() {
         all.push(0);
         all.extend(file.bytes());
@@ -226,7 +226,7 @@ fn compiled(
     }
     let parts = resource.files.iter().cloned();
     let files: Vec<CompiledResource> = parts
-        .map(|part| compiled(part, said, sources, unreadable))
+        .map(|part| compile_resource(part, source_text, sources, unreadable))
         .collect::<Result<_, _>>()?;
     for part in &files {
         all.extend(part.version.to_string().bytes());
@@ -264,7 +264,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    syntax::textfile::decode(read_bytes(path)?).map_err(|why| why.to_string())
+    syntax::textfile::decode(read_bytes(path)?).map_err(|reason| reason.to_string())
 }
 
 /// Lists regular files by relative path, following symlinks. Skips names that start with a dot, such as editor files

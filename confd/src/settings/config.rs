@@ -27,11 +27,11 @@ pub use self::access::Access;
 pub use self::error::ConfigError;
 pub use self::exec::Exec;
 use self::file::File;
-pub(crate) use self::file::takes;
+pub(crate) use self::file::accepts_key;
 pub use self::front::FrontArgs;
 pub use self::reload::Origin;
 pub use self::request::{Request, Verb};
-use self::resources::time;
+use self::resources::duration;
 pub(crate) use self::schema::schema;
 pub use crate::backends::BackendKind;
 use crate::backends::Files;
@@ -106,25 +106,25 @@ pub struct Args {
     #[arg(long, value_name = "FILE", env = "CONFD_SECRET_KEYRING")]
     pub secret_keyring: Option<PathBuf>,
     /// Render everything once and exit: 0, or 1 if a resource failed
-    #[arg(long, env = "CONFD_ONETIME", value_parser = switch)]
+    #[arg(long, env = "CONFD_ONETIME", value_parser = boolean)]
     pub onetime: bool,
     /// Keep watching for changes (the default; --onetime wins over it)
-    #[arg(long, env = "CONFD_WATCH", value_parser = switch)]
+    #[arg(long, env = "CONFD_WATCH", value_parser = boolean)]
     pub watch: bool,
     /// Show what would change, change nothing
-    #[arg(long, env = "CONFD_NOOP", value_parser = switch)]
+    #[arg(long, env = "CONFD_NOOP", value_parser = boolean)]
     pub noop: bool,
     /// Write files, but run neither check_cmd nor reload_cmd
-    #[arg(long, env = "CONFD_SYNC_ONLY", value_parser = switch)]
+    #[arg(long, env = "CONFD_SYNC_ONLY", value_parser = boolean)]
     pub sync_only: bool,
     /// Keep a staged file that failed its check, for inspection
-    #[arg(long, env = "CONFD_KEEP_STAGE_FILE", value_parser = switch)]
+    #[arg(long, env = "CONFD_KEEP_STAGE_FILE", value_parser = boolean)]
     pub keep_stage_file: bool,
     /// Let a group of servers lose more than a guard allows
     #[arg(long)]
     pub accept_loss: bool,
     /// Validate resources and templates and exit: 0, or 1 if there are errors
-    #[arg(long, env = "CONFD_CHECK_CONFIG", value_parser = switch)]
+    #[arg(long, env = "CONFD_CHECK_CONFIG", value_parser = boolean)]
     pub check_config: bool,
     /// Like --check-config, and also read the keys, waiting up to --startup-timeout
     #[arg(long)]
@@ -172,7 +172,7 @@ pub struct Args {
     /// Publish this agent's status for `muster agents` in the leased key /muster/status/confd/<host>/<confdir>; not
     /// with --onetime or --noop [default: true]
     #[arg(long, value_name = "BOOL", env = "CONFD_PUBLISH_STATUS", num_args = 0..=1, require_equals = true,
-          default_missing_value = "true", value_parser = switch)]
+          default_missing_value = "true", value_parser = boolean)]
     pub publish_status: Option<bool>,
     /// Host name in the status key [default: the host's name]
     #[arg(long, value_name = "NAME", env = "CONFD_STATUS_NAME")]
@@ -257,7 +257,7 @@ pub struct Config {
     /// The service to start after the first render and then supervise.
     pub child: Option<crate::decide::child::Settings>,
     /// The proxy requested with `--proxy`.
-    pub wish: Option<ProxyOptions>,
+    pub proxy_options: Option<ProxyOptions>,
     /// That proxy with its program, folder and ports resolved; see [`crate::with_front`].
     pub front: Option<Front>,
     /// Where the status is served.
@@ -303,7 +303,7 @@ impl Config {
             connect_timeout: Duration::from_secs(30),
             state_dir: None,
             child: None,
-            wish: None,
+            proxy_options: None,
             front: None,
             listen: None,
             stale_max: None,
@@ -323,12 +323,12 @@ impl Args {
     pub fn resolve(&self) -> Result<Config, ConfigError> {
         // The argument of this command is a directory, not a resource.
         if let (Some(Verb::CheckMigration), Some(confdir)) = (self.verb, &self.subject) {
-            let of_directory = Self {
+            let directory_args = Self {
                 confdir: Some(confdir.clone()),
                 subject: None,
                 ..self.clone()
             };
-            return of_directory.resolve();
+            return directory_args.resolve();
         }
         let confdir = self.confdir_or_default();
         let file = File::read(self.config_file.as_deref(), &confdir)?;
@@ -336,17 +336,18 @@ impl Args {
             (None, Some(other)) => PathBuf::from(other),
             _ => confdir,
         };
-        let interval = time(
+        let interval = duration(
             "--interval",
-            or(&self.interval, file.time("interval")?),
+            flag_or_file(&self.interval, file.duration("interval")?),
             INTERVAL_DEFAULT,
         )?;
-        let startup_timeout = time(
+        let startup_timeout = duration(
             "--startup-timeout",
-            or(&self.startup_timeout, file.time("startup_timeout")?),
+            flag_or_file(&self.startup_timeout, file.duration("startup_timeout")?),
             Duration::from_secs(30),
         )?;
-        let is_given = self.startup_timeout.is_some() || file.time("startup_timeout")?.is_some();
+        let is_given =
+            self.startup_timeout.is_some() || file.duration("startup_timeout")?.is_some();
         let connect_timeout = match self.as_original && !is_given {
             true => ORIGINAL_TIMEOUT,
             false => startup_timeout,
@@ -385,19 +386,21 @@ impl Args {
             connect_timeout,
             state_dir: Some(state_dir.unwrap_or_else(|| STATE_DIR_DEFAULT.into())),
             child: self.exec.settings(&file)?,
-            wish: self.front.wish(self.onetime || file.flag("onetime")?)?,
+            proxy_options: self
+                .front
+                .proxy_options(self.onetime || file.flag("onetime")?)?,
             front: None,
             listen,
             stale_max: self.stale_max(&file)?,
-            log_level: or(&self.log_level, file.text("log-level")?)
+            log_level: flag_or_file(&self.log_level, file.text("log-level")?)
                 .unwrap_or_else(|| if self.verb.is_some() { "warn" } else { "info" }.to_owned()),
             log_json: self.log_json(&file)?,
             publish_status: match self.publish_status {
                 _ if self.verb.is_some() => false,
                 Some(given) => given,
-                None => file.switch("publish_status")?.unwrap_or(true),
+                None => file.boolean("publish_status")?.unwrap_or(true),
             },
-            status_name: or(&self.status_name, file.text("status_name")?)
+            status_name: flag_or_file(&self.status_name, file.text("status_name")?)
                 .filter(|name| !name.is_empty()),
             origin: Some(Origin(Arc::new(self.clone()))),
             notes: [file.notes()?, self.ignored(&file)].concat(),
@@ -406,12 +409,12 @@ impl Args {
     }
 
     fn backend(&self, file: &File) -> Result<BackendKind, ConfigError> {
-        let backend = or(&self.backend, file.text("backend")?);
+        let backend = flag_or_file(&self.backend, file.text("backend")?);
         let backend = backend.as_deref().unwrap_or("store");
-        access::refuse_unknown(backend)?;
-        self.access.refuse_unfit(backend)?;
+        access::reject_unknown(backend)?;
+        self.access.reject_inapplicable(backend)?;
         if !self.as_original {
-            self.access.refuse_foreign(backend)?;
+            self.access.reject_other_backend_flags(backend)?;
         }
         match self.discovered(file, backend)? {
             Some(discovered) => Ok(BackendKind::Discovered(discovered)),
@@ -433,7 +436,7 @@ impl Args {
     }
 
     fn files(&self, file: &File) -> Result<Files, ConfigError> {
-        let paths = or(&self.file, file.list("file")?).unwrap_or_default();
+        let paths = flag_or_file(&self.file, file.list("file")?).unwrap_or_default();
         let paths: Vec<PathBuf> = paths
             .split(',')
             .filter(|path| !path.is_empty())
@@ -451,7 +454,8 @@ impl Args {
                 "names no files; the file backend needs at least one",
             ));
         }
-        let filter = or(&self.filter, file.text("filter")?).unwrap_or_else(|| "*".to_owned());
+        let filter =
+            flag_or_file(&self.filter, file.text("filter")?).unwrap_or_else(|| "*".to_owned());
         let filter = Glob::parse(&filter)
             .map_err(|_| value("--filter", filter, "is not a valid pattern"))?;
         Ok(Files {
@@ -462,7 +466,7 @@ impl Args {
     }
 
     fn fail_fast(&self, file: &File) -> Result<bool, ConfigError> {
-        match or(&self.failure_mode, file.text("failure_mode")?).as_deref() {
+        match flag_or_file(&self.failure_mode, file.text("failure_mode")?).as_deref() {
             None | Some("best-effort") => Ok(false),
             Some("fail-fast") => Ok(true),
             Some(other) => Err(ConfigError::Value {
@@ -488,10 +492,10 @@ impl Args {
             Some(nodes) => Some(nodes),
             None => file.list("nodes")?,
         };
-        let mut endpoints = or(&self.endpoints, nodes)
+        let mut endpoints = flag_or_file(&self.endpoints, nodes)
             .or(self.peers(file)?)
             .unwrap_or_else(|| ENDPOINTS_DEFAULT.to_owned());
-        if let Some(scheme) = or(&self.scheme, file.text("scheme")?) {
+        if let Some(scheme) = flag_or_file(&self.scheme, file.text("scheme")?) {
             let with_scheme = |node: &str| match node.contains("://") {
                 true => node.to_owned(),
                 false => format!("{scheme}://{node}"),
@@ -515,14 +519,14 @@ impl Args {
 }
 
 /// Parses a boolean flag or variable. An empty value is false.
-fn switch(text: &str) -> Result<bool, String> {
+fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "" => Ok(false),
-        text => dialect::truth(text).ok_or_else(|| "neither true nor false".to_owned()),
+        text => dialect::parse_bool(text).ok_or_else(|| "neither true nor false".to_owned()),
     }
 }
 
-fn or(given: &Option<String>, file: Option<String>) -> Option<String> {
+fn flag_or_file(given: &Option<String>, file: Option<String>) -> Option<String> {
     given.clone().or(file)
 }
 

@@ -255,9 +255,9 @@ fn the_environment_of_both_confds_counts() {
         ("0", Ok(false)),
         ("", Ok(false)),
     ] {
-        assert_eq!(switch(text), on, "{text:?}");
+        assert_eq!(boolean(text), on, "{text:?}");
     }
-    assert!(switch("maybe").is_err());
+    assert!(boolean("maybe").is_err());
 }
 
 #[test]

@@ -9,45 +9,45 @@ use std::ffi::OsString;
 /// A command line in muster's syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translated {
-    pub words: Vec<OsString>,
+    pub args: Vec<OsString>,
     /// One warning for each flag that has no effect.
     pub notes: Vec<String>,
 }
 
 /// Whether a flag takes a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum Arity {
     /// Nothing, or `=true`, `=false`.
     Nothing,
     Value,
 }
-use Takes::{Nothing, Value};
+use Arity::{Nothing, Value};
 
 /// How a flag is translated.
 #[derive(Clone, Copy)]
-pub(crate) enum Becomes {
+pub(crate) enum Translation {
     /// Maps to our flag of this name.
     Flag(&'static str),
     /// Repeatable; the values are joined with commas for our flag of this name.
-    Listed(&'static str),
+    Repeated(&'static str),
     /// Ignored, with this explanation.
-    Note(&'static str),
+    Ignored(&'static str),
     /// Implied by the named flag. Without that flag it is ignored, with this explanation.
-    Within(&'static str, &'static str),
+    ImpliedBy(&'static str, &'static str),
 }
-use Becomes::{Flag, Listed, Note, Within};
+use Translation::{Flag, Ignored, ImpliedBy, Repeated};
 
 const NO_FIXED_WAIT: &str = "failed passes are retried with backoff until they succeed";
 const OWN_STATE: &str =
     "templates are compiled when they change, and files compared when a pass needs it";
-const OF_AWS: &str = "it belongs to an unsupported backend";
+const UNSUPPORTED_BACKEND: &str = "it belongs to an unsupported backend";
 const ONE_STREAM: &str = "the store is watched over one connection with built-in timeouts";
 
 /// The flags whose name or syntax needs translation. muster's own flags (`--state-dir`, …) pass through.
-pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
+pub(crate) const FLAGS: &[(&str, Arity, Translation)] = &[
     // The original's, confd 0.16.
     ("backend", Value, Flag("backend")),
-    ("node", Value, Listed("endpoints")),
+    ("node", Value, Repeated("endpoints")),
     ("confdir", Value, Flag("confdir")),
     ("config-file", Value, Flag("config-file")),
     ("interval", Value, Flag("interval")),
@@ -64,16 +64,16 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     (
         "client-insecure",
         Nothing,
-        Note("certificates are always verified; pass the CA with --cacert"),
+        Ignored("certificates are always verified; pass the CA with --cacert"),
     ),
     (
         "basic-auth",
         Nothing,
-        Note("user and password are used as soon as they are given"),
+        Ignored("user and password are used as soon as they are given"),
     ),
     ("username", Value, Flag("user")),
     ("password", Value, Flag("password")),
-    ("file", Value, Listed("file")),
+    ("file", Value, Repeated("file")),
     ("filter", Value, Flag("filter")),
     ("version", Nothing, Flag("version")),
     // The fork's, abtreece/confd 0.41.
@@ -83,7 +83,7 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     (
         "diff",
         Nothing,
-        Within("noop", "--noop shows what would change"),
+        ImpliedBy("noop", "--noop shows what would change"),
     ),
     ("debounce", Value, Flag("quiet-min")),
     ("batch-interval", Value, Flag("quiet-max")),
@@ -94,64 +94,76 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     (
         "diff-context",
         Value,
-        Note("diffs always show three lines of context"),
+        Ignored("diffs always show three lines of context"),
     ),
     (
         "color",
         Nothing,
-        Note("colours follow the terminal and NO_COLOR"),
+        Ignored("colours follow the terminal and NO_COLOR"),
     ),
-    ("template-cache", Nothing, Note(OWN_STATE)),
-    ("no-template-cache", Nothing, Note(OWN_STATE)),
-    ("stat-cache-ttl", Value, Note(OWN_STATE)),
-    ("watch-error-backoff", Value, Note(NO_FIXED_WAIT)),
-    ("retry-max-attempts", Value, Note(NO_FIXED_WAIT)),
-    ("retry-base-delay", Value, Note(NO_FIXED_WAIT)),
-    ("retry-max-delay", Value, Note(NO_FIXED_WAIT)),
-    ("backend-timeout", Value, Note(ONE_STREAM)),
-    ("dial-timeout", Value, Note(ONE_STREAM)),
-    ("read-timeout", Value, Note(ONE_STREAM)),
-    ("write-timeout", Value, Note(ONE_STREAM)),
+    ("template-cache", Nothing, Ignored(OWN_STATE)),
+    ("no-template-cache", Nothing, Ignored(OWN_STATE)),
+    ("stat-cache-ttl", Value, Ignored(OWN_STATE)),
+    ("watch-error-backoff", Value, Ignored(NO_FIXED_WAIT)),
+    ("retry-max-attempts", Value, Ignored(NO_FIXED_WAIT)),
+    ("retry-base-delay", Value, Ignored(NO_FIXED_WAIT)),
+    ("retry-max-delay", Value, Ignored(NO_FIXED_WAIT)),
+    ("backend-timeout", Value, Ignored(ONE_STREAM)),
+    ("dial-timeout", Value, Ignored(ONE_STREAM)),
+    ("read-timeout", Value, Ignored(ONE_STREAM)),
+    ("write-timeout", Value, Ignored(ONE_STREAM)),
     ("preflight", Nothing, Flag("preflight")),
     ("preflight-timeout", Value, Flag("startup-timeout")),
     (
         "shutdown-timeout",
         Value,
-        Note("running steps get five seconds to finish"),
+        Ignored("running steps get five seconds to finish"),
     ),
     (
         "systemd-notify",
         Nothing,
-        Note("systemd is notified whenever NOTIFY_SOCKET is set"),
+        Ignored("systemd is notified whenever NOTIFY_SOCKET is set"),
     ),
     (
         "watchdog-interval",
         Value,
-        Note("the interval comes from systemd's WATCHDOG_USEC"),
+        Ignored("the interval comes from systemd's WATCHDOG_USEC"),
     ),
-    ("acm-export-private-key", Nothing, Note(OF_AWS)),
-    ("certificate-arn", Value, Note(OF_AWS)),
-    ("imds-cache-ttl", Value, Note(OF_AWS)),
-    ("secretsmanager-no-flatten", Nothing, Note(OF_AWS)),
-    ("secretsmanager-version-stage", Value, Note(OF_AWS)),
+    (
+        "acm-export-private-key",
+        Nothing,
+        Ignored(UNSUPPORTED_BACKEND),
+    ),
+    ("certificate-arn", Value, Ignored(UNSUPPORTED_BACKEND)),
+    ("imds-cache-ttl", Value, Ignored(UNSUPPORTED_BACKEND)),
+    (
+        "secretsmanager-no-flatten",
+        Nothing,
+        Ignored(UNSUPPORTED_BACKEND),
+    ),
+    (
+        "secretsmanager-version-stage",
+        Value,
+        Ignored(UNSUPPORTED_BACKEND),
+    ),
 ];
 
 /// How a key of the configuration file is translated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setting {
     /// Maps to the setting of our flag of this name.
-    Ours(&'static str),
+    Mapped(&'static str),
     /// Ignored, with this explanation.
-    Without(&'static str),
+    Ignored(&'static str),
 }
 
 /// The fork names settings like its flags, with `_` between the words.
 pub(crate) fn setting(key: &str) -> Option<Setting> {
     let flag = key.replace('_', "-").to_lowercase();
-    let (_, _, becomes) = FLAGS.iter().find(|(name, ..)| *name == flag)?;
-    Some(match becomes {
-        Flag(name) | Listed(name) => Setting::Ours(name),
-        Note(why) | Within(_, why) => Setting::Without(why),
+    let (_, _, translation) = FLAGS.iter().find(|(name, ..)| *name == flag)?;
+    Some(match translation {
+        Flag(name) | Repeated(name) => Setting::Mapped(name),
+        Ignored(reason) | ImpliedBy(_, reason) => Setting::Ignored(reason),
     })
 }
 
@@ -173,35 +185,35 @@ pub(crate) const SUBCOMMANDS: &[&str] = &[
 ];
 
 /// Translates the arguments after the program name. Invalid arguments pass through for clap to report.
-pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
+pub fn translate(args: impl IntoIterator<Item = OsString>) -> Translated {
     let mut out = Translated::default();
     let mut lists: Vec<(&str, Vec<String>)> = Vec::new();
-    let mut within = Vec::new();
-    let mut words = words.into_iter();
+    let mut implied = Vec::new();
+    let mut args = args.into_iter();
     let mut is_first = true;
     let ours =
         <crate::settings::config::Args as clap::Args>::augment_args(clap::Command::new("confd"));
-    while let Some(mut word) = words.next() {
-        if word == "-n" {
-            word = "--node".into();
+    while let Some(mut arg) = args.next() {
+        if arg == "-n" {
+            arg = "--node".into();
         }
-        if word == "--" {
-            out.words.push(word);
-            out.words.extend(words);
+        if arg == "--" {
+            out.args.push(arg);
+            out.args.extend(args);
             break;
         }
-        let Some(given) = LongFlag::read(&word) else {
-            let text = word.to_str().unwrap_or_default();
+        let Some(given) = LongFlag::read(&arg) else {
+            let text = arg.to_str().unwrap_or_default();
             let is_flag = text.starts_with('-');
             if !is_flag && std::mem::take(&mut is_first) && SUBCOMMANDS.contains(&text) {
                 // The fork prepends the global prefix to a resource's own.
-                let joins = "--prefix-rule=join".into();
-                out.words.extend(["--backend".into(), word, joins]);
+                let join_flag = "--prefix-rule=join".into();
+                out.args.extend(["--backend".into(), arg, join_flag]);
                 continue;
             }
             let takes = is_flag && takes_value(&ours, text.trim_start_matches('-'));
-            out.words.push(word);
-            out.words.extend(words.by_ref().take(usize::from(takes)));
+            out.args.push(arg);
+            out.args.extend(args.by_ref().take(usize::from(takes)));
             continue;
         };
         // `--endpoints` is repeatable like `--node`.
@@ -209,64 +221,64 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
             "endpoints" => "node",
             name => name,
         };
-        let Some((_, takes, becomes)) = FLAGS.iter().find(|(known, ..)| *known == name) else {
+        let Some((_, takes, translation)) = FLAGS.iter().find(|(known, ..)| *known == name) else {
             // Our own flags are accepted with one dash too.
             let takes = given.value.is_none() && takes_value(&ours, given.name);
-            out.words.push(given.with_two_dashes());
-            out.words.extend(words.by_ref().take(usize::from(takes)));
+            out.args.push(given.with_two_dashes());
+            out.args.extend(args.by_ref().take(usize::from(takes)));
             continue;
         };
         let value = match (takes, given.value) {
             (Nothing, None) => Some(String::new()),
             (Nothing, Some(value)) => {
-                truth(value).map(|on| if on { String::new() } else { "off".to_owned() })
+                parse_bool(value).map(|on| if on { String::new() } else { "off".to_owned() })
             }
             (Value, Some(value)) => Some(value.to_owned()),
-            (Value, None) => words.next().and_then(|value| value.into_string().ok()),
+            (Value, None) => args.next().and_then(|value| value.into_string().ok()),
         };
         let Some(value) = value else {
             // The value is missing or not UTF-8; clap reports it.
-            out.words.push(given.with_two_dashes());
+            out.args.push(given.with_two_dashes());
             continue;
         };
-        match (becomes, takes) {
-            (Note(why), _) => out
+        match (translation, takes) {
+            (Ignored(reason), _) => out
                 .notes
-                .push(format!("--{} has no effect: {why}", given.name)),
+                .push(format!("--{} has no effect: {reason}", given.name)),
             (_, Nothing) if value == "off" => {}
             // In Go programs an empty value means unset.
             (_, Value) if value.is_empty() => {}
-            (Within(other, why), _) => within.push((given.name.to_owned(), *other, *why)),
-            (Flag(name) | Listed(name), Nothing) => out.words.push(format!("--{name}").into()),
-            (Flag(name), Value) => out.words.push(format!("--{name}={value}").into()),
-            (Listed(name), Value) => match lists.iter_mut().find(|(known, _)| known == name) {
+            (ImpliedBy(other, reason), _) => implied.push((given.name.to_owned(), *other, *reason)),
+            (Flag(name) | Repeated(name), Nothing) => out.args.push(format!("--{name}").into()),
+            (Flag(name), Value) => out.args.push(format!("--{name}={value}").into()),
+            (Repeated(name), Value) => match lists.iter_mut().find(|(known, _)| known == name) {
                 Some((_, values)) => values.push(value),
                 None => lists.push((name, vec![value])),
             },
         }
     }
-    for (name, other, why) in within {
-        if !out.words.contains(&format!("--{other}").into()) {
+    for (name, other, reason) in implied {
+        if !out.args.contains(&format!("--{other}").into()) {
             out.notes
-                .push(format!("--{name} has no effect by itself: {why}"));
+                .push(format!("--{name} has no effect by itself: {reason}"));
         }
     }
     for (name, values) in lists {
-        let at = out.words.iter().position(|word| word == "--");
-        let word = format!("--{name}={}", values.join(",")).into();
-        out.words.insert(at.unwrap_or(out.words.len()), word);
+        let at = out.args.iter().position(|arg| arg == "--");
+        let arg = format!("--{name}={}", values.join(",")).into();
+        out.args.insert(at.unwrap_or(out.args.len()), arg);
     }
     out
 }
 
 /// Whether our flag `name` consumes the next argument.
 fn takes_value(ours: &clap::Command, name: &str) -> bool {
-    let is_it = |flag: &&clap::Arg| {
+    let is_match = |flag: &&clap::Arg| {
         let longs = flag.get_long_and_visible_aliases().unwrap_or_default();
         let short = flag.get_short().map(String::from);
         longs.contains(&name) || short.as_deref() == Some(name)
     };
-    let flag = ours.get_arguments().find(is_it);
+    let flag = ours.get_arguments().find(is_match);
     flag.is_some_and(|flag| flag.get_action().takes_values() && !flag.is_require_equals_set())
 }
 
@@ -278,11 +290,11 @@ struct LongFlag<'a> {
 
 impl<'a> LongFlag<'a> {
     /// `--name`, `-name`, with or without `=value`; not `-n`, which is a short one.
-    fn read(word: &'a OsString) -> Option<Self> {
-        let word = word.to_str()?;
-        let body = match word.strip_prefix("--") {
+    fn read(arg: &'a OsString) -> Option<Self> {
+        let arg = arg.to_str()?;
+        let body = match arg.strip_prefix("--") {
             Some(body) => body,
-            None => word.strip_prefix('-').filter(|body| {
+            None => arg.strip_prefix('-').filter(|body| {
                 let name = body.split('=').next().unwrap_or_default();
                 name.chars().count() > 1
             })?,
@@ -306,8 +318,8 @@ impl<'a> LongFlag<'a> {
     }
 }
 
-/// What Go's flag package reads as true or false.
-pub(crate) fn truth(text: &str) -> Option<bool> {
+/// Parses a boolean as Go's flag package does.
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -322,11 +334,7 @@ mod tests {
     fn translated(line: &str) -> (String, Vec<String>) {
         let words = line.split_whitespace().map(OsString::from);
         let out = translate(words);
-        let words: Vec<_> = out
-            .words
-            .iter()
-            .map(|word| word.to_string_lossy())
-            .collect();
+        let words: Vec<_> = out.args.iter().map(|word| word.to_string_lossy()).collect();
         (words.join(" "), out.notes)
     }
 
@@ -384,7 +392,7 @@ mod tests {
                 "-n a:1 --endpoints b:2 -node c:3",
                 "--endpoints=a:1,b:2,c:3",
             ),
-            // What clap shall complain about.
+            // Invalid arguments are left for clap to report.
             ("-node", "--node"),
             ("-onetime=maybe", "--onetime=maybe"),
             ("-nosuch", "--nosuch"),
@@ -415,8 +423,8 @@ mod tests {
     fn words_that_are_not_text_stay() {
         use std::os::unix::ffi::OsStringExt as _;
         let odd = OsString::from_vec(vec![b'-', b'-', 0xff]);
-        assert_eq!(translate(vec![odd.clone()]).words, vec![odd.clone()]);
+        assert_eq!(translate(vec![odd.clone()]).args, vec![odd.clone()]);
         let out = translate([OsString::from("-prefix"), odd]);
-        assert_eq!(out.words, ["--prefix"]);
+        assert_eq!(out.args, ["--prefix"]);
     }
 }

@@ -1,8 +1,8 @@
 //! Pure: The built-in proxy for the routes that containers claim. Derives its resource from the shipped one and builds
-//! its command line, so the user configures nothing. `front/place.rs` finds its program, folder and ports.
+//! its command line, so the user configures nothing. `front/setup.rs` finds its program, folder and ports.
 
 pub(crate) mod certificates;
-pub(crate) mod place;
+pub(crate) mod setup;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -76,14 +76,17 @@ pub struct Front {
     /// The user and group that haproxy switches to; `None` keeps the current ones.
     pub(crate) user: Option<&'static str>,
     /// Why the default port is not used.
-    pub(crate) why: Option<String>,
+    pub(crate) fallback_reason: Option<String>,
 }
 
 impl Front {
     /// One line with the listen addresses, and the reason for any fallback port.
     #[must_use]
     pub fn summary(&self) -> String {
-        let why = self.why.as_ref().map(|why| format!(" ({why})"));
+        let reason = self
+            .fallback_reason
+            .as_ref()
+            .map(|reason| format!(" ({reason})"));
         let tls = self.tls.as_ref();
         let tls = tls.map(|(address, _)| format!(" and https://{address}"));
         format!(
@@ -91,7 +94,7 @@ impl Front {
             self.proxy.name(),
             self.listen,
             tls.unwrap_or_default(),
-            why.unwrap_or_default()
+            reason.unwrap_or_default()
         )
     }
 
@@ -110,14 +113,14 @@ impl Front {
     }
 
     /// Quotes a path for the shell.
-    fn word(path: &Path) -> String {
+    fn quote_path(path: &Path) -> String {
         // Quoting fails only for NUL, which a path cannot contain.
         shell_quote(&path.to_string_lossy()).unwrap_or_default()
     }
 
     /// The program with the flags that every invocation needs.
     fn program(&self) -> String {
-        let program = Self::word(&self.program);
+        let program = Self::quote_path(&self.program);
         match self.proxy {
             Proxy::Haproxy => program,
             Proxy::Nginx => {
@@ -126,19 +129,19 @@ impl Front {
                 } else {
                     ""
                 };
-                format!("{program}{log} -p {}", Self::word(&self.folder))
+                format!("{program}{log} -p {}", Self::quote_path(&self.folder))
             }
         }
     }
 
     /// The supervisor settings for starting and stopping the proxy. Its resource handles reloads.
     pub(crate) fn service(&self) -> Settings {
-        let (program, file) = (self.program(), Self::word(&self.file()));
-        let (command, end) = match self.proxy {
+        let (program, file) = (self.program(), Self::quote_path(&self.file()));
+        let (command, stop_signal) = match self.proxy {
             Proxy::Nginx => (format!("{program} -c {file} -g 'daemon off;'"), "QUIT"),
             Proxy::Haproxy => {
-                let master = Self::word(&self.folder.join("master.sock"));
-                let pid = Self::word(&self.pid_file());
+                let master = Self::quote_path(&self.folder.join("master.sock"));
+                let pid = Self::quote_path(&self.pid_file());
                 (
                     format!("{program} -W -db -S {master} -p {pid} -f {file}"),
                     "USR1",
@@ -147,8 +150,8 @@ impl Front {
         };
         Settings {
             command,
-            change: Some("HUP"),
-            end,
+            reload_signal: Some("HUP"),
+            stop_signal,
             kill_timeout: STOP_TIMEOUT,
             env_file: None,
             only: Some(NAME.to_owned()),
@@ -195,7 +198,11 @@ impl Front {
                 vars["error_log"] = json!("stderr");
                 vars["access_log"] = json!("off");
                 // Only this nginx reads the file, and its master checks it on reload. A check before would take as long again.
-                let command = format!("{} -q -c {}", self.program(), Self::word(&self.file()));
+                let command = format!(
+                    "{} -q -c {}",
+                    self.program(),
+                    Self::quote_path(&self.file())
+                );
                 resource["reload"] = json!({"driver": "nginx", "pid_file": pid_file, "command": command, "handover": "fast"});
                 if let Some(fields) = resource.as_object_mut() {
                     fields.remove("check_cmd");
@@ -245,7 +252,7 @@ mod tests {
                 has_http_client: true,
                 user: None,
                 tls: None,
-                why: Some("port 80 is taken".to_owned()),
+                fallback_reason: Some("port 80 is taken".to_owned()),
             };
             let (text, sources) = front.resource(None);
             let resource = resource::parse("proxy.yaml", &text, &Defaults::default()).unwrap();

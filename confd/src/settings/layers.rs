@@ -5,25 +5,27 @@ use std::sync::Arc;
 
 use store_client::mirror::KeyRange;
 
-use crate::backends::{Backend, Overlays, Source, of};
+use crate::backends::{Backend, Overlays, Source, from_kind};
 use crate::decide::agent::Fault;
 use crate::decide::resource::{Layer, Resource};
 use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
 
 /// Marks resources with an invalid backend as failed.
-pub(crate) fn refuse(config: &Config, units: &mut CompiledResources) {
+pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
     for unit in units.values_mut() {
-        let Ok(good) = unit else { continue };
-        let notes = good.resource.layers.iter();
-        let notes: Vec<String> = notes.flat_map(|layer| config.notes_on(layer)).collect();
+        let Ok(valid) = unit else { continue };
+        let notes = valid.resource.layers.iter();
+        let notes: Vec<String> = notes
+            .flat_map(|layer| config.inline_warnings(layer))
+            .collect();
         if !notes.is_empty() {
-            Arc::make_mut(&mut good.resource).warnings.extend(notes);
+            Arc::make_mut(&mut valid.resource).warnings.extend(notes);
         }
-        let fault = good.resource.layers.iter().find_map(|layer| {
+        let fault = valid.resource.layers.iter().find_map(|layer| {
             let error = config.layer(layer).err()?;
             Some(
-                Fault::new(format!("resource {}: {error}", good.resource.name))
+                Fault::new(format!("resource {}: {error}", valid.resource.name))
                     .maybe_hint(error.hint()),
             )
         });
@@ -45,9 +47,9 @@ pub(crate) fn open<'a>(
     for resource in resources.filter(|resource| !resource.layers.is_empty()) {
         let names: Vec<String> = resource.layers.iter().map(Layer::name).collect();
         for (layer, name) in resource.layers.iter().zip(&names) {
-            // Cannot fail: `refuse` has excluded the resources with invalid backends.
+            // Cannot fail: `reject_invalid` has excluded the resources with invalid backends.
             if let Ok(kind) = config.layer(layer) {
-                backends.insert(name.clone(), of(&kind));
+                backends.insert(name.clone(), from_kind(&kind));
             }
         }
         spaces.insert(resource.space(), names);
@@ -56,7 +58,7 @@ pub(crate) fn open<'a>(
         return rest.open(ranges, seed);
     }
     let overlays = Overlays {
-        rest: rest.clone(),
+        default: rest.clone(),
         backends,
         spaces,
     };

@@ -33,13 +33,13 @@ fn watch_every<T>(
     mut begin: impl FnMut(&mut dyn Watcher) -> notify::Result<T>,
 ) -> notify::Result<(FileWatcher, T, Option<PollingFallback>)> {
     let on_event = Arc::new(on_event);
-    let told = on_event.clone();
-    let native = recommended_watcher(move |event| told(event)).and_then(|mut watcher| {
-        let begun = begin(&mut watcher)?;
-        Ok((watcher, begun))
+    let handler = on_event.clone();
+    let native = recommended_watcher(move |event| handler(event)).and_then(|mut watcher| {
+        let started = begin(&mut watcher)?;
+        Ok((watcher, started))
     });
     let (error, hint) = match native {
-        Ok((watcher, begun)) => return Ok((Box::new(watcher), begun, None)),
+        Ok((watcher, started)) => return Ok((Box::new(watcher), started, None)),
         Err(error) => match limit_hint(&error) {
             Some(hint) => (error, hint),
             None => return Err(error),
@@ -47,12 +47,12 @@ fn watch_every<T>(
     };
     let config = Config::default().with_poll_interval(interval);
     let mut watcher = PollWatcher::new(move |event| on_event(event), config)?;
-    let begun = begin(&mut watcher)?;
+    let started = begin(&mut watcher)?;
     let slow = PollingFallback {
         message: format!("cannot use inotify, checking files every {interval:?} instead: {error}"),
         hint,
     };
-    Ok((Box::new(watcher), begun, Some(slow)))
+    Ok((Box::new(watcher), started, Some(slow)))
 }
 
 /// Returns a hint if the error is an exhausted inotify limit (inotify(7), "/proc interfaces" and "Errors").

@@ -37,8 +37,8 @@ pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
     let message = STANDARD
         .decode(sealed.replace(['\r', '\n'], ""))
         .map_err(|error| format!("the value is not sealed: illegal base64 data: {error}"))?;
-    let home =
-        Home::new(&hash).map_err(|error| format!("create a home directory for GnuPG: {error}"))?;
+    let home = TempHome::new(&hash)
+        .map_err(|error| format!("create a home directory for GnuPG: {error}"))?;
     let text = run(keyring, &home.0, &message)?;
     let mut decrypted = decrypted();
     if decrypted.len() >= DECRYPTED_MAX {
@@ -58,9 +58,9 @@ fn decrypted() -> std::sync::MutexGuard<'static, BTreeMap<ContentHash, String>> 
 }
 
 /// A private temporary directory, removed on drop.
-struct Home(PathBuf);
+struct TempHome(PathBuf);
 
-impl Home {
+impl TempHome {
     fn new(hash: &ContentHash) -> std::io::Result<Self> {
         // Keep the name short: GnuPG's socket paths are limited to 108 bytes.
         let name = format!("muster-{}-{}", std::process::id(), &hash.to_string()[..8]);
@@ -70,16 +70,16 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for TempHome {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
 fn run(keyring: &Path, home: &Path, message: &[u8]) -> Result<String, String> {
-    let place = home.join("message");
-    let written = std::fs::File::create(&place).and_then(|mut file| file.write_all(message));
-    written.map_err(|error| format!("write {}: {error}", place.display()))?;
+    let message_path = home.join("message");
+    let written = std::fs::File::create(&message_path).and_then(|mut file| file.write_all(message));
+    written.map_err(|error| format!("write {}: {error}", message_path.display()))?;
     let output = Command::new("/bin/sh")
         .args(["-c", SCRIPT])
         .env("GNUPGHOME", home)

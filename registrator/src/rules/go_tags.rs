@@ -109,7 +109,7 @@ fn value(json: &Json) -> Value {
         },
         Json::String(text) => text.as_str().into(),
         Json::Array(items) => match items.iter().map(Json::as_str).collect::<Option<Vec<_>>>() {
-            Some(texts) => Value::texts(texts),
+            Some(texts) => Value::strings(texts),
             None => Value::list(items.iter().map(value).collect::<Vec<_>>()),
         },
         Json::Object(entries) => {
@@ -178,7 +178,7 @@ fn functions() -> Functions {
         (
             "split",
             Function::new(&[TEXT, TEXT], |args| {
-                Ok(Value::texts(split(&args[0], &args[1])))
+                Ok(Value::strings(split(&args[0], &args[1])))
             }),
         ),
         (
@@ -200,7 +200,7 @@ fn functions() -> Functions {
         (
             "matchAllElements",
             Function::new(&[TEXT, TEXTS], |args| {
-                Ok(Value::texts(matching(&args[0], &args[1])?))
+                Ok(Value::strings(matching(&args[0], &args[1])?))
             }),
         ),
     ];

@@ -33,7 +33,7 @@ impl Parser<'_> {
                     | Kind::Raw
                     | Kind::Quoted
                     | Kind::Variable
-                    | Kind::Open
+                    | Kind::LeftParen
             );
             if !begins_command && !self.is_keyword(token, "nil") {
                 self.next();
@@ -47,16 +47,16 @@ impl Parser<'_> {
     /// Parses `$x :=` or `$x =`. A `range` may have two variables, separated by a comma.
     fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<()> {
         loop {
-            let start = self.at;
+            let start = self.position;
             let token = self.peek_non_space();
             if token.kind != Kind::Variable {
                 return Ok(());
             }
             self.next();
             let next = self.peek_non_space();
-            let is_comma = next.kind == Kind::Mark && self.bytes(next) == b",";
+            let is_comma = next.kind == Kind::Punctuation && self.bytes(next) == b",";
             if !is_comma && !matches!(next.kind, Kind::Assign | Kind::Declare) {
-                self.at = start;
+                self.position = start;
                 return Ok(());
             }
             self.next();
@@ -72,7 +72,7 @@ impl Parser<'_> {
             }
             if !matches!(
                 self.peek_non_space().kind,
-                Kind::Variable | Kind::Right | Kind::Close
+                Kind::Variable | Kind::RightDelimiter | Kind::RightParen
             ) {
                 return Err(self.fault(token, "range can only initialize variables"));
             }
@@ -104,15 +104,15 @@ impl Parser<'_> {
             match token.kind {
                 Kind::Space => {}
                 Kind::Pipe => break,
-                Kind::Right | Kind::Close => {
-                    self.at -= 1;
+                Kind::RightDelimiter | Kind::RightParen => {
+                    self.position -= 1;
                     break;
                 }
                 _ => return Err(self.unexpected(token, "operand")),
             }
         }
-        if let Some(Operand::Identifier(function)) = operands.first().map(|word| &word.kind) {
-            let argument = operands.get(1).and_then(|word| match &word.kind {
+        if let Some(Operand::Identifier(function)) = operands.first().map(|head| &head.kind) {
+            let argument = operands.get(1).and_then(|head| match &head.kind {
                 Operand::Text(text, _) => String::from_utf8(text.to_vec()).ok(),
                 _ => None,
             });

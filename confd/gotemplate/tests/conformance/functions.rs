@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use confd_gotemplate::{
-    Failure, Function, Functions, Layout, List, Map, Object, Struct, Type, Value, Width, shown,
+    Failure, Function, Functions, Layout, List, Map, Object, Struct, Type, Value, Width,
+    print_value,
 };
 
 const PAIR: Layout = Layout {
@@ -137,7 +138,7 @@ pub(super) fn all() -> Arc<Functions> {
         ),
         (
             "json",
-            Function::new(&[STRING], |args| json(text(&args[0]))).any(),
+            Function::new(&[STRING], |args| json(text(&args[0]))).returning_any(),
         ),
         (
             "object",
@@ -150,12 +151,15 @@ pub(super) fn all() -> Arc<Functions> {
         (
             "fail",
             Function::new(&[STRING], |args| {
-                Err(String::from_utf8_lossy(&shown(&args[0]))
+                Err(String::from_utf8_lossy(&print_value(&args[0]))
                     .into_owned()
                     .into())
             }),
         ),
-        ("none", Function::new(&[], |_| Ok(Value::Nil)).any()),
+        (
+            "none",
+            Function::new(&[], |_| Ok(Value::Nil)).returning_any(),
+        ),
         (
             "upper",
             Function::new(&[STRING], |args| Ok(text(&args[0]).to_uppercase().into())),
@@ -203,7 +207,7 @@ pub(super) fn all() -> Arc<Functions> {
         ),
         (
             "same",
-            Function::new(&[Type::Any], |args| Ok(args[0].clone())).any(),
+            Function::new(&[Type::Any], |args| Ok(args[0].clone())).returning_any(),
         ),
     ];
     let named = functions.map(|(name, function)| (name.to_owned(), function));

@@ -26,7 +26,7 @@ impl Watch {
 pub(super) fn plan(key_prefixes: &[&str]) -> Vec<Watch> {
     let shared = key_prefixes.windows(2).enumerate();
     let mut cuts: Vec<(usize, usize)> = shared
-        .map(|(at, pair)| (common(pair[0], pair[1]).len(), at + 1))
+        .map(|(at, pair)| (common_prefix(pair[0], pair[1]).len(), at + 1))
         .collect();
     cuts.sort_unstable();
     let mut cuts: Vec<usize> = cuts.into_iter().map(|(_, at)| at).collect();
@@ -39,13 +39,13 @@ pub(super) fn plan(key_prefixes: &[&str]) -> Vec<Watch> {
         .filter(|(start, end)| start < end)
         .map(|(start, end)| Watch {
             // In a sorted list, the common prefix of the first and last item is common to all.
-            key_prefix: common(key_prefixes[start], key_prefixes[end - 1]).to_owned(),
+            key_prefix: common_prefix(key_prefixes[start], key_prefixes[end - 1]).to_owned(),
             folders: start..end,
         })
         .collect()
 }
 
-fn common<'a>(one: &'a str, other: &str) -> &'a str {
+fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
     let same = one
         .char_indices()
         .zip(other.chars())
@@ -93,7 +93,7 @@ mod tests {
             ("", "a", ""),
             ("é", "é", "é"),
         ] {
-            assert_eq!(common(one, other), same);
+            assert_eq!(common_prefix(one, other), same);
         }
     }
 }

@@ -8,9 +8,9 @@ use redis::{Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, RedisError,
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
     /// CA certificates to verify the servers.
-    pub authorities: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// The client certificate and its key.
-    pub own: Option<(PathBuf, PathBuf)>,
+    pub identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl Certificates {
@@ -24,7 +24,7 @@ impl Certificates {
                 io::Error::new(error.kind(), format!("{}: {error}", path.display()))
             })
         };
-        let own = self.own.as_ref().map(|(certificate, key)| {
+        let own = self.identity.as_ref().map(|(certificate, key)| {
             Ok::<_, io::Error>(ClientTlsConfig {
                 client_cert: read(certificate)?,
                 client_key: read(key)?,
@@ -32,7 +32,7 @@ impl Certificates {
         });
         let certificates = TlsCertificates {
             client_tls: own.transpose()?,
-            root_cert: self.authorities.as_ref().map(read).transpose()?,
+            root_cert: self.ca.as_ref().map(read).transpose()?,
         };
         Client::build_with_tls(server, certificates)
     }
@@ -77,8 +77,8 @@ mod tests {
             .collect();
         let mut server = redis::Redis::start(&flags);
         let certificates = Certificates {
-            authorities: Some(file("authority.pem")),
-            own: Some((file("client.pem"), file("client-key.pem"))),
+            ca: Some(file("authority.pem")),
+            identity: Some((file("client.pem"), file("client-key.pem"))),
         };
         let address = format!("rediss://127.0.0.1:{port}");
         let address = address.as_str().into_connection_info().unwrap();

@@ -26,7 +26,7 @@ fn is_primary(flags: &str) -> bool {
 }
 
 /// The slots of the responding node. Fails if it is not a primary or a slot is migrating.
-pub(super) fn own(nodes: &str) -> Result<Vec<String>, String> {
+pub(super) fn own_slots(nodes: &str) -> Result<Vec<String>, String> {
     let lines = nodes
         .lines()
         .map(|line| line.split(' ').collect::<Vec<_>>());
@@ -48,7 +48,9 @@ pub(super) fn own(nodes: &str) -> Result<Vec<String>, String> {
 }
 
 /// Checks that the ranges cover every slot.
-pub(super) fn are_all<'a>(slots: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
+pub(super) fn check_coverage<'a>(
+    slots: impl IntoIterator<Item = &'a String>,
+) -> Result<(), String> {
     let mut served = vec![false; SLOTS];
     for slots in slots {
         let (first, last) = slots.split_once('-').unwrap_or((slots, slots));
@@ -88,12 +90,12 @@ d4 127.0.0.1:7004@17004 master - 0 1700000000000 3 connected
 
     #[test]
     fn a_node_shows_its_slots_only_while_they_stay() {
-        assert!(own(NODES).unwrap_err().contains("moving"));
+        assert!(own_slots(NODES).unwrap_err().contains("moving"));
         let calm = NODES.replace(" [8000->-b2]", "");
-        assert_eq!(own(&calm).unwrap(), ["0-8191"]);
+        assert_eq!(own_slots(&calm).unwrap(), ["0-8191"]);
         let demoted = calm.replace("myself,master", "myself,slave");
-        assert!(own(&demoted).unwrap_err().contains("takes over"));
-        assert!(own("").is_err());
+        assert!(own_slots(&demoted).unwrap_err().contains("takes over"));
+        assert!(own_slots("").is_err());
     }
 
     #[test]
@@ -108,7 +110,7 @@ d4 127.0.0.1:7004@17004 master - 0 1700000000000 3 connected
             (&[], false),
         ] {
             let slots: Vec<String> = slots.iter().map(|slots| (*slots).to_owned()).collect();
-            assert_eq!(are_all(&slots).is_ok(), is_whole, "{slots:?}");
+            assert_eq!(check_coverage(&slots).is_ok(), is_whole, "{slots:?}");
         }
     }
 }

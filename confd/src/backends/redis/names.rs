@@ -75,7 +75,7 @@ pub(super) fn key_of_channel(channel: &str) -> Option<Vec<u8>> {
 }
 
 /// Whether a `notify-keyspace-events` value covers every change to strings and hashes.
-pub(super) fn are_all(classes: &str) -> bool {
+pub(super) fn covers_all_events(classes: &str) -> bool {
     classes.contains('K')
         && (classes.contains('A')
             || ['g', '$', 'h', 'x', 'e']
@@ -131,7 +131,7 @@ mod tests {
             ("Kg$x", false),
             ("K$h", false),
         ] {
-            assert_eq!(are_all(classes), all, "{classes}");
+            assert_eq!(covers_all_events(classes), all, "{classes}");
         }
     }
 }

@@ -20,7 +20,7 @@ const SCAN_COUNT: usize = 1000;
 /// 100,000 pages: a hundred million keys. A longer scan counts as one that never ends.
 const SCAN_PAGES_MAX: usize = 100_000;
 /// Number of keys sampled to detect a flush, which sends no notifications.
-const PROBED_MAX: usize = 16;
+const FLUSH_SAMPLE_MAX: usize = 16;
 
 /// A connected server.
 pub(super) struct Node {
@@ -39,7 +39,7 @@ pub(super) enum StoredValue {
 }
 
 /// Formats a server as `address/database`.
-pub(super) fn shown(server: &Client) -> String {
+pub(super) fn display_address(server: &Client) -> String {
     let info = server.get_connection_info();
     format!("{}/{}", info.addr(), info.redis_settings().db())
 }
@@ -56,7 +56,7 @@ impl Node {
             .get_multiplexed_async_connection_with_config(&bounds)
             .await?;
         let mut node = Self {
-            name: shown(&client),
+            name: display_address(&client),
             client,
             connection,
             in_cluster: false,
@@ -72,12 +72,12 @@ impl Node {
             return Ok(mode == "cluster");
         }
         let key_prefix = key_prefixes.first().map_or("", String::as_str);
-        for number in 0..PROBED_MAX {
+        for number in 0..FLUSH_SAMPLE_MAX {
             let key = format!("{key_prefix}{{{number}}}");
-            let mut asked = cmd("TYPE");
-            asked.arg(key);
-            let asked = asked.query_async::<String>(&mut self.connection).await;
-            if asked.is_err_and(|error| matches!(error.code(), Some("MOVED" | "CLUSTERDOWN"))) {
+            let mut query = cmd("TYPE");
+            query.arg(key);
+            let query = query.query_async::<String>(&mut self.connection).await;
+            if query.is_err_and(|error| matches!(error.code(), Some("MOVED" | "CLUSTERDOWN"))) {
                 return Ok(true);
             }
         }
@@ -103,9 +103,9 @@ impl Node {
     /// A field of the `HELLO` response; `None` if the server lacks the command or the field.
     async fn hello(&mut self, field: &str) -> Result<Option<String>, RedisError> {
         match cmd("HELLO").query_async(&mut self.connection).await {
-            Ok(answer) => {
-                let mut facts: HashMap<String, Value> = redis::from_redis_value(answer)?;
-                Ok(facts
+            Ok(response) => {
+                let mut fields: HashMap<String, Value> = redis::from_redis_value(response)?;
+                Ok(fields
                     .remove(field)
                     .map(redis::from_redis_value)
                     .transpose()?)
@@ -117,12 +117,12 @@ impl Node {
 
     /// The output of `CLUSTER NODES`.
     pub(super) async fn nodes(&mut self) -> Result<String, RedisError> {
-        let mut asked = cmd("CLUSTER");
-        asked.arg("NODES").query_async(&mut self.connection).await
+        let mut query = cmd("CLUSTER");
+        query.arg("NODES").query_async(&mut self.connection).await
     }
 
     /// A client for another cluster node, with the same settings.
-    pub(super) fn neighbour(&self, host: &str, port: u16) -> Result<Client, RedisError> {
+    pub(super) fn peer_client(&self, host: &str, port: u16) -> Result<Client, RedisError> {
         let info = self.client.get_connection_info().clone();
         let own = |own: &String| match host {
             "" => own.clone(),
@@ -148,14 +148,14 @@ impl Node {
 
     /// The node's slots, or the reason why a scan of them may be incomplete.
     pub(super) async fn slots(&mut self) -> Result<Result<Vec<String>, String>, RedisError> {
-        self.nodes().await.map(|nodes| cluster::own(&nodes))
+        self.nodes().await.map(|nodes| cluster::own_slots(&nodes))
     }
 
     /// Checks that the user may run transactions, which reads need. The library does not report a denied transaction as
     /// a permission error.
     pub(super) async fn try_transaction(&mut self) -> Result<(), RedisError> {
-        for word in ["MULTI", "DISCARD"] {
-            cmd(word).query_async::<()>(&mut self.connection).await?;
+        for command in ["MULTI", "DISCARD"] {
+            cmd(command).query_async::<()>(&mut self.connection).await?;
         }
         Ok(())
     }
@@ -185,28 +185,32 @@ impl Node {
 
     /// Whether notifications are enabled for every change to single keys.
     pub(super) async fn notifies(&mut self) -> bool {
-        let asked = cmd("CONFIG")
+        let query = cmd("CONFIG")
             .arg("GET")
             .arg("notify-keyspace-events")
             .query_async::<Vec<String>>(&mut self.connection)
             .await;
         // If `CONFIG` fails, notifications may still arrive, but we cannot rely on them.
-        asked.is_ok_and(|answer| answer.get(1).is_some_and(|classes| names::are_all(classes)))
+        query.is_ok_and(|response| {
+            response
+                .get(1)
+                .is_some_and(|classes| names::covers_all_events(classes))
+        })
     }
 
     /// Whether any key of a sample is gone. `FLUSHALL`, `FLUSHDB` and `SWAPDB` send no notifications
     /// (<https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>).
-    pub(super) async fn lost(&mut self, held: &[&Vec<u8>]) -> Result<bool, RedisError> {
-        let step = held.len().div_ceil(PROBED_MAX).max(1);
-        let mut asked = pipe();
-        for key in held.iter().step_by(step) {
-            asked.cmd("EXISTS").arg(key);
+    pub(super) async fn any_missing(&mut self, stored: &[&Vec<u8>]) -> Result<bool, RedisError> {
+        let step = stored.len().div_ceil(FLUSH_SAMPLE_MAX).max(1);
+        let mut query = pipe();
+        for key in stored.iter().step_by(step) {
+            query.cmd("EXISTS").arg(key);
         }
-        if held.is_empty() {
+        if stored.is_empty() {
             return Ok(false);
         }
-        match asked.query_async::<Vec<u64>>(&mut self.connection).await {
-            Ok(there) => Ok(there.contains(&0)),
+        match query.query_async::<Vec<u64>>(&mut self.connection).await {
+            Ok(exists) => Ok(exists.contains(&0)),
             Err(error) if error.is_io_error() || error.is_timeout() => Err(error),
             // Without permission for `EXISTS`, the next full read detects the flush.
             Err(_) => Ok(false),
@@ -256,16 +260,16 @@ impl Node {
         if !self.in_cluster {
             values.atomic();
         }
-        let mut asked = 0;
+        let mut queried = 0;
         for (key, kind) in keys.iter().zip(&kinds) {
             match kind.as_str() {
                 "string" => values.cmd("GET").arg(key),
                 "hash" => values.cmd("HGETALL").arg(key),
                 _ => continue,
             };
-            asked += 1;
+            queried += 1;
         }
-        let values: Vec<Value> = match asked {
+        let values: Vec<Value> = match queried {
             0 => Vec::new(),
             _ => values.query_async(&mut self.connection).await?,
         };

@@ -45,7 +45,7 @@ impl Login {
     /// Builds the login request for `mount` or the method's default mount. `account` is the service account token.
     /// Returns `None` for a configured token.
     pub(super) fn request(&self, mount: Option<&str>, account: &str) -> Option<Request> {
-        let (usual, rest, body) = match self {
+        let (default_mount, rest, body) = match self {
             Self::Token(_) => return None,
             Self::AppId { app_id, user_id } => (
                 "app-id",
@@ -72,7 +72,7 @@ impl Login {
             ),
             Self::Certificate => ("cert", "login".to_owned(), json!({})),
         };
-        let mount = mount.unwrap_or(usual).trim_matches('/');
+        let mount = mount.unwrap_or(default_mount).trim_matches('/');
         Some(Request {
             path: format!("auth/{mount}/{rest}"),
             body,
@@ -104,8 +104,8 @@ pub(super) struct IssuedToken {
 
 impl IssuedToken {
     /// Parses a login or renewal response.
-    pub(super) fn read(answer: &Value) -> Option<Self> {
-        let auth = answer.get("auth")?;
+    pub(super) fn read(response: &Value) -> Option<Self> {
+        let auth = response.get("auth")?;
         Some(Self {
             token: auth.get("client_token")?.as_str()?.to_owned(),
             ttl: seconds(auth.get("lease_duration")),
@@ -114,8 +114,8 @@ impl IssuedToken {
     }
 
     /// Parses the `lookup-self` response for a configured token.
-    pub(super) fn looked_up(token: &str, answer: &Value) -> Option<Self> {
-        let data = answer.get("data")?;
+    pub(super) fn from_lookup(token: &str, response: &Value) -> Option<Self> {
+        let data = response.get("data")?;
         Some(Self {
             token: token.to_owned(),
             ttl: seconds(data.get("ttl")),
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(granted.renew_after(), Some(Duration::from_secs(40)));
         assert!(granted.renewable);
         let answer = json!({"data": {"ttl": 0, "renewable": false}});
-        let granted = IssuedToken::looked_up("root", &answer).unwrap();
+        let granted = IssuedToken::from_lookup("root", &answer).unwrap();
         assert_eq!(granted.renew_after(), None);
         assert!(IssuedToken::read(&json!({"auth": null})).is_none());
     }

@@ -17,8 +17,8 @@ pub(super) struct Mount {
 
 impl Mount {
     /// Parses the response of `sys/internal/ui/mounts/<path>`.
-    pub(super) fn read(answer: &Value) -> Option<Self> {
-        let data = answer.get("data")?;
+    pub(super) fn read(response: &Value) -> Option<Self> {
+        let data = response.get("data")?;
         let path = data.get("path")?.as_str()?.trim_matches('/');
         let version = data.pointer("/options/version");
         Some(Self {
@@ -28,14 +28,14 @@ impl Mount {
     }
 
     /// Whether the path is inside this mount.
-    pub(super) fn holds(&self, path: &str) -> bool {
+    pub(super) fn contains(&self, path: &str) -> bool {
         format!("{path}/").starts_with(&self.path)
     }
 
     /// The API path of a secret, and whether the response must be unwrapped from KV 2's envelope. A path that already
     /// has `data/` is read verbatim, as in the original.
     pub(super) fn secret(&self, path: &str) -> (String, bool) {
-        match self.behind(path) {
+        match self.relative_path(path) {
             Some(rest) => (format!("{}data/{rest}", self.path), true),
             None => (path.to_owned(), false),
         }
@@ -43,14 +43,14 @@ impl Mount {
 
     /// The API path that lists the children of `path`.
     pub(super) fn list(&self, path: &str) -> String {
-        match self.behind(path) {
+        match self.relative_path(path) {
             Some(rest) => format!("{}metadata/{rest}", self.path),
             None => path.to_owned(),
         }
     }
 
     /// The path relative to the mount, if `data/` or `metadata/` must be inserted before it.
-    fn behind<'a>(&self, path: &'a str) -> Option<&'a str> {
+    fn relative_path<'a>(&self, path: &'a str) -> Option<&'a str> {
         if !self.versioned {
             return None;
         }
@@ -98,11 +98,11 @@ pub(super) fn insert_field(
 ) {
     let mut fields = Keys::new();
     flatten(secret_path, secret, &mut fields);
-    let is_meant = |key: &[u8]| {
+    let is_selected = |key: &[u8]| {
         let rest = key.strip_prefix(path.as_bytes());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
     };
-    keys.extend(fields.into_iter().filter(|(key, _)| is_meant(key)));
+    keys.extend(fields.into_iter().filter(|(key, _)| is_selected(key)));
 }
 
 #[cfg(test)]
@@ -210,8 +210,8 @@ mod tests {
             assert_eq!((at.as_str(), wrapped), secret);
             assert_eq!(mount.list(path), list);
         }
-        assert!(mount(true).holds("secret/a") && mount(true).holds("secret"));
-        assert!(!mount(true).holds("secrets/a"));
+        assert!(mount(true).contains("secret/a") && mount(true).contains("secret"));
+        assert!(!mount(true).contains("secrets/a"));
     }
 
     #[test]

@@ -11,8 +11,8 @@ use store_client::mirror::KeyRange;
 use syntax::percent;
 use tokio::time::Instant;
 
-use super::answers;
 use super::login::IssuedToken;
+use super::responses;
 use super::secrets::{Mount, insert_field, insert_secret};
 use crate::backends::complete::ReadResult;
 use crate::backends::diff::Keys;
@@ -34,14 +34,14 @@ const HINT: &str = "the last known keys stay in use. Grant the token's policy re
 pub(super) struct Root {
     pub(super) path: String,
     /// Only the children are requested, as with `/secret/app/`.
-    is_only_folder: bool,
+    children_only: bool,
 }
 
 impl Root {
-    pub(super) fn of(range: &KeyRange) -> Self {
+    pub(super) fn from_range(range: &KeyRange) -> Self {
         Self {
             path: prefix::root(range),
-            is_only_folder: range.start.ends_with(b"/"),
+            children_only: range.start.ends_with(b"/"),
         }
     }
 }
@@ -49,21 +49,21 @@ impl Root {
 /// The current server and token. The token is valid on all servers of the cluster.
 pub(super) struct Session {
     pub(super) client: Client,
-    pub(super) trust: TlsFiles,
+    pub(super) tls: TlsFiles,
     pub(super) headers: HeaderMap,
-    pub(super) granted: Option<IssuedToken>,
+    pub(super) issued: Option<IssuedToken>,
     /// When to renew or replace the token; `None` for never.
     pub(super) renew_at: Option<Instant>,
     /// Known mounts, and whether the current read has looked each up. An engine can be upgraded to KV 2 at any time.
     pub(super) mounts: Vec<(Mount, bool)>,
     /// When the token was obtained.
-    pub(super) since: Instant,
+    pub(super) issued_at: Instant,
     /// Whether a complete read has succeeded with this token.
-    pub(super) proven: bool,
+    pub(super) has_read_all: bool,
 }
 
-pub(super) fn is_denied(trouble: &SourceError) -> bool {
-    trouble.reason == Reason::Refused
+pub(super) fn is_denied(error: &SourceError) -> bool {
+    error.reason == Reason::Refused
 }
 
 impl Session {
@@ -77,11 +77,11 @@ impl Session {
         let mut headers = HeaderMap::new();
         // Vault Proxy may require this header as protection against request forgery.
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
-        if let Some(granted) = &self.granted {
-            let token = HeaderValue::from_str(&granted.token);
+        if let Some(issued) = &self.issued {
+            let token = HeaderValue::from_str(&issued.token);
             let token = token.map_err(|_| {
                 SourceError::new("Vault: the token is not a valid HTTP header value")
-                    .because(Reason::Invalid)
+                    .with_reason(Reason::Invalid)
             })?;
             headers.insert("x-vault-token", token);
         }
@@ -93,27 +93,27 @@ impl Session {
         let mut redirects = 0;
         loop {
             let name = self.client.name();
-            let answer = self
+            let response = self
                 .client
                 .send_timeout(method.clone(), &uri, &headers, body.clone(), CALL_TIMEOUT)
                 .await;
-            let answer = answer.map_err(|why| {
-                let message = format!("Vault at {name}: {why}");
+            let response = response.map_err(|reason| {
+                let message = format!("Vault at {name}: {reason}");
                 SourceError::hinted(
                     message,
                     "check that Vault is running there, or set other addresses with --node",
                 )
             })?;
-            let active = answers::redirect(&answer, name.starts_with("https://"));
+            let active = responses::redirect(&response, name.starts_with("https://"));
             let Some(active) = active.filter(|_| redirects < REDIRECTS_MAX) else {
-                return answers::parse_response(&answer, &name, path);
+                return responses::parse_response(&response, &name, path);
             };
             redirects += 1;
             let target = http_client::target(&active, "https", 8200);
             let target =
                 target.map_err(|error| SourceError::new(format!("Vault at {name}: {error}")))?;
-            let client = Client::new(target, &self.trust, self.headers.clone());
-            self.client = client.map_err(|why| SourceError::new(format!("Vault: {why}")))?;
+            let client = Client::new(target, &self.tls, self.headers.clone());
+            self.client = client.map_err(|reason| SourceError::new(format!("Vault: {reason}")))?;
         }
     }
 
@@ -126,20 +126,20 @@ impl Session {
         let known = self
             .mounts
             .iter()
-            .find(|(mount, _)| mount.holds(path))
+            .find(|(mount, _)| mount.contains(path))
             .cloned();
         if let Some((mount, true)) = known {
             return Ok(mount);
         }
-        let asked = format!("sys/internal/ui/mounts/{}", percent::path(path));
-        let mount = match self.get(&asked).await {
-            Ok(answer) => answer.as_ref().and_then(Mount::read),
-            Err(trouble) if is_denied(&trouble) => None,
+        let api_path = format!("sys/internal/ui/mounts/{}", percent::path(path));
+        let mount = match self.get(&api_path).await {
+            Ok(response) => response.as_ref().and_then(Mount::read),
+            Err(error) if is_denied(&error) => None,
             Err(other) => return Err(other),
         };
         if let Some(mount) = &mount {
             self.mounts
-                .retain(|(old, _)| !old.holds(path) && old.path != mount.path);
+                .retain(|(old, _)| !old.contains(path) && old.path != mount.path);
             self.mounts.push((mount.clone(), true));
         }
         let mount = mount.or(known.map(|(mount, _)| mount));
@@ -157,40 +157,40 @@ impl Session {
                 "Vault: a resource cannot read from the root path",
                 "include at least the mount, as in keys: [/secret]",
             )
-            .because(Reason::Invalid));
+            .with_reason(Reason::Invalid));
         }
         let mount = self.mount(path).await?;
         let mut keys = Keys::new();
         match self.secret(&mount, path, &mut keys).await {
-            Err(trouble) if is_denied(&trouble) && root.is_only_folder => {}
+            Err(error) if is_denied(&error) && root.children_only => {}
             // A token for the secret `app` is denied `app/host`, although that may be a field of the secret.
-            Err(trouble) if is_denied(&trouble) => {
+            Err(error) if is_denied(&error) => {
                 self.field(&mount, path, &mut keys).await?;
                 return match keys.is_empty() {
-                    true => Err(trouble),
-                    false => Ok(ReadResult::Whole(keys)),
+                    true => Err(error),
+                    false => Ok(ReadResult::Complete(keys)),
                 };
             }
             other => other?,
         }
         let mut hidden = None;
-        let mut ahead = vec![path.to_owned()];
+        let mut pending = vec![path.to_owned()];
         let mut folders = 0;
-        while let Some(folder) = ahead.pop() {
+        while let Some(folder) = pending.pop() {
             folders += 1;
             if folders > FOLDERS_MAX {
                 let message = format!("Vault: more than {FOLDERS_MAX} folders below {path}");
-                return Err(SourceError::new(message).because(Reason::Invalid));
+                return Err(SourceError::new(message).with_reason(Reason::Invalid));
             }
             let names = match self.list(&mount, &folder).await {
                 Ok(names) => names,
-                Err(trouble) if is_denied(&trouble) => {
+                Err(error) if is_denied(&error) => {
                     // A token for a single secret may have read but not list permission.
                     let reason = match folder == path {
                         true => Reason::Unconfirmed,
                         false => Reason::Hidden,
                     };
-                    hidden = Some(trouble.because(reason));
+                    hidden = Some(error.with_reason(reason));
                     continue;
                 }
                 Err(other) => return Err(other),
@@ -199,13 +199,13 @@ impl Session {
             for name in &names {
                 let below = format!("{folder}/{}", name.trim_matches('/'));
                 if name.ends_with('/') {
-                    ahead.push(below);
+                    pending.push(below);
                     continue;
                 }
                 let count = keys.len();
                 match self.secret(&mount, &below, &mut keys).await {
-                    Err(trouble) if is_denied(&trouble) => {
-                        hidden = Some(trouble.because(Reason::Hidden));
+                    Err(error) if is_denied(&error) => {
+                        hidden = Some(error.with_reason(Reason::Hidden));
                     }
                     other => other?,
                 }
@@ -216,18 +216,18 @@ impl Session {
             if !shows_all && hidden.is_none() && self.list(&mount, &folder).await? != names {
                 let name = self.client.name();
                 let message = format!("Vault at {name}: {folder} changed while it was read");
-                return Err(SourceError::new(message).because(Reason::Busy));
+                return Err(SourceError::new(message).with_reason(Reason::Busy));
             }
         }
-        if keys.is_empty() && !root.is_only_folder {
+        if keys.is_empty() && !root.children_only {
             self.field(&mount, path, &mut keys).await?;
             if !keys.is_empty() {
-                return Ok(ReadResult::Whole(keys));
+                return Ok(ReadResult::Complete(keys));
             }
             // Vault checks the policy before it looks for a secret, so its 404 proves that the path itself holds none.
-            if let Some(why) = hidden.take_if(|why| why.reason == Reason::Unconfirmed) {
+            if let Some(cause) = hidden.take_if(|cause| cause.reason == Reason::Unconfirmed) {
                 let hint = Some(HINT.to_owned());
-                return Ok(ReadResult::Unlisted(SourceError { hint, ..why }));
+                return Ok(ReadResult::Unlisted(SourceError { hint, ..cause }));
             }
         }
         if hidden.is_none() && keys.is_empty() && !self.may_list(&mount, path).await? {
@@ -235,15 +235,15 @@ impl Session {
                 "Vault at {}: {path}: the path is empty, or hidden from this token",
                 self.client.name()
             );
-            hidden = Some(SourceError::new(message).because(Reason::Unconfirmed));
+            hidden = Some(SourceError::new(message).with_reason(Reason::Unconfirmed));
         }
         Ok(match hidden {
-            None => ReadResult::Whole(keys),
-            Some(why) => ReadResult::Partial {
-                shown: keys,
-                why: SourceError {
+            None => ReadResult::Complete(keys),
+            Some(cause) => ReadResult::Partial {
+                visible: keys,
+                error: SourceError {
                     hint: Some(HINT.to_owned()),
-                    ..why
+                    ..cause
                 },
             },
         })
@@ -270,8 +270,8 @@ impl Session {
             .request(Method::POST, "sys/capabilities-self", &body)
             .await
         {
-            Ok(answer) => Ok(answer.as_ref().is_some_and(answers::may_list)),
-            Err(trouble) if is_denied(&trouble) => Ok(false),
+            Ok(response) => Ok(response.as_ref().is_some_and(responses::may_list)),
+            Err(error) if is_denied(&error) => Ok(false),
             Err(other) => Err(other),
         }
     }
@@ -294,16 +294,16 @@ impl Session {
         path: &str,
     ) -> Result<Option<Map<String, Value>>, SourceError> {
         let (at, versioned) = mount.secret(path);
-        if at.ends_with('/') || !mount.holds(path) {
+        if at.ends_with('/') || !mount.contains(path) {
             // The mount itself holds no secret.
             return Ok(None);
         }
-        let Some(answer) = self.get(&percent::path(&at)).await? else {
+        let Some(response) = self.get(&percent::path(&at)).await? else {
             return Ok(None);
         };
         let data = if versioned { "/data/data" } else { "/data" };
         // A version that was deleted has no data.
-        Ok(answer.pointer(data).and_then(Value::as_object).cloned())
+        Ok(response.pointer(data).and_then(Value::as_object).cloned())
     }
 
     /// Reads the last element of `path` as a field of the parent secret.
@@ -313,16 +313,16 @@ impl Session {
         path: &str,
         keys: &mut Keys,
     ) -> Result<(), SourceError> {
-        let Some((above, _)) = path.rsplit_once('/') else {
+        let Some((parent, _)) = path.rsplit_once('/') else {
             return Ok(());
         };
-        match self.read(mount, above).await {
+        match self.read(mount, parent).await {
             Ok(Some(secret)) => {
-                insert_field(&format!("/{above}"), &secret, &format!("/{path}"), keys);
+                insert_field(&format!("/{parent}"), &secret, &format!("/{path}"), keys);
                 Ok(())
             }
             Ok(None) => Ok(()),
-            Err(trouble) if is_denied(&trouble) => Ok(()),
+            Err(error) if is_denied(&error) => Ok(()),
             Err(other) => Err(other),
         }
     }
@@ -336,19 +336,19 @@ impl Session {
                 &serde_json::json!({}),
             )
             .await?;
-        if let Some(granted) = renewed.as_ref().and_then(IssuedToken::read) {
-            self.take(granted);
+        if let Some(issued) = renewed.as_ref().and_then(IssuedToken::read) {
+            self.set_token(issued);
         }
         Ok(())
     }
 
-    pub(super) fn take(&mut self, granted: IssuedToken) {
-        if self.granted.as_ref().map(|held| &held.token) != Some(&granted.token) {
-            self.since = Instant::now();
-            self.proven = false;
+    pub(super) fn set_token(&mut self, issued: IssuedToken) {
+        if self.issued.as_ref().map(|current| &current.token) != Some(&issued.token) {
+            self.issued_at = Instant::now();
+            self.has_read_all = false;
         }
-        self.renew_at = granted.renew_after().map(|wait| Instant::now() + wait);
-        self.granted = Some(granted);
+        self.renew_at = issued.renew_after().map(|wait| Instant::now() + wait);
+        self.issued = Some(issued);
     }
 }
 

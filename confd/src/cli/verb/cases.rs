@@ -53,7 +53,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         only: None,
         ..config.clone()
     };
-    let compiled_resources = super::single(super::compiled_resources(&all)?);
+    let compiled_resources = super::flatten_sets(super::compiled_resources(&all)?);
     let (mut passed, mut failed) = (0, 0);
     let mut out = String::new();
     for (file, text) in files(config)? {
@@ -67,19 +67,22 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             let other = config
                 .only
                 .as_ref()
-                .is_some_and(|only| !is_of(&case.resource, only));
+                .is_some_and(|only| !belongs_to(&case.resource, only));
             if other {
                 continue;
             }
             match case.outcome(&compiled_resources) {
                 Ok(()) => passed += 1,
-                Err(Fault { message, place, .. }) => {
+                Err(Fault {
+                    message, location, ..
+                }) => {
                     failed += 1;
-                    let place = excerpt(&config.confdir, place.as_deref()).unwrap_or_default();
+                    let location =
+                        excerpt(&config.confdir, location.as_deref()).unwrap_or_default();
                     // Writing to a string does not fail.
                     let _ = write!(
                         out,
-                        "tests/{file}: {} {:?} failed: {message}\n{place}",
+                        "tests/{file}: {} {:?} failed: {message}\n{location}",
                         case.resource, case.name
                     );
                 }
@@ -92,7 +95,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
 }
 
 /// Whether `resource` is `name` or one of its parts.
-fn is_of(resource: &str, name: &str) -> bool {
+fn belongs_to(resource: &str, name: &str) -> bool {
     let rest = resource.strip_prefix(name);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -129,8 +132,9 @@ impl Case {
             (Bytes::from(key.clone()), entry)
         });
         let snapshot = Snapshot::from_entries(1, entries.collect());
-        let made = super::expanded(compiled_resources.clone(), &snapshot, &Manifest::default());
-        let compiled = match made.get(&self.resource) {
+        let expanded =
+            super::expand_for_each(compiled_resources.clone(), &snapshot, &Manifest::default());
+        let compiled = match expanded.get(&self.resource) {
             None if compiled_resources.contains_key(&self.resource) => {
                 return Err(Fault::new(
                     "this resource uses for_each: add the name, like sites/a",
@@ -145,7 +149,7 @@ impl Case {
             hostname: "test".to_owned(),
             ..Globals::default()
         };
-        let result = super::rendered(compiled, &snapshot, &globals).result;
+        let result = super::render_redacted(compiled, &snapshot, &globals).result;
         let result = result.map(|text| String::from_utf8_lossy(&text).into_owned());
         let text = match (result, &self.fails) {
             (Err(fault), Some(part)) if fault.message.contains(part.as_str()) => return Ok(()),

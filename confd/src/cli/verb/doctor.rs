@@ -54,7 +54,7 @@ const FILE_KEYS: &[(&str, &str)] = &[
 ];
 
 /// Differences that apply to every setup.
-const ALWAYS: &[&str] = &[
+const GENERAL_DIFFERENCES: &[&str] = &[
     "flags override the environment, which overrides confd.toml, as confd documents; in confd's code the file overrides flags",
     "a file keeps its owner and mode unless the resource sets them; confd makes its own user the owner",
     "an invalid resource does not stop the others; the original exits",
@@ -73,7 +73,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
 
 fn report(config: &Config) -> String {
     let mut out = String::from("For every set-up:\n");
-    for line in ALWAYS {
+    for line in GENERAL_DIFFERENCES {
         out.push_str(&format!("  {line}\n"));
     }
     if config.is_etcd() {
@@ -88,12 +88,12 @@ fn report(config: &Config) -> String {
         let name = file.strip_prefix(&config.confdir).unwrap_or(&file);
         add_section(
             &name.display().to_string(),
-            &found(&text, FILE_KEYS),
+            &find_differences(&text, FILE_KEYS),
             &mut out,
         );
     }
     for (name, text) in resources(&config.confdir.join("conf.d"), "") {
-        let mut lines = found(&text, RESOURCE_KEYS);
+        let mut lines = find_differences(&text, RESOURCE_KEYS);
         lines.extend(mode(&text));
         add_section(&format!("conf.d/{name}"), &lines, &mut out);
     }
@@ -118,7 +118,7 @@ fn value<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
     })
 }
 
-fn found(text: &str, keys: &[(&str, &str)]) -> Vec<String> {
+fn find_differences(text: &str, keys: &[(&str, &str)]) -> Vec<String> {
     let found = keys.iter().filter_map(|(key, difference)| {
         let (line, _) = value(text, key)?;
         Some(format!("line {line}: {key} {difference}"))
@@ -195,7 +195,7 @@ mod tests {
         );
         assert_eq!(mode("mode = \"0644\"\n"), None);
         assert_eq!(mode("model: 5\n"), None);
-        let lines = found(text, RESOURCE_KEYS);
+        let lines = find_differences(text, RESOURCE_KEYS);
         assert_eq!(lines.len(), 1, "{lines:?}");
         assert!(lines[0].starts_with("line 4: owner is set here"));
     }

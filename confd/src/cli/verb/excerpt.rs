@@ -3,18 +3,18 @@
 
 use std::path::Path;
 
-use crate::render::engine::Place;
+use crate::render::engine::Location;
 
 /// Returns `None` unless the place is a position in a readable template.
-pub(super) fn excerpt(confdir: &Path, place: Option<&Place>) -> Option<String> {
-    let Place { file, position } = place?;
+pub(super) fn excerpt(confdir: &Path, location: Option<&Location>) -> Option<String> {
+    let Location { file, position } = location?;
     let (line, column) = (*position)?;
     let text = std::fs::read_to_string(confdir.join("templates").join(file)).ok()?;
-    marked(&text, line, column)
+    mark_position(&text, line, column)
 }
 
 /// Line and column count from 1, columns in characters.
-fn marked(text: &str, line: usize, column: usize) -> Option<String> {
+fn mark_position(text: &str, line: usize, column: usize) -> Option<String> {
     let source = text.lines().nth(line.checked_sub(1)?)?;
     let before = source.chars().take(column.checked_sub(1)?);
     // Keep tabs, so that the caret lines up.
@@ -34,9 +34,9 @@ mod tests {
     fn the_place_is_marked() {
         let text = "one\n\tä {{ x }}\n";
         let shown = "  2 | \tä {{ x }}\n    | \t     ^\n";
-        assert_eq!(marked(text, 2, 7).as_deref(), Some(shown));
+        assert_eq!(mark_position(text, 2, 7).as_deref(), Some(shown));
         for (line, column) in [(0, 1), (1, 0), (3, 1)] {
-            assert_eq!(marked(text, line, column), None, "{line}:{column}");
+            assert_eq!(mark_position(text, line, column), None, "{line}:{column}");
         }
     }
 
@@ -46,9 +46,9 @@ mod tests {
         std::fs::create_dir(home.path().join("templates")).unwrap();
         std::fs::write(home.path().join("templates/a.tera"), "{{ x\n").unwrap();
         for (place, found) in [
-            (Some(Place::new("a.tera", Some((1, 4)))), true),
-            (Some(Place::new("b.tera", Some((1, 4)))), false),
-            (Some(Place::new("a.tera", None)), false),
+            (Some(Location::new("a.tera", Some((1, 4)))), true),
+            (Some(Location::new("b.tera", Some((1, 4)))), false),
+            (Some(Location::new("a.tera", None)), false),
             (None, false),
         ] {
             assert_eq!(

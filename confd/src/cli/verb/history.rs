@@ -8,7 +8,7 @@ use diagnostics::chain;
 use crate::daemon::run::requests::{self, RollbackRequest};
 use crate::daemon::run::{copies, services};
 use crate::decide::agent::Fault;
-use crate::decide::each;
+use crate::decide::for_each;
 use crate::decide::plan::Manifest;
 use crate::deliver::disk::OsDisk;
 use crate::deliver::generations::Generations;
@@ -35,41 +35,41 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             continue;
         };
         let mut found = 0;
-        for good in record.good.iter().rev() {
+        for generation in record.good.iter().rev() {
             // Skip generations whose copy is missing.
-            let Ok(content) = generations.content(good.hash) else {
+            let Ok(content) = generations.content(generation.hash) else {
                 continue;
             };
             found += 1;
             let mut marks = Vec::new();
-            if record.applied == Some(good.hash) {
+            if record.applied == Some(generation.hash) {
                 marks.push("in place");
             }
-            if record.reloaded == Some(good.hash) {
+            if record.reloaded == Some(generation.hash) {
                 marks.push("running");
             }
-            let origin = match good.revision {
+            let origin = match generation.revision {
                 0 => "original file".to_owned(),
                 revision => format!("revision {revision}"),
             };
             let line = format!(
                 "  generation {:>4}  {}  {origin}  {} bytes  {}",
-                good.number,
-                short(good.hash),
+                generation.number,
+                short_hash(generation.hash),
                 content.len(),
                 marks.join(", ")
             );
             let _ = writeln!(out, "{}", line.trim_end());
         }
         if found == 0 {
-            let why = match compiled.resource.has_service() {
+            let reason = match compiled.resource.has_service() {
                 true => "no generation to roll back to yet",
                 false => "no copies are kept: the resource does not reload or verify a service",
             };
-            let _ = writeln!(out, "  {why}");
+            let _ = writeln!(out, "  {reason}");
         }
         if let Some(bad) = record.bad {
-            let _ = writeln!(out, "  rolled back      {}", short(bad));
+            let _ = writeln!(out, "  rolled back      {}", short_hash(bad));
         }
     }
     super::print(&out);
@@ -79,48 +79,54 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
 /// Loads the selected resources, with each `for_each` resource expanded to the files in the manifest.
 fn files(config: &Config, manifest: &Manifest) -> Result<CompiledResources, Fault> {
     let Some(only) = &config.only else {
-        return Ok(made(super::compiled_resources(config)?, manifest));
+        return Ok(expand_from_manifest(
+            super::compiled_resources(config)?,
+            manifest,
+        ));
     };
     let all = Config {
         only: None,
         ..config.clone()
     };
     let loaded = super::compiled_resources(&all)?;
-    let is_whole = loaded.contains_key(only);
-    let mut compiled_resources = made(loaded, manifest);
+    let is_resource = loaded.contains_key(only);
+    let mut compiled_resources = expand_from_manifest(loaded, manifest);
     let inner = format!("{only}/");
     match compiled_resources.remove(only) {
         Some(compiled) => compiled_resources = [(only.clone(), compiled)].into(),
-        None => compiled_resources.retain(|name, _| is_whole && name.starts_with(&inner)),
+        None => compiled_resources.retain(|name, _| is_resource && name.starts_with(&inner)),
     }
-    match compiled_resources.is_empty() && !is_whole {
+    match compiled_resources.is_empty() && !is_resource {
         // Use the normal lookup, which reports an unknown name.
         true => super::compiled_resources(config),
         false => Ok(compiled_resources),
     }
 }
 
-fn made(compiled_resources: CompiledResources, manifest: &Manifest) -> CompiledResources {
-    let each = compiled_resources
+fn expand_from_manifest(
+    compiled_resources: CompiledResources,
+    manifest: &Manifest,
+) -> CompiledResources {
+    let flattened = compiled_resources
         .into_iter()
         .flat_map(|(name, compiled)| match compiled {
             Ok(base) if base.resource.for_each.is_some() => {
-                let made = each::made(&base.resource, manifest).into_iter();
-                let made = made.map(|(part, one)| {
+                let expanded = for_each::recorded_items(&base.resource, manifest).into_iter();
+                let expanded = expanded.map(|(part, one)| {
                     let compiled = CompiledResource {
-                        resource: each::resource(&base.resource, &part, &one).into(),
+                        resource: for_each::resource(&base.resource, &part, &one).into(),
                         ..base.clone()
                     };
                     (part, Ok(compiled))
                 });
-                made.collect()
+                expanded.collect()
             }
             compiled => vec![(name, compiled)],
         });
-    each.collect()
+    flattened.collect()
 }
 
-fn short(hash: ContentHash) -> String {
+fn short_hash(hash: ContentHash) -> String {
     hash.to_string().chars().take(HASH_CHARS).collect()
 }
 
@@ -140,26 +146,26 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
         config,
         &StateFile::read(config.state_dir.as_deref()).unwrap_or_default(),
     )?;
-    let whole = config.only.as_ref();
-    let exact = whole.filter(|name| compiled_resources.contains_key(*name));
+    let selected = config.only.as_ref();
+    let exact = selected.filter(|name| compiled_resources.contains_key(*name));
     // An inexact name is accepted if it selects exactly one resource.
     let only = compiled_resources
         .keys()
         .next()
         .filter(|_| compiled_resources.len() == 1);
-    let Some(name) = exact.or(whole.and(only)).cloned() else {
+    let Some(name) = exact.or(selected.and(only)).cloned() else {
         return Err(Fault::new("rollback needs exactly one resource").with_hint("run confd rollback RESOURCE [--to GENERATION]; with for_each add the name, like sites/a"));
     };
     let request = RollbackRequest {
         name: name.clone(),
         to,
     };
-    let answer = match &config.state_dir {
-        Some(state) => requests::ask(state, &request).await,
+    let response = match &config.state_dir {
+        Some(state) => requests::send_request(state, &request).await,
         None => None,
     };
-    let answer = match answer {
-        Some(answer) => answer.map_err(|message| {
+    let response = match response {
+        Some(response) => response.map_err(|message| {
             Fault::new(message).with_hint("`confd history` lists the available generations")
         })?,
         None => {
@@ -169,7 +175,7 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
             roll_back_offline(config, &compiled, to).await?
         }
     };
-    super::print(&format!("{name}: {answer}\n"));
+    super::print(&format!("{name}: {response}\n"));
     Ok(0)
 }
 
@@ -181,7 +187,7 @@ async fn roll_back_offline(
 ) -> Result<String, Fault> {
     let (state, mut manifest, generations) = open(config)?;
     let dest = &compiled.resource.dest;
-    let (bad, good) = manifest.plan_rollback(dest, to).map_err(|message| {
+    let (bad, generation) = manifest.plan_rollback(dest, to).map_err(|message| {
         Fault::new(message).with_hint("`confd history` lists the available generations")
     })?;
     let save = |manifest: &Manifest| {
@@ -191,13 +197,19 @@ async fn roll_back_offline(
     };
     manifest.mark_unconfirmed(dest);
     save(&manifest)?;
-    copies::restore(&OsDisk, &generations, &compiled.resource, good.hash, || {})?;
+    copies::restore(
+        &OsDisk,
+        &generations,
+        &compiled.resource,
+        generation.hash,
+        || {},
+    )?;
     services::reload(&compiled.resource, None).await.0?;
     services::verify(&compiled.resource).await.0?;
-    manifest.roll_back(dest, bad, good, true);
+    manifest.roll_back(dest, bad, generation, true);
     manifest.set_bad_version(dest, compiled.version);
     save(&manifest)?;
-    Ok(format!("rolled back to generation {}", good.number))
+    Ok(format!("rolled back to generation {}", generation.number))
 }
 
 #[cfg(test)]

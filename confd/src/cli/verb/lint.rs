@@ -9,29 +9,33 @@ use super::FAILED;
 use super::excerpt::excerpt;
 use super::rendering::calls_of;
 use crate::decide::agent::Fault;
-use crate::decide::each;
+use crate::decide::for_each;
 use crate::decide::resource::Resource;
 use crate::render::calls::Call;
-use crate::render::explain::{remarks, secret};
+use crate::render::explain::{first_secret_call, lint_calls};
 use crate::settings::config::Config;
 
 /// Prints one line per finding.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
-    let compiled_resources = super::single(super::compiled_resources(config)?);
-    let (mut faults, mut doubts) = (0, 0);
+    let compiled_resources = super::flatten_sets(super::compiled_resources(config)?);
+    let (mut faults, mut warning_count) = (0, 0);
     let mut out = String::new();
     let mut line = |name: &str, fault: bool, text: &str| {
-        let word = if fault { "fault" } else { "doubt" };
-        *(if fault { &mut faults } else { &mut doubts }) += 1;
+        let severity = if fault { "fault" } else { "doubt" };
+        *(if fault {
+            &mut faults
+        } else {
+            &mut warning_count
+        }) += 1;
         // Writing to a string does not fail.
-        let _ = writeln!(out, "{name}: {word}: {text}");
+        let _ = writeln!(out, "{name}: {severity}: {text}");
     };
     for (name, compiled) in &compiled_resources {
         let compiled = match compiled {
             Ok(compiled) => compiled,
             Err(fault) => {
-                let place = excerpt(&config.confdir, fault.place.as_deref());
-                let text = format!("{}\n{}", fault.message, place.unwrap_or_default());
+                let location = excerpt(&config.confdir, fault.location.as_deref());
+                let text = format!("{}\n{}", fault.message, location.unwrap_or_default());
                 line(name, true, text.trim_end());
                 if let Some(hint) = &fault.hint {
                     line(name, false, hint);
@@ -47,14 +51,14 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             .resource
             .for_each
             .as_ref()
-            .map(|_| each::sample(&compiled.resource));
+            .map(|_| for_each::sample(&compiled.resource));
         let keys = &sample.as_ref().unwrap_or(&compiled.resource).keys;
         let calls = calls_of(&config.confdir, compiled);
-        for (fault, text) in remarks(&calls, keys) {
+        for (fault, text) in lint_calls(&calls, keys) {
             line(name, fault, &text);
         }
-        if let Some(doubt) = secret_doubt(&calls, &compiled.resource) {
-            line(name, false, &doubt);
+        if let Some(warning_text) = secret_warning(&calls, &compiled.resource) {
+            line(name, false, &warning_text);
         }
         if compiled.resource.has_reload() && compiled.resource.check_cmd.is_none() {
             let text = "is reloaded but not checked: add a check_cmd to catch an invalid file before the reload";
@@ -63,7 +67,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     }
     let _ = writeln!(
         out,
-        "{} resources: {faults} faults, {doubts} doubts",
+        "{} resources: {faults} faults, {warning_count} doubts",
         compiled_resources.len()
     );
     super::print(&out);
@@ -71,17 +75,17 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
 }
 
 /// `TMPFS_MAGIC` and `RAMFS_MAGIC` of the kernel's `magic.h`.
-const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
+const MEMORY_FILE_SYSTEMS: [i64; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Warns if a file with a secret is accessible to other users or stored on a persistent disk.
-fn secret_doubt(calls: &[Call], resource: &Resource) -> Option<String> {
-    let call = secret(calls)?;
+fn secret_warning(calls: &[Call], resource: &Resource) -> Option<String> {
+    let call = first_secret_call(calls)?;
     let dest = resource.dest.display();
-    let place = format!("{}:{}: {}", call.file, call.line, call.function);
+    let location = format!("{}:{}: {}", call.file, call.line, call.function);
     // Without a mode, a new file is world-readable.
     if resource.mode.is_none_or(|mode| mode & 0o007 != 0) {
         return Some(format!(
-            "{place} reads a secret, and others may read {dest}: give it a mode like \"0600\""
+            "{location} reads a secret, and others may read {dest}: give it a mode like \"0600\""
         ));
     }
     let folder = resource.dest.ancestors().skip(1);
@@ -89,7 +93,7 @@ fn secret_doubt(calls: &[Call], resource: &Resource) -> Option<String> {
         .filter_map(|folder| statfs(folder).ok())
         .next()?
         .f_type;
-    (!IN_MEMORY.contains(&kind)).then(|| {
-        format!("{place} reads a secret, which stays on the disk in {dest}; write the file below /run to keep it in memory")
+    (!MEMORY_FILE_SYSTEMS.contains(&kind)).then(|| {
+        format!("{location} reads a secret, which stays on the disk in {dest}; write the file below /run to keep it in memory")
     })
 }

@@ -3,38 +3,39 @@
 
 use std::collections::BTreeMap;
 
-use super::difference::{self, Outcome};
+use super::diff::{self, Outcome};
 use crate::decide::agent::Fault;
 use crate::settings::config::Config;
 
 /// Changed lines are truncated to this length.
-const SHOWN_CHARS_MAX: usize = 60;
+const DISPLAY_CHARS_MAX: usize = 60;
 
 /// Resource, file, result and reason.
 type Row = [String; 4];
 
 /// Prints the table. The exit code is the same as for `diff`.
 pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
-    let warnings: BTreeMap<String, Vec<String>> = super::single(super::compiled_resources(config)?)
-        .into_iter()
-        .filter_map(|(name, compiled)| Some((name, compiled.ok()?.resource.warnings.clone())))
-        .collect();
-    let found = difference::outcomes(config).await?;
+    let warnings: BTreeMap<String, Vec<String>> =
+        super::flatten_sets(super::compiled_resources(config)?)
+            .into_iter()
+            .filter_map(|(name, compiled)| Some((name, compiled.ok()?.resource.warnings.clone())))
+            .collect();
+    let found = diff::outcomes(config).await?;
     let settings = config.notes.iter();
     let mut rows: Vec<Row> = settings
         .map(|note| ["confd.toml", "", "ignored", note].map(str::to_owned))
         .collect();
     for (name, dest, outcome) in &found {
         let exists = dest.as_ref().is_some_and(|dest| dest.exists());
-        let (result, why) = columns(outcome, exists);
+        let (result, reason) = columns(outcome, exists);
         let notes = warnings.get(name).into_iter().flatten().cloned();
-        let why: Vec<String> = why.into_iter().chain(notes).collect();
+        let reason: Vec<String> = reason.into_iter().chain(notes).collect();
         let dest = dest.as_ref().map(|dest| dest.display().to_string());
         rows.push([
             name.clone(),
             dest.unwrap_or_default(),
             result.to_owned(),
-            why.join("; "),
+            reason.join("; "),
         ]);
     }
     let same = found
@@ -46,7 +47,7 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         found.len()
     );
     super::print(&(table(&rows) + &end));
-    Ok(difference::status(&found))
+    Ok(diff::status(&found))
 }
 
 /// The result and reason columns for an outcome.
@@ -77,15 +78,15 @@ fn summary(difference: &str) -> String {
         })
     };
     let mut parts = Vec::new();
-    for (sign, what) in [('-', "removed"), ('+', "added")] {
+    for (sign, action) in [('-', "removed"), ('+', "added")] {
         let mut changed = lines().filter_map(|line| line.strip_prefix(sign));
         if let Some(first) = changed.next() {
-            let first: String = first.trim().chars().take(SHOWN_CHARS_MAX).collect();
-            let more = match changed.count() {
+            let first: String = first.trim().chars().take(DISPLAY_CHARS_MAX).collect();
+            let extra = match changed.count() {
                 0 => String::new(),
-                more => format!(" and {more} more"),
+                extra => format!(" and {extra} more"),
             };
-            parts.push(format!("{first:?}{more} {what}"));
+            parts.push(format!("{first:?}{extra} {action}"));
         }
     }
     let others = lines().filter(|line| !line.starts_with(['-', '+', ' ', '\\']));
@@ -101,9 +102,9 @@ fn table(rows: &[Row]) -> String {
         widths.max().unwrap_or_default()
     };
     let widths = [width(0), width(1), width(2)];
-    let lines = all.iter().map(|[name, file, result, why]| {
+    let lines = all.iter().map(|[name, file, result, reason]| {
         let [a, b, c] = widths;
-        let line = format!("{name:<a$}  {file:<b$}  {result:<c$}  {why}");
+        let line = format!("{name:<a$}  {file:<b$}  {result:<c$}  {reason}");
         line.trim_end().to_owned() + "\n"
     });
     lines.collect()

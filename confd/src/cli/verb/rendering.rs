@@ -21,9 +21,10 @@ use crate::settings::config::Config;
 pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
     let compiled_resources = super::compiled_resources(config)?;
     let sets = sets(&compiled_resources);
-    let compiled_resources = super::single(compiled_resources);
+    let compiled_resources = super::flatten_sets(compiled_resources);
     let snapshot = super::snapshot(config, &compiled_resources).await?;
-    let compiled_resources = super::expanded(compiled_resources, &snapshot, &Manifest::default());
+    let compiled_resources =
+        super::expand_for_each(compiled_resources, &snapshot, &Manifest::default());
     let globals = run::globals(config);
     let status = match config.listen.filter(|_| explained) {
         Some(address) => drivers::fetch(&format!("http://{address}/status")).await,
@@ -40,7 +41,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
                 continue;
             }
         };
-        let output = super::rendered(compiled, &snapshot, &globals);
+        let output = super::render_redacted(compiled, &snapshot, &globals);
         faults += usize::from(output.result.is_err());
         if explained {
             let text = explanation(config, compiled, &output, &snapshot);
@@ -53,7 +54,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
             // Redact only with `--explain`: plain output may be redirected into a real file.
             Ok(text) if explained => {
                 let text = String::from_utf8_lossy(text);
-                super::print(&secrets(compiled, &snapshot).hide(&text));
+                super::print(&secrets(compiled, &snapshot).redact(&text));
             }
             Ok(text) => super::print_bytes(text),
             Err(fault) => super::print_error(config, fault),
@@ -64,10 +65,10 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
 
 /// Maps each file of a set to the set's name, which the agent's status uses.
 fn sets(compiled_resources: &CompiledResources) -> BTreeMap<String, String> {
-    let good = compiled_resources
+    let valid = compiled_resources
         .iter()
         .filter_map(|(name, compiled)| Some((name, compiled.as_ref().ok()?)));
-    let files = good.flat_map(|(set, compiled)| {
+    let files = valid.flat_map(|(set, compiled)| {
         let files = compiled.files.iter();
         files.map(|file| (file.resource.name.clone(), set.clone()))
     });
@@ -82,7 +83,7 @@ pub(super) fn calls_of(confdir: &Path, compiled: &CompiledResource) -> Vec<Call>
     };
     let sources: BTreeMap<String, String> =
         compiled.template.files().iter().filter_map(read).collect();
-    let engine = EngineName::of(&compiled.resource.src, compiled.resource.engine);
+    let engine = EngineName::select(&compiled.resource.src, compiled.resource.engine);
     calls(
         engine,
         sources
@@ -115,7 +116,7 @@ fn explanation(
                 Some(_) => row.revision.to_string(),
                 None => String::new(),
             },
-            row.asked,
+            row.query,
             row.lines.join(", "),
         ]);
     }
@@ -197,7 +198,7 @@ mod tests {
         let compiled_resources =
             crate::settings::confdir::load(home.path(), &Default::default()).unwrap();
         let sets = sets(&compiled_resources);
-        for (name, compiled) in crate::cli::verb::single(compiled_resources) {
+        for (name, compiled) in crate::cli::verb::flatten_sets(compiled_resources) {
             assert_eq!(sets[&name], "web", "{name}");
             let calls = calls_of(home.path(), &compiled.unwrap());
             assert_eq!(calls[0].path.as_deref(), Some("/a"), "{name}");

@@ -15,9 +15,9 @@ use crate::settings::front::{self, Front};
 #[derive(Default)]
 pub(super) struct Proxies {
     /// The built-in proxy.
-    own: Proxy,
+    builtin: Proxy,
     /// By resource name.
-    pub(super) all: BTreeMap<String, Proxy>,
+    pub(super) by_resource: BTreeMap<String, Proxy>,
 }
 
 impl Proxies {
@@ -25,28 +25,30 @@ impl Proxies {
         let (Some(front), Some(store)) = (front, store) else {
             return Self::default();
         };
-        let own = address_towards(&store).await;
-        let reached = |listen: SocketAddr| match own {
-            Some(own) if listen.ip().is_unspecified() => SocketAddr::new(own, listen.port()),
+        let local_ip = local_address_for(&store).await;
+        let reachable_address = |listen: SocketAddr| match local_ip {
+            Some(local_ip) if listen.ip().is_unspecified() => {
+                SocketAddr::new(local_ip, listen.port())
+            }
             _ => listen,
         };
-        let own = Proxy {
-            http: Some(reached(front.listen)),
-            https: front.tls.map(|(listen, _)| reached(listen)),
+        let local_ip = Proxy {
+            http: Some(reachable_address(front.listen)),
+            https: front.tls.map(|(listen, _)| reachable_address(listen)),
             ..Proxy::default()
         };
         Self {
-            own,
-            all: BTreeMap::new(),
+            builtin: local_ip,
+            by_resource: BTreeMap::new(),
         }
     }
 
     /// Updates the proxies. Recounts the requests of each drained instance until the count reaches zero.
     pub(super) async fn update(&mut self, routings: Vec<(String, Routing)>) {
-        let mut before = std::mem::take(&mut self.all);
+        let mut before = std::mem::take(&mut self.by_resource);
         for (name, routing) in routings {
             let mut proxy = before.remove(&name).unwrap_or_else(|| match name.as_str() {
-                front::NAME => self.own.clone(),
+                front::NAME => self.builtin.clone(),
                 _ => Proxy::default(),
             });
             proxy.registry.clone_from(&routing.read.registry);
@@ -65,13 +67,16 @@ impl Proxies {
                 let counts = counts.unwrap_or_else(|_| vec![1; open.len()]);
                 proxy.drained.extend(open.into_iter().zip(counts));
             }
-            self.all.insert(name, proxy);
+            self.by_resource.insert(name, proxy);
         }
     }
 
     /// Whether a drained instance has requests in flight.
-    pub(super) fn are_busy(&self) -> bool {
-        let mut counts = self.all.values().flat_map(|proxy| proxy.drained.values());
+    pub(super) fn has_requests_in_flight(&self) -> bool {
+        let mut counts = self
+            .by_resource
+            .values()
+            .flat_map(|proxy| proxy.drained.values());
         counts.any(|count| *count > 0)
     }
 }
@@ -88,7 +93,7 @@ pub(super) fn routings(status: &Status) -> Vec<(String, Routing)> {
 }
 
 /// The local address that routes to the store; `None` if it is a loopback address.
-async fn address_towards(store: &Endpoint) -> Option<IpAddr> {
+async fn local_address_for(store: &Endpoint) -> Option<IpAddr> {
     let store = tokio::net::lookup_host(store.authority())
         .await
         .ok()?
@@ -100,5 +105,5 @@ async fn address_towards(store: &Endpoint) -> Option<IpAddr> {
     // Connecting a UDP socket looks up the route and sends nothing.
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(store).ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(|own| !own.is_loopback())
+    Some(socket.local_addr().ok()?.ip()).filter(|local_ip| !local_ip.is_loopback())
 }

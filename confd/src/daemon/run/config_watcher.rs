@@ -12,16 +12,16 @@ use crate::system::file_watch::{self, FileWatcher};
 
 /// Time without events before the files are read. 100 ms covers an editor's write, rename and chmod, and the gaps
 /// between the files of a deployment.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// A directory that changes continuously is still read at this interval.
-const SETTLE_MAX: Duration = Duration::from_secs(2);
+const DEBOUNCE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct ConfigWatcher {
     bursts: mpsc::Receiver<()>,
     directory: PathBuf,
     /// The nearest existing ancestor, watched while the directory does not exist.
-    waits_in: Option<PathBuf>,
+    watched_ancestor: Option<PathBuf>,
     /// Dropping it ends the debounce task; `None` if nothing is watched.
     watcher: Option<FileWatcher>,
     problem: Option<String>,
@@ -29,66 +29,66 @@ pub(super) struct ConfigWatcher {
 
 impl ConfigWatcher {
     /// A watcher that never reports a change.
-    pub(super) fn none() -> Self {
+    pub(super) fn disabled() -> Self {
         let (_, bursts) = mpsc::channel(1);
         Self {
             bursts,
             directory: PathBuf::new(),
-            waits_in: None,
+            watched_ancestor: None,
             watcher: None,
             problem: None,
         }
     }
 
-    /// Watches `directory`, the `settings` file, which may be elsewhere, and everything below `more`. If watching fails
+    /// Watches `directory`, the `settings` file, which may be elsewhere, and everything below `extra`. If watching fails
     /// or falls back to polling, [`Self::problem`] returns the reason.
-    pub(super) fn watch(directory: &Path, settings: Option<&Path>, more: Option<&Path>) -> Self {
+    pub(super) fn watch(directory: &Path, settings: Option<&Path>, extra: Option<&Path>) -> Self {
         // Capacity 1: one pending event is enough to trigger a reload.
         let (sender, changes) = mpsc::channel(1);
         let (burst_sender, bursts) = mpsc::channel(1);
         let settings = settings.and_then(|file| std::path::absolute(file).ok());
         // Watch the file's folder, because editors replace the file. Other files in that folder are ignored.
-        let aside = settings
+        let settings_dir = settings
             .as_deref()
             .and_then(Path::parent)
             .filter(|folder| *folder != directory)
             .map(Path::to_owned);
-        let folder = aside.clone();
+        let folder = settings_dir.clone();
         let on_event = move |event: notify::Result<notify::Event>| {
             // Ignore access events, which confd's own reads cause.
-            let matters = |event: notify::Event| {
-                let elsewhere = |path: &PathBuf| {
+            let is_relevant = |event: notify::Event| {
+                let is_unrelated = |path: &PathBuf| {
                     folder.is_some()
                         && path.parent() == folder.as_deref()
                         && Some(path) != settings.as_ref()
                 };
-                let is_elsewhere = !event.paths.is_empty() && event.paths.iter().all(elsewhere);
-                !matches!(event.kind, EventKind::Access(_)) && !is_elsewhere
+                let all_unrelated = !event.paths.is_empty() && event.paths.iter().all(is_unrelated);
+                !matches!(event.kind, EventKind::Access(_)) && !all_unrelated
             };
-            if event.is_ok_and(matters) {
+            if event.is_ok_and(is_relevant) {
                 let _ = sender.try_send(());
             }
         };
         let watching = file_watch::watch(on_event, |watcher| {
-            let waits_in = watch_all(watcher, directory)?;
-            if let Some(folder) = &aside {
+            let watched_ancestor = watch_all(watcher, directory)?;
+            if let Some(folder) = &settings_dir {
                 watcher.watch(folder, RecursiveMode::NonRecursive)?;
             }
-            if let Some(folder) = more {
+            if let Some(folder) = extra {
                 watcher.watch(folder, RecursiveMode::Recursive)?;
             }
-            Ok(waits_in.filter(|folder| Some(folder) != aside.as_ref()))
+            Ok(watched_ancestor.filter(|folder| Some(folder) != settings_dir.as_ref()))
         });
         match watching {
-            Ok((watcher, waits_in, slow)) => {
-                tokio::spawn(join(changes, burst_sender));
+            Ok((watcher, watched_ancestor, slow)) => {
+                tokio::spawn(debounce(changes, burst_sender));
                 if let Some(slow) = &slow {
                     tracing::warn!(hint = slow.hint, "{}", slow.message);
                 }
                 Self {
                     bursts,
                     directory: directory.to_owned(),
-                    waits_in,
+                    watched_ancestor,
                     watcher: Some(watcher),
                     problem: slow.map(|slow| format!("{} ({})", slow.message, slow.hint)),
                 }
@@ -98,7 +98,7 @@ impl ConfigWatcher {
                 tracing::warn!("{problem}");
                 Self {
                     problem: Some(problem),
-                    ..Self::none()
+                    ..Self::disabled()
                 }
             }
         }
@@ -111,8 +111,8 @@ impl ConfigWatcher {
         };
         match watch_all(watcher.as_mut(), &self.directory) {
             // Stop watching an ancestor that is no longer needed.
-            Ok(waits_in) if waits_in != self.waits_in => {
-                if let Some(folder) = std::mem::replace(&mut self.waits_in, waits_in) {
+            Ok(waits_in) if waits_in != self.watched_ancestor => {
+                if let Some(folder) = std::mem::replace(&mut self.watched_ancestor, waits_in) {
                     // Fails only if the folder was deleted.
                     let _ = watcher.unwatch(&folder);
                 }
@@ -142,10 +142,10 @@ impl ConfigWatcher {
 fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Option<PathBuf>> {
     if !directory.exists() {
         let absolute = std::path::absolute(directory)?;
-        let above = absolute.ancestors().find(|folder| folder.is_dir());
-        let above = above.unwrap_or(Path::new("/"));
-        watcher.watch(above, RecursiveMode::NonRecursive)?;
-        return Ok(Some(above.to_owned()));
+        let parent = absolute.ancestors().find(|folder| folder.is_dir());
+        let parent = parent.unwrap_or(Path::new("/"));
+        watcher.watch(parent, RecursiveMode::NonRecursive)?;
+        return Ok(Some(parent.to_owned()));
     }
     watcher.watch(directory, RecursiveMode::NonRecursive)?;
     for folder in ["conf.d", "templates"].map(|name| directory.join(name)) {
@@ -157,12 +157,12 @@ fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Opti
 }
 
 /// Sends one message per burst of events. Ends when either channel closes.
-async fn join(mut changes: mpsc::Receiver<()>, sender: mpsc::Sender<()>) {
+async fn debounce(mut changes: mpsc::Receiver<()>, sender: mpsc::Sender<()>) {
     while changes.recv().await.is_some() {
-        let end = Instant::now() + SETTLE_MAX;
+        let end = Instant::now() + DEBOUNCE_MAX;
         while Instant::now() < end
             && matches!(
-                tokio::time::timeout(SETTLE, changes.recv()).await,
+                tokio::time::timeout(DEBOUNCE, changes.recv()).await,
                 Ok(Some(()))
             )
         {}

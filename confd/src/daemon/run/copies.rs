@@ -12,7 +12,7 @@ use crate::deliver::generations::Generations;
 use crate::render::hash::ContentHash;
 
 /// Fails if the file's guard rejects replacing the current content with `text`.
-pub(super) fn guarded(
+pub(super) fn check_guard(
     disk: &dyn Disk,
     resource: &Resource,
     part: &Resource,
@@ -21,14 +21,14 @@ pub(super) fn guarded(
     // A missing or binary file has no servers to lose.
     let old = part.guard.and_then(|_| disk.read(&part.dest).ok());
     let old = old.and_then(|bytes| String::from_utf8(bytes).ok());
-    let objection = part.guard.zip(old);
+    let violation = part.guard.zip(old);
     // For a `for_each` item, `--resource` needs the name of the parent resource.
-    let owner = resource.owner_of.as_ref();
+    let owner = resource.expanded_from.as_ref();
     let name = owner.map_or(&resource.name, |owner| &owner.resource);
-    match objection.and_then(|(guard, old)| guard.objection(&old, &String::from_utf8_lossy(text))) {
+    match violation.and_then(|(guard, old)| guard.violation(&old, &String::from_utf8_lossy(text))) {
         None => Ok(()),
-        Some(objection) => Err(
-            Fault::new(format!("guard: {objection}; keeping the old file")).with_hint(format!(
+        Some(violation) => Err(
+            Fault::new(format!("guard: {violation}; keeping the old file")).with_hint(format!(
                 "if this is intended, run: confd --onetime --accept-loss --resource {name}"
             )),
         ),
@@ -36,24 +36,24 @@ pub(super) fn guarded(
 }
 
 /// Saves the original file before confd first replaces it.
-pub(super) fn keep_original(
+pub(super) fn save_original(
     disk: &dyn Disk,
     generations: &Generations,
     resource: &Resource,
 ) -> Option<ContentHash> {
-    let content = in_place(disk, resource)?;
+    let content = read_current(disk, resource)?;
     let hash = ContentHash::of(&content);
     write(generations, resource, hash, &content).then_some(hash)
 }
 
 /// Saves the applied content. Its hash is verified only when the copy is read.
-pub(super) fn keep(
+pub(super) fn save(
     disk: &dyn Disk,
     generations: &Generations,
     resource: &Resource,
     hash: ContentHash,
 ) {
-    if let Some(content) = in_place(disk, resource) {
+    if let Some(content) = read_current(disk, resource) {
         write(generations, resource, hash, &content);
     }
 }
@@ -65,7 +65,7 @@ fn write(
     hash: ContentHash,
     content: &[u8],
 ) -> bool {
-    let written = generations.keep(hash, content);
+    let written = generations.save(hash, content);
     if let Err(error) = &written {
         let path = resource.dest.display();
         tracing::warn!(%path, %error, "cannot save a copy for rollback");
@@ -74,7 +74,7 @@ fn write(
 }
 
 /// Reads the current content, bundled for a set. Returns `None` if it is missing or unreadable.
-fn in_place(disk: &dyn Disk, resource: &Resource) -> Option<Vec<u8>> {
+fn read_current(disk: &dyn Disk, resource: &Resource) -> Option<Vec<u8>> {
     if !resource.is_set() {
         return disk.read(&resource.dest).ok();
     }

@@ -6,17 +6,17 @@ use tokio::task::JoinHandle;
 
 use crate::decide::agent::Fault;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Change, Order, supervise};
+use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
 use crate::settings::confdir::{CompiledResources, built_in};
 use crate::settings::config::Config;
-use crate::settings::front::certificates::{Certificates, gather};
-use crate::settings::front::place::clear;
+use crate::settings::front::certificates::{Certificates, load};
+use crate::settings::front::setup::clear;
 use crate::settings::front::{Front, NAME};
 
 /// Handle to the task that supervises the service.
 #[derive(Debug)]
 pub(super) struct ExecService {
-    orders: mpsc::Sender<Order>,
+    commands: mpsc::Sender<SupervisorCommand>,
     supervisor: JoinHandle<()>,
     front: Option<Front>,
 }
@@ -31,16 +31,16 @@ impl ExecService {
         // Capacity 1: the only message is the request to stop.
         let (sender, orders) = mpsc::channel(1);
         Self {
-            orders: sender,
+            commands: sender,
             supervisor: tokio::spawn(supervise(settings, changes, orders)),
             front,
         }
     }
 
     /// Stops the service and waits for it to exit.
-    pub(super) async fn end(self) {
+    pub(super) async fn stop(self) {
         // Both fail only if the supervisor has already ended.
-        let _ = self.orders.send(Order::Stop).await;
+        let _ = self.commands.send(SupervisorCommand::Stop).await;
         let _ = self.supervisor.await;
         if let Some(front) = &self.front {
             clear(front);
@@ -53,7 +53,7 @@ fn certificates(front: &Front) -> std::io::Result<Option<Certificates>> {
     let Some((_, folder)) = &front.tls else {
         return Ok(None);
     };
-    let found = gather(folder, &front.folder)?;
+    let found = load(folder, &front.folder)?;
     for fault in &found.faults {
         tracing::warn!("skipping certificate: {fault}");
     }

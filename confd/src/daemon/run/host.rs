@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::backends::environment;
 use crate::render::engine::Globals;
 use crate::settings::config::Config;
-use crate::system::outside;
+use crate::system::host;
 
 /// The host data that templates can read.
 pub(crate) fn globals(config: &Config) -> Globals {
@@ -15,7 +15,7 @@ pub(crate) fn globals(config: &Config) -> Globals {
         env: Arc::new(environment().collect()),
         hostname: hostname(),
         now: jiff::ZonedDateTime::now(),
-        outside: Arc::new(outside::Machine {
+        host: Arc::new(host::OsHost {
             keyring: config.secret_keyring.clone(),
         }),
         ..Globals::default()

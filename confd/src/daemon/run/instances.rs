@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use store_client::mirror::{KeyRange, Snapshot};
 
-use crate::decide::each::{self, Item};
+use crate::decide::for_each::{self, Item};
 use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -62,7 +62,7 @@ impl Instances {
         }
     }
 
-    fn now(
+    fn current_items(
         &self,
         snapshot: Option<&Snapshot>,
         manifest: &Manifest,
@@ -75,7 +75,7 @@ impl Instances {
             .map(|(name, base)| {
                 // Keep the previous names until the backend has been read.
                 let wanted = match base.resource.scope().is_read(snapshot) {
-                    true => each::wanted(&base.resource, snapshot, manifest),
+                    true => for_each::desired_items(&base.resource, snapshot, manifest),
                     false => self.wanted.get(name).cloned().unwrap_or_default(),
                 };
                 (name.clone(), wanted)
@@ -85,16 +85,16 @@ impl Instances {
 
     /// Whether the expansion is out of date.
     pub(crate) fn is_outdated(&self, snapshot: Option<&Snapshot>, manifest: &Manifest) -> bool {
-        !self.bases.is_empty() && self.now(snapshot, manifest) != self.wanted
+        !self.bases.is_empty() && self.current_items(snapshot, manifest) != self.wanted
     }
 
     /// Expands the resources for the current names.
-    pub(crate) fn make(
+    pub(crate) fn expand(
         &mut self,
         snapshot: Option<&Snapshot>,
         manifest: &Manifest,
     ) -> CompiledResources {
-        self.wanted = self.now(snapshot, manifest);
+        self.wanted = self.current_items(snapshot, manifest);
         let mut compiled_resources: CompiledResources = self
             .loaded
             .iter()
@@ -103,7 +103,7 @@ impl Instances {
             .collect();
         for (name, base) in &self.bases {
             if let Some(snapshot) = snapshot {
-                let invalid = each::names(&base.resource, snapshot).1;
+                let invalid = for_each::names(&base.resource, snapshot).1;
                 let known = self.invalid.insert(name.clone(), invalid.clone());
                 let known = known.unwrap_or_default();
                 for invalid in invalid.iter().filter(|invalid| !known.contains(invalid)) {
@@ -118,15 +118,15 @@ impl Instances {
                 let Item {
                     name,
                     dest,
-                    gone,
+                    deleted,
                     guarded,
                 } = one;
                 let version = format!(
-                    "{:?} One {{ name: {name:?}, dest: {dest:?}, gone: {gone}, guarded: {guarded} }}",
+                    "{:?} One {{ name: {name:?}, dest: {dest:?}, gone: {deleted}, guarded: {guarded} }}",
                     String::from(base.version)
                 );
                 let compiled = CompiledResource {
-                    resource: each::resource(&base.resource, part, one).into(),
+                    resource: for_each::resource(&base.resource, part, one).into(),
                     template: base.template.clone(),
                     version: ContentHash::of(version.as_bytes()),
                     files: Vec::new(),
@@ -134,7 +134,7 @@ impl Instances {
                 compiled_resources.insert(part.clone(), Ok(compiled));
             }
         }
-        confdir::refuse_duplicates(&mut compiled_resources);
+        confdir::reject_duplicates(&mut compiled_resources);
         compiled_resources
     }
 
@@ -147,6 +147,6 @@ impl Instances {
     pub(crate) fn ranges(&self) -> impl Iterator<Item = KeyRange> {
         self.bases
             .values()
-            .flat_map(|base| each::ranges(&base.resource))
+            .flat_map(|base| for_each::ranges(&base.resource))
     }
 }

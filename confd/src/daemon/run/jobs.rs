@@ -13,7 +13,7 @@ use diagnostics::chain;
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
-use super::redact_output::hide;
+use super::redact_output::redact;
 use super::services::Outcome;
 use super::staging;
 use super::template_time::TemplateTimes;
@@ -35,7 +35,7 @@ const RESULTS_MAX: usize = 16;
 
 /// A resource that last rendered faster than this is rendered on the agent's task. Below 200 µs a thread handoff costs
 /// more than it saves, and the task is blocked no longer than by a file operation.
-const QUICK_MAX: Duration = Duration::from_micros(200);
+const INLINE_RENDER_MAX: Duration = Duration::from_micros(200);
 
 pub(super) struct StepResult {
     pub(super) name: String,
@@ -44,7 +44,7 @@ pub(super) struct StepResult {
     /// Output of a failed command.
     output: String,
     staged: Vec<Staged>,
-    took: Duration,
+    elapsed: Duration,
 }
 
 /// The data of a running pass.
@@ -80,9 +80,9 @@ pub(super) struct Jobs {
     results_tx: mpsc::Sender<StepResult>,
     results: mpsc::Receiver<StepResult>,
     /// Number of steps whose result has not been collected.
-    busy: usize,
-    /// Resources whose last render took less than [`QUICK_MAX`].
-    quick: BTreeSet<String>,
+    running_steps: usize,
+    /// Resources whose last render took less than [`INLINE_RENDER_MAX`].
+    renders_inline: BTreeSet<String>,
     /// Results of steps that ran inline.
     ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
@@ -116,8 +116,8 @@ impl Jobs {
             jobs: BTreeMap::new(),
             results_tx,
             results,
-            busy: 0,
-            quick: BTreeSet::new(),
+            running_steps: 0,
+            renders_inline: BTreeSet::new(),
             ready: VecDeque::new(),
             exec: None,
         }
@@ -142,8 +142,8 @@ impl Jobs {
     }
 
     /// Number of running steps.
-    pub(super) fn busy(&self) -> usize {
-        self.busy
+    pub(super) fn running_steps(&self) -> usize {
+        self.running_steps
     }
 
     /// The last error from saving the state file.
@@ -161,17 +161,17 @@ impl Jobs {
             Some(finished) => finished,
             None => self.results.recv().await?,
         };
-        self.busy -= 1;
+        self.running_steps -= 1;
         if matches!(finished.done, Done::Rendered(_)) {
-            if finished.took < QUICK_MAX {
-                self.quick.insert(finished.name.clone());
+            if finished.elapsed < INLINE_RENDER_MAX {
+                self.renders_inline.insert(finished.name.clone());
             } else {
-                self.quick.remove(&finished.name);
+                self.renders_inline.remove(&finished.name);
             }
         }
         if let Some(job) = self.jobs.get_mut(&finished.name) {
             self.versions
-                .rendered(&finished.name, &finished.done, &mut job.compiled);
+                .record_render(&finished.name, &finished.done, &mut job.compiled);
             if let Done::Rendered(output) | Done::RenderedOlder(output, _) = &mut finished.done
                 && let Some(routes) = &mut output.reads.routes
             {
@@ -215,11 +215,11 @@ impl Jobs {
                 content,
                 manifest,
             } => self.restore(name, pass, content, manifest),
-            Effect::Keep {
+            Effect::SaveCopy {
                 name,
                 content,
-                kept,
-            } => self.keep_copy(&name, content, &kept),
+                retained,
+            } => self.save_copy(&name, content, &retained),
             Effect::Discard { name } => self.discard(&name),
             Effect::Start => self.start_service(),
             // The file is small and not synced: writing it inline is as fast as a thread handoff, and keeps the order.
@@ -228,9 +228,9 @@ impl Jobs {
     }
 
     /// Redacts secrets in a step's result.
-    pub(super) fn hide(&self, finished: &mut StepResult, keys: Option<&Snapshot>) {
+    pub(super) fn redact(&self, finished: &mut StepResult, keys: Option<&Snapshot>) {
         if let Some(compiled) = self.versions.newest(&finished.name) {
-            hide(&mut finished.done, &mut finished.output, compiled, keys);
+            redact(&mut finished.done, &mut finished.output, compiled, keys);
         }
     }
 
@@ -305,7 +305,7 @@ impl Jobs {
         pass: u64,
         work: impl FnOnce() -> (Done, Vec<Staged>) + Send + 'static,
     ) {
-        self.busy += 1;
+        self.running_steps += 1;
         let results_tx = self.results_tx.clone();
         tokio::task::spawn_blocking(move || {
             // Fails only if the agent has stopped.
@@ -314,7 +314,7 @@ impl Jobs {
     }
 
     fn run_inline(&mut self, name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) {
-        self.busy += 1;
+        self.running_steps += 1;
         self.ready.push_back(run_timed(name, pass, work));
     }
 
@@ -326,7 +326,7 @@ impl Jobs {
         done: fn(Result<(), Fault>) -> Done,
         step: impl Future<Output = Outcome> + Send + 'static,
     ) {
-        self.busy += 1;
+        self.running_steps += 1;
         let results_tx = self.results_tx.clone();
         tokio::spawn(async move {
             let (result, output) = step.await;
@@ -338,7 +338,7 @@ impl Jobs {
                     done: done(result),
                     output,
                     staged: Vec::new(),
-                    took: Duration::ZERO,
+                    elapsed: Duration::ZERO,
                 })
                 .await;
         });
@@ -354,7 +354,7 @@ fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)
         done,
         output: String::new(),
         staged,
-        took: started.elapsed(),
+        elapsed: started.elapsed(),
     }
 }
 

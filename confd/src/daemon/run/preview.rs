@@ -14,7 +14,7 @@ use crate::settings::confdir::CompiledResource;
 use crate::system::keyring;
 
 /// Prints the redacted diff against the file on disk. Returns whether they differ.
-pub(super) fn show_difference(
+pub(super) fn print_diff(
     disk: &dyn Disk,
     compiled: &CompiledResource,
     snapshot: Option<&Snapshot>,
@@ -23,11 +23,11 @@ pub(super) fn show_difference(
     let parts = split(&compiled.resource, text).unwrap_or_default();
     let mut changes = false;
     for (part, text) in parts {
-        let difference = files::difference(disk, part, &text.unwrap_or_default())?;
+        let difference = files::diff(disk, part, &text.unwrap_or_default())?;
         if let Some(difference) = &difference {
             let secrets = snapshot.map(|snapshot| secrets(compiled, snapshot));
-            let shown = secrets.unwrap_or_default().hide_in_difference(difference);
-            print_whole(&part.dest, &coloured(&shown, has_colours()));
+            let display_text = secrets.unwrap_or_default().redact_diff(difference);
+            print_atomically(&part.dest, &colourize(&display_text, has_colours()));
             changes = true;
         }
     }
@@ -42,11 +42,11 @@ pub(crate) fn secrets(compiled: &CompiledResource, snapshot: &Snapshot) -> Secre
         Some((scope.path(key)?, value))
     });
     // Decrypted values are secret regardless of their key.
-    Secrets::of(pairs).and(keyring::secrets())
+    Secrets::from_pairs(pairs).with_values(keyring::secrets())
 }
 
 /// Writes a diff in one call, so that diffs of several resources do not interleave.
-fn print_whole(dest: &Path, difference: &str) {
+fn print_atomically(dest: &Path, difference: &str) {
     use std::io::Write as _;
     if let Err(error) = std::io::stdout().lock().write_all(difference.as_bytes()) {
         tracing::warn!(dest = %dest.display(), %error, "cannot print the diff");
@@ -56,11 +56,12 @@ fn print_whole(dest: &Path, difference: &str) {
 /// Whether stdout is a terminal and `NO_COLOR` is unset or empty (no-color.org).
 pub(crate) fn has_colours() -> bool {
     use std::io::IsTerminal as _;
-    std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty())
+    std::io::stdout().is_terminal()
+        && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
 /// Colours removed lines red, added lines green and hunk headers cyan.
-pub(crate) fn coloured(difference: &str, colours: bool) -> String {
+pub(crate) fn colourize(difference: &str, colours: bool) -> String {
     if !colours {
         return difference.to_owned();
     }
@@ -87,9 +88,9 @@ mod tests {
     #[test]
     fn lines_have_their_colours() {
         let text = "--- a\n+++ b\n@@ -1 +1 @@\n-x\n+y\n z\n";
-        assert_eq!(coloured(text, false), text);
+        assert_eq!(colourize(text, false), text);
         assert_eq!(
-            coloured(text, true),
+            colourize(text, true),
             "\x1b[1m--- a\x1b[0m\n\x1b[1m+++ b\x1b[0m\n\x1b[36m@@ -1 +1 @@\x1b[0m\n\x1b[31m-x\x1b[0m\n\x1b[32m+y\x1b[0m\n z\n"
         );
     }

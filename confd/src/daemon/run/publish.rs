@@ -42,11 +42,11 @@ impl Runner {
 
     /// Whether the names of all `for_each` resources have been read.
     pub(super) fn knows_names(&self) -> bool {
-        self.unnamed().next().is_none()
+        self.unexpanded().next().is_none()
     }
 
     /// The `for_each` resources whose names have not been read yet.
-    fn unnamed(&self) -> impl Iterator<Item = &Resource> {
+    fn unexpanded(&self) -> impl Iterator<Item = &Resource> {
         let snapshot = self.machine.snapshot();
         let is_read =
             move |base: &Resource| snapshot.is_some_and(|keys| base.scope().is_read(keys));
@@ -65,14 +65,14 @@ impl Runner {
         let reports = self.machine.reports().into_iter();
         let resources: Vec<_> = reports
             .map(|(name, report)| self.resource(name, report))
-            .chain(self.unnamed().map(waiting))
+            .chain(self.unexpanded().map(waiting))
             .collect();
         let status = Status {
             ready: self.machine.revision().is_some()
                 && resources
                     .iter()
                     .all(|resource| resource.succeeded_unix_ms.is_some()),
-            source: status::Source::of(
+            source: status::Source::new(
                 self.config.backend.name(),
                 feed,
                 self.machine.revision().unwrap_or_default(),
@@ -108,12 +108,12 @@ impl Runner {
             revision: report.revision,
             succeeded_unix_ms: report.succeeded.map(unix_ms),
             stale: report.stale.map(|(step, fault, since)| status::Stale {
-                step: step.word(),
+                step: step.as_str(),
                 problem: problem(fault),
                 since_unix_ms: unix_ms(since),
             }),
             load_fault: report.load_fault.map(problem),
-            because: report.because,
+            because: report.trigger,
             attempts: report.attempts,
             applied: report.applied,
             reloaded: report.reloaded,
@@ -122,7 +122,7 @@ impl Runner {
             replaced: report.counts.replaced,
             reloads: report.counts.reloaded,
             failed: report.counts.failed,
-            joined: report.counts.joined,
+            joined: report.counts.coalesced,
             rolled_back: report.counts.rolled_back,
             reload_times: report.counts.reloads,
             notes: report.notes,

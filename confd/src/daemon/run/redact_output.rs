@@ -24,7 +24,7 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
 }
 
 /// Redacts the resource's current secrets in a failed step's error and command output.
-pub(super) fn hide(
+pub(super) fn redact(
     done: &mut Done,
     output: &mut String,
     compiled: &CompiledResource,
@@ -32,13 +32,16 @@ pub(super) fn hide(
 ) {
     let Some(fault) = fault(done) else { return };
     let Some(keys) = keys else { return };
-    hide_in(fault, compiled, keys);
-    *output = secrets(compiled, keys).hide_values(output);
+    redact_fault(fault, compiled, keys);
+    *output = secrets(compiled, keys).redact_values(output);
 }
 
 /// Redacts the resource's current secrets in an error.
-pub(crate) fn hide_in(fault: &mut Fault, compiled: &CompiledResource, keys: &Snapshot) {
+pub(crate) fn redact_fault(fault: &mut Fault, compiled: &CompiledResource, keys: &Snapshot) {
     let secrets = secrets(compiled, keys);
-    fault.message = secrets.hide_values(&fault.message);
-    fault.hint = fault.hint.as_deref().map(|hint| secrets.hide_values(hint));
+    fault.message = secrets.redact_values(&fault.message);
+    fault.hint = fault
+        .hint
+        .as_deref()
+        .map(|hint| secrets.redact_values(hint));
 }

@@ -34,13 +34,13 @@ pub(super) struct Requests {
     path: Option<PathBuf>,
 }
 
-fn path_in(state: &Path) -> PathBuf {
+fn socket_path(state: &Path) -> PathBuf {
     state.join("agent.sock")
 }
 
 impl Requests {
     /// Never yields a request.
-    pub(super) fn none() -> Self {
+    pub(super) fn disabled() -> Self {
         Self {
             incoming: mpsc::channel(1).1,
             path: None,
@@ -49,10 +49,10 @@ impl Requests {
 
     /// Listens in the state directory. On failure, logs the reason and accepts no requests.
     pub(super) async fn listen(state: &Path) -> Self {
-        let path = path_in(state);
+        let path = socket_path(state);
         if UnixStream::connect(&path).await.is_ok() {
             tracing::warn!(path = %path.display(), "another agent is using this state directory");
-            return Self::none();
+            return Self::disabled();
         }
         // Remove a stale socket left by a killed process.
         let _ = std::fs::remove_file(&path);
@@ -64,7 +64,7 @@ impl Requests {
             Ok(listener) => listener,
             Err(error) => {
                 tracing::debug!(path = %path.display(), %error, "cannot open the control socket");
-                return Self::none();
+                return Self::disabled();
             }
         };
         // Requests are manual and rare, so handle one at a time.
@@ -142,8 +142,11 @@ fn parse(line: &str) -> Option<RollbackRequest> {
 }
 
 /// Sends the request to the agent that uses this state directory. Returns `None` if no agent is running.
-pub(crate) async fn ask(state: &Path, request: &RollbackRequest) -> Option<Result<String, String>> {
-    let stream = UnixStream::connect(path_in(state)).await.ok()?;
+pub(crate) async fn send_request(
+    state: &Path,
+    request: &RollbackRequest,
+) -> Option<Result<String, String>> {
+    let stream = UnixStream::connect(socket_path(state)).await.ok()?;
     let exchange = async {
         let (read, mut write) = stream.into_split();
         let to = request.to.map(|to| to.to_string()).unwrap_or_default();
@@ -197,11 +200,11 @@ mod tests {
     async fn one_agent_listens_and_answers() {
         let home = tempfile::tempdir().unwrap();
         let request = back("web", Some(3));
-        assert!(ask(home.path(), &request).await.is_none());
+        assert!(send_request(home.path(), &request).await.is_none());
         let mut requests = Requests::listen(home.path()).await;
         let incoming = tokio::spawn({
             let (path, request) = (home.path().to_owned(), request.clone());
-            async move { ask(&path, &request).await }
+            async move { send_request(&path, &request).await }
         });
         let next = requests.next().await;
         assert_eq!(next.request, request);
@@ -214,6 +217,6 @@ mod tests {
         );
         assert!(Requests::listen(home.path()).await.path.is_none());
         drop(requests);
-        assert!(ask(home.path(), &request).await.is_none());
+        assert!(send_request(home.path(), &request).await.is_none());
     }
 }

@@ -21,8 +21,8 @@ use crate::deliver::switch;
 /// A step's result, and the output of its command if that failed.
 pub(crate) type Outcome = (Result<(), Fault>, String);
 
-async fn run(what: &'static str, command: &str, limit: Duration) -> Outcome {
-    let result = command::run(what, command, limit).await;
+async fn run(setting: &'static str, command: &str, limit: Duration) -> Outcome {
+    let result = command::run(setting, command, limit).await;
     let output = result.as_ref().err().map(CommandError::output);
     let output = output.unwrap_or_default().to_owned();
     (result.map_err(Fault::from), output)
@@ -36,8 +36,8 @@ pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
         let staged = staged.first().map(|one| one.path.as_path());
         return check_one(resource, staged.unwrap_or(&resource.dest), None).await;
     }
-    let folder = switch::folder(resource);
-    let outcome = match lay_out(resource, staged, &folder) {
+    let folder = switch::check_folder(resource);
+    let outcome = match link_set(resource, staged, &folder) {
         Ok(()) => check_set(resource, staged, &folder).await,
         Err(error) => {
             let fault = Fault::new(format!("lay out the set in {}: {error}", folder.display()));
@@ -53,7 +53,7 @@ async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Ou
     let Some(command) = &resource.check_cmd else {
         return DONE;
     };
-    let mut places = Placeholders {
+    let mut placeholders = Placeholders {
         src: staged,
         dest: &resource.dest,
         set,
@@ -61,20 +61,20 @@ async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Ou
     };
     let wrap = match &resource.check_wrap {
         None => None,
-        Some(text) => match wrap(&resource.dest, &places.in_text(text)) {
+        Some(text) => match write_wrapper(&resource.dest, &placeholders.in_text(text)) {
             Ok(wrap) => Some(wrap),
             Err(fault) => return (Err(fault), String::new()),
         },
     };
-    places.wrap = wrap.as_ref().map(|wrap| wrap.0.as_path());
-    let command = places.in_command(command);
+    placeholders.wrap = wrap.as_ref().map(|wrap| wrap.0.as_path());
+    let command = placeholders.in_command(command);
     run("check_cmd", &command, resource.check_cmd_timeout).await
 }
 
 /// The temporary `check_wrap` file, removed on drop.
-struct Wrap(PathBuf);
+struct WrapperFile(PathBuf);
 
-impl Drop for Wrap {
+impl Drop for WrapperFile {
     fn drop(&mut self) {
         // If this fails, the next check replaces the file.
         let _ = std::fs::remove_file(&self.0);
@@ -82,7 +82,7 @@ impl Drop for Wrap {
 }
 
 /// Writes the `check_wrap` file next to the destination, so that relative paths in it resolve.
-fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
+fn write_wrapper(dest: &Path, text: &str) -> Result<WrapperFile, Fault> {
     let name = dest.file_name().unwrap_or_default().to_string_lossy();
     let path = dest.with_file_name(format!(".{name}.wrap"));
     let written = std::fs::remove_file(&path)
@@ -97,7 +97,7 @@ fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
         })
         .and_then(|mut file| file.write_all(text.as_bytes()));
     match written {
-        Ok(()) => Ok(Wrap(path)),
+        Ok(()) => Ok(WrapperFile(path)),
         Err(error) => Err(Fault::new(format!(
             "write check_wrap to {}: {error}",
             path.display()
@@ -107,7 +107,7 @@ fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
 
 async fn check_set(resource: &Resource, staged: &[Staged], folder: &Path) -> Outcome {
     for part in resource.files.iter().chain([resource]) {
-        let outcome = check_one(part, wanted(part, staged), Some(folder)).await;
+        let outcome = check_one(part, path_to_check(part, staged), Some(folder)).await;
         if outcome.0.is_err() {
             return outcome;
         }
@@ -116,21 +116,21 @@ async fn check_set(resource: &Resource, staged: &[Staged], folder: &Path) -> Out
 }
 
 /// The staged file, or the destination if that is already up to date.
-fn wanted<'a>(part: &'a Resource, staged: &'a [Staged]) -> &'a Path {
+fn path_to_check<'a>(part: &'a Resource, staged: &'a [Staged]) -> &'a Path {
     let found = staged.iter().find(|one| one.dest == part.dest);
     found.map_or(&part.dest, |one| &one.path)
 }
 
 /// Mirrors the set's destination paths below `folder`, as symlinks to the new content.
-fn lay_out(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::Result<()> {
+fn link_set(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::Result<()> {
     match std::fs::remove_dir_all(folder) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     for part in &resource.files {
-        let place = folder.join(part.dest.strip_prefix("/").unwrap_or(&part.dest));
-        std::fs::create_dir_all(place.parent().unwrap_or(folder))?;
-        std::os::unix::fs::symlink(wanted(part, staged), place)?;
+        let path = folder.join(part.dest.strip_prefix("/").unwrap_or(&part.dest));
+        std::fs::create_dir_all(path.parent().unwrap_or(folder))?;
+        std::os::unix::fs::symlink(path_to_check(part, staged), path)?;
     }
     Ok(())
 }
@@ -153,10 +153,10 @@ pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> O
 
 /// Asks the supervisor to start or reload the `--exec` service.
 pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duration) -> Outcome {
-    let (answer, replied) = oneshot::channel();
+    let (reply, replied) = oneshot::channel();
     let request = async {
         // Fails only if the supervisor has ended, and then the receiver fails too.
-        let _ = supervisor.send(answer).await;
+        let _ = supervisor.send(reply).await;
         replied.await
     };
     match tokio::time::timeout(limit, request).await {
@@ -174,8 +174,8 @@ pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duratio
 }
 
 /// Whether the service's response is a config hash that occurs in one of the resource's files.
-fn hash_matches(resource: &Resource, answer: &str) -> bool {
-    let hash = answer.trim();
+fn hash_matches(resource: &Resource, response: &str) -> bool {
+    let hash = response.trim();
     is_hash(hash)
         && resource.parts().iter().any(|part| {
             let text = std::fs::read_to_string(&part.dest);
@@ -192,14 +192,14 @@ pub(crate) async fn verify(resource: &Resource) -> Outcome {
             return outcome;
         }
     }
-    let asked = async {
+    let request = async {
         if let Some(url) = &resource.verify_url {
             drivers::verify(resource, url, |_| true).await?;
         }
         if let Some(url) = &resource.verify_hash {
-            drivers::verify(resource, url, |answer| hash_matches(resource, answer)).await?;
+            drivers::verify(resource, url, |response| hash_matches(resource, response)).await?;
         }
         Ok::<(), Fault>(())
     };
-    (asked.await, String::new())
+    (request.await, String::new())
 }

@@ -40,8 +40,8 @@ pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
     if let Some(note) = new.notes.iter().find(|note| !old.notes.contains(note)) {
         return kept(compiled_resources, Some(rejection(note)));
     }
-    let under_new = load(&new)?;
-    let broken = under_new.iter().find_map(|(name, compiled)| {
+    let reloaded = load(&new)?;
+    let broken = reloaded.iter().find_map(|(name, compiled)| {
         let was_good = compiled_resources.get(name).is_some_and(Result::is_ok);
         compiled.as_ref().err().filter(|_| was_good)
     });
@@ -51,7 +51,7 @@ pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
     let problem = needs_restart(old, &new);
     Ok(Reloaded {
         config: Some(old.with_settings_of(new)),
-        compiled_resources: under_new,
+        compiled_resources: reloaded,
         problem,
     })
 }
@@ -61,8 +61,8 @@ fn refused(error: &ConfigError) -> String {
     rejection(&format!("{}{}", chain(error), hint.unwrap_or_default()))
 }
 
-fn rejection(why: &str) -> String {
-    format!("changed settings rejected, keeping the previous ones: {why}")
+fn rejection(reason: &str) -> String {
+    format!("changed settings rejected, keeping the previous ones: {reason}")
 }
 
 /// Reports changed settings that take effect only after a restart.

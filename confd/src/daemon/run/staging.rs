@@ -6,7 +6,7 @@ use std::sync::Arc;
 use diagnostics::chain;
 use store_client::mirror::Snapshot;
 
-use super::copies::guarded;
+use super::copies::check_guard;
 use crate::decide::agent::{Fault, Output};
 use crate::decide::bundle;
 use crate::decide::output::render;
@@ -31,7 +31,7 @@ pub(crate) fn render_all(
             globals,
         );
     }
-    let mut whole = Output {
+    let mut combined = Output {
         result: Ok(Arc::default()),
         reads: Default::default(),
         notes: Vec::new(),
@@ -41,24 +41,24 @@ pub(crate) fn render_all(
     for part in &compiled.files {
         let output = render(&part.resource, &*part.template, snapshot.clone(), globals);
         // Merge the reads even on failure: a change to any of them must render the set again.
-        whole.reads.join(output.reads);
-        whole.notes.extend(output.notes);
-        whole.waits_for = whole.waits_for.or(output.waits_for);
+        combined.reads.merge(output.reads);
+        combined.notes.extend(output.notes);
+        combined.waits_for = combined.waits_for.or(output.waits_for);
         match output.result {
             Ok(text) => texts.push(text),
-            Err(fault) if whole.result.is_ok() => whole.result = Err(fault),
+            Err(fault) if combined.result.is_ok() => combined.result = Err(fault),
             Err(_) => {}
         }
     }
-    if whole.result.is_ok() {
+    if combined.result.is_ok() {
         let dests = compiled
             .files
             .iter()
             .map(|part| part.resource.dest.as_path());
         let texts = texts.iter().map(|text| Some(&**text));
-        whole.result = Ok(bundle::bundle(dests.zip(texts)).into_bytes().into());
+        combined.result = Ok(bundle::bundle(dests.zip(texts)).into_bytes().into());
     }
-    whole
+    combined
 }
 
 /// `missing_keys: keep` needs an existing file to keep. Without one, the missing key is an error. The render is then
@@ -68,10 +68,10 @@ pub(super) fn require_existing_file(
     resource: &Resource,
     mut output: Output,
 ) -> Output {
-    let is_missing = |part: &Resource| matches!(files::is_gone(disk, &part.dest), Ok(true));
+    let is_missing = |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(true));
     if output.waits_for.is_some() && resource.parts().iter().any(is_missing) {
         output.waits_for = None;
-        output.reads.machine();
+        output.reads.record_host();
     }
     output
 }
@@ -81,11 +81,11 @@ pub(super) fn recover(disk: &dyn Disk, resource: &Resource) {
     let resource_name = &resource.name;
     match switch::recover(disk, resource) {
         Ok(Recovery::Nothing) => {}
-        Ok(Recovery::New) => tracing::warn!(
+        Ok(Recovery::Completed) => tracing::warn!(
             resource = resource_name,
             "completed an interrupted switch of the set: all new files are in place"
         ),
-        Ok(Recovery::Old) => tracing::warn!(
+        Ok(Recovery::RolledBack) => tracing::warn!(
             resource = resource_name,
             "reverted an interrupted switch of the set: all old files are in place"
         ),
@@ -117,12 +117,12 @@ pub(crate) fn stage(
         // Absent files occur only in saved copies, see `restore`.
         let text = text.unwrap_or_default();
         let one = match is_guarded {
-            true => guarded(disk, resource, part, &text),
+            true => check_guard(disk, resource, part, &text),
             false => Ok(()),
         };
         let one = one.and_then(|()| Ok(files::stage(disk, part, &text)?));
         match one {
-            Ok(Staging::Same) => {}
+            Ok(Staging::Unchanged) => {}
             Ok(Staging::Staged(one)) => staged.push(one),
             Err(fault) => {
                 staged.iter().for_each(|one| files::discard(disk, one));
@@ -140,7 +140,7 @@ pub(crate) fn replace(
     staged: &[Staged],
 ) -> Result<Vec<String>, FileError> {
     match staged {
-        _ if resource.is_set() => switch::all(disk, resource, staged),
+        _ if resource.is_set() => switch::replace_all(disk, resource, staged),
         [one] => files::replace(disk, one),
         _ => Ok(Vec::new()),
     }
@@ -155,7 +155,7 @@ pub(crate) fn restore(
 ) -> Result<bool, Fault> {
     if !resource.is_set() {
         return match files::stage(disk, resource, content)? {
-            Staging::Same => Ok(true),
+            Staging::Unchanged => Ok(true),
             Staging::Staged(staged) => {
                 before();
                 Ok(files::replace(disk, &staged).map(|_| false)?)
@@ -167,10 +167,10 @@ pub(crate) fn restore(
     for (part, text) in bundle::split(resource, content).ok_or_else(no_content)? {
         match text {
             Some(text) => match files::stage(disk, part, &text)? {
-                Staging::Same => {}
+                Staging::Unchanged => {}
                 Staging::Staged(one) => staged.push(one),
             },
-            None if files::is_gone(disk, &part.dest)? => {}
+            None if files::is_missing(disk, &part.dest)? => {}
             None => unwanted.push(&part.dest),
         }
     }
@@ -178,7 +178,7 @@ pub(crate) fn restore(
         return Ok(true);
     }
     before();
-    switch::all(disk, resource, &staged)?;
+    switch::replace_all(disk, resource, &staged)?;
     for dest in unwanted {
         files::remove(disk, dest)?;
     }

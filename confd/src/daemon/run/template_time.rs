@@ -13,11 +13,11 @@ use crate::render::engine::Globals;
 use crate::settings::confdir::CompiledResource;
 
 /// Timestamp and output of the last render, by resource.
-type Texts = BTreeMap<String, (ZonedDateTime, Arc<[u8]>)>;
+type LastRenders = BTreeMap<String, (ZonedDateTime, Arc<[u8]>)>;
 
 /// Remembers the last render of each resource that reads the time.
 #[derive(Debug, Default)]
-pub(super) struct TemplateTimes(Mutex<Texts>);
+pub(super) struct TemplateTimes(Mutex<LastRenders>);
 
 impl TemplateTimes {
     /// Renders all files of a resource.
@@ -35,22 +35,22 @@ impl TemplateTimes {
             };
             render_all(compiled, snapshot, &globals)
         };
-        let last = self.texts().get(name).cloned();
-        if let Some((then, text)) = last {
-            let output = render(then);
-            if !output.reads.has_time() || output.result.as_ref() == Ok(&text) {
+        let last = self.lock().get(name).cloned();
+        if let Some((rendered_at, text)) = last {
+            let output = render(rendered_at);
+            if !output.reads.depends_on_time() || output.result.as_ref() == Ok(&text) {
                 return output;
             }
         }
         let now = ZonedDateTime::now();
         let output = render(now.clone());
-        if let (true, Ok(text)) = (output.reads.has_time(), &output.result) {
-            self.texts().insert(name.clone(), (now, text.clone()));
+        if let (true, Ok(text)) = (output.reads.depends_on_time(), &output.result) {
+            self.lock().insert(name.clone(), (now, text.clone()));
         }
         output
     }
 
-    fn texts(&self) -> std::sync::MutexGuard<'_, Texts> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, LastRenders> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

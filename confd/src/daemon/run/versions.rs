@@ -31,15 +31,16 @@ impl Versions {
             .retain(|name, _| compiled_resources.contains_key(name));
         self.active
             .retain(|name, _| compiled_resources.contains_key(name));
-        let good = compiled_resources
+        let valid = compiled_resources
             .iter()
             .filter_map(|(name, compiled)| Some((name, compiled.as_ref().ok()?)));
-        good.filter(|(name, compiled)| {
-            let before = self.newest.insert((*name).clone(), (*compiled).clone());
-            before.is_none()
-        })
-        .map(|(_, compiled)| compiled)
-        .collect()
+        valid
+            .filter(|(name, compiled)| {
+                let before = self.newest.insert((*name).clone(), (*compiled).clone());
+                before.is_none()
+            })
+            .map(|(_, compiled)| compiled)
+            .collect()
     }
 
     pub(super) fn newest(&self, name: &str) -> Option<&CompiledResource> {
@@ -60,7 +61,7 @@ impl Versions {
     }
 
     /// Records the result of rendering `tried`, and sets `tried` to the version that produced the output.
-    pub(super) fn rendered(&mut self, name: &str, done: &Done, tried: &mut CompiledResource) {
+    pub(super) fn record_render(&mut self, name: &str, done: &Done, tried: &mut CompiledResource) {
         match (done, self.active.get(name)) {
             (Done::Rendered(output), _) if output.result.is_ok() => {
                 self.active.insert(name.to_owned(), tried.clone());
@@ -93,6 +94,6 @@ pub(super) fn render(
     }
     let fault = Box::new(fault.clone());
     // Also watch the keys of the newer version, since a change may fix it.
-    active.reads.join(output.reads);
+    active.reads.merge(output.reads);
     Done::RenderedOlder(active, fault)
 }

@@ -3,10 +3,10 @@
 use super::names::sites;
 use super::*;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Order, supervise};
+use crate::deliver::supervisor::{SupervisorCommand, supervise};
 
 /// Keeps a service that has read what stands in `running`: it copies the files in `out` at its start and at SIGUSR2.
-async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<Order>) {
+async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<SupervisorCommand>) {
     let script = "cd \"$1\"; read_all() { cat out/* > running; }\n\
                   trap read_all USR2\ntrap 'exit 0' TERM\nsleep 0.1; read_all\nwhile :; do sleep 0.02; done\n";
     home.write("service", script);
@@ -16,8 +16,8 @@ async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<Order>) {
             home.path("service").display(),
             home.path("").display()
         ),
-        change: Some("USR2"),
-        end: "TERM",
+        reload_signal: Some("USR2"),
+        stop_signal: "TERM",
         kill_timeout: LONG,
         env_file: None,
         only: None,
@@ -26,7 +26,7 @@ async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<Order>) {
     let (order, orders) = mpsc::channel(1);
     tokio::spawn(supervise(settings, changes, orders));
     let backend = Box::new(home.memory.clone());
-    let agent = Agent::start_for(home.config(), backend, Some(change)).await;
+    let agent = Agent::start_with_exec(home.config(), backend, Some(change)).await;
     (agent.unwrap(), order)
 }
 
@@ -53,7 +53,7 @@ async fn a_kept_service_is_started_and_told_before_it_is_asked() {
     .await;
     assert_eq!(home.read("running"), "22");
     assert_eq!(resource(&status, "web").rolled_back, 0);
-    order.send(Order::Stop).await.unwrap();
+    order.send(SupervisorCommand::Stop).await.unwrap();
     agent.stop().await;
 }
 
@@ -86,6 +86,6 @@ async fn a_kept_service_is_told_when_one_name_goes_and_another_comes() {
         "{}",
         home.read("running")
     );
-    order.send(Order::Stop).await.unwrap();
+    order.send(SupervisorCommand::Stop).await.unwrap();
     agent.stop().await;
 }

@@ -20,7 +20,7 @@ impl Status {
     }
 
     /// `/ready/detailed`: the same in JSON; `now` is the time in the form of RFC 3339.
-    pub(crate) fn backend_in_detail(&self, now: &str) -> String {
+    pub(crate) fn detailed_readiness(&self, now: &str) -> String {
         let backend = self.backend();
         let endpoint = self.source.endpoint.as_deref().unwrap_or_default();
         json!({
@@ -113,7 +113,7 @@ mod tests {
         }];
         assert_eq!(status.backend(), Ok(()));
         let page: serde_json::Value =
-            serde_json::from_str(&status.backend_in_detail("now")).unwrap();
+            serde_json::from_str(&status.detailed_readiness("now")).unwrap();
         assert_eq!(
             (&page["healthy"], &page["checked_at"]),
             (&true.into(), &"now".into())

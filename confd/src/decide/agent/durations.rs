@@ -17,11 +17,11 @@ pub struct Durations {
 }
 
 impl Durations {
-    pub fn note(&mut self, took: Duration) {
-        let fits = |bound: &u64| took <= Duration::from_millis(*bound);
+    pub fn observe(&mut self, elapsed: Duration) {
+        let fits = |bound: &u64| elapsed <= Duration::from_millis(*bound);
         let bucket = BOUNDS_MS.iter().position(fits);
         self.counts[bucket.unwrap_or(BOUNDS_MS.len())] += 1;
-        self.sum += took;
+        self.sum += elapsed;
     }
 
     pub fn count(&self) -> u64 {
@@ -43,7 +43,7 @@ mod tests {
     fn each_counts_for_its_bound() {
         let mut durations = Durations::default();
         for ms in [0, 5, 6, 300, 90_000] {
-            durations.note(Duration::from_millis(ms));
+            durations.observe(Duration::from_millis(ms));
         }
         let filled: Vec<_> = durations
             .buckets()

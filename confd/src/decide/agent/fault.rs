@@ -1,7 +1,7 @@
 //! An error, formatted for the user.
 //! `deliver/faults.rs` converts the typed errors into it.
 
-use crate::render::engine::Place;
+use crate::render::engine::Location;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
@@ -10,7 +10,7 @@ pub struct Fault {
     /// A suggested fix.
     pub hint: Option<String>,
     /// Set for an error in a template.
-    pub place: Option<Box<Place>>,
+    pub location: Option<Box<Location>>,
 }
 
 impl Fault {
@@ -18,7 +18,7 @@ impl Fault {
         Self {
             message: message.into(),
             hint: None,
-            place: None,
+            location: None,
         }
     }
 

@@ -46,7 +46,7 @@ struct Running {
 
 impl Groups {
     /// Queues a reload.
-    pub(super) fn wait(&mut self, now: Duration, group: String, reload: Reload) {
+    pub(super) fn enqueue(&mut self, now: Duration, group: String, reload: Reload) {
         let waiting = self.waiting.entry(group).or_insert_with(|| Waiting {
             since: now,
             reloads: Vec::new(),
@@ -55,30 +55,32 @@ impl Groups {
     }
 
     /// The number of passes that are only waiting, and so do not count towards the concurrency limit.
-    pub(super) fn idle(&self) -> usize {
+    pub(super) fn waiting_count(&self) -> usize {
         let waiting = self.waiting.values().map(|waiting| waiting.reloads.len());
         let sharing = self.running.values().map(|running| running.others.len());
         waiting.sum::<usize>() + sharing.sum::<usize>()
     }
 
-    /// Starts the reloads that are ready. `expects` returns whether a member that is not queued yet is about to reload;
-    /// `gate` returns the earliest time of a group's next reload.
+    /// Starts the reloads that are ready. `expects_member` returns whether a member that is not queued yet is about to reload;
+    /// `earliest_reload` returns the earliest time of a group's next reload.
     pub(super) fn release(
         &mut self,
         now: Duration,
         effects: &mut Vec<Effect>,
-        expects: impl Fn(&str, &dyn Fn(&str) -> bool) -> bool,
-        gate: impl Fn(&str) -> Option<Duration>,
+        expects_member: impl Fn(&str, &dyn Fn(&str) -> bool) -> bool,
+        earliest_reload: impl Fn(&str) -> Option<Duration>,
     ) {
         let Self { waiting, running } = self;
         let ready = |group: &String, waiting: &mut Waiting| {
             let waits = |name: &str| waiting.reloads.iter().any(|reload| reload.name == name);
             let is_late = now >= waiting.since + WAIT_MAX;
-            let is_held = waiting.gate(gate(group)).is_some_and(|gate| now < gate);
-            !running.contains_key(group) && !is_held && (is_late || !expects(group, &waits))
+            let is_held = waiting
+                .not_before(earliest_reload(group))
+                .is_some_and(|earliest_reload| now < earliest_reload);
+            !running.contains_key(group) && !is_held && (is_late || !expects_member(group, &waits))
         };
-        let begun: Vec<_> = waiting.extract_if(.., ready).collect();
-        for (group, waiting) in begun {
+        let started: Vec<_> = waiting.extract_if(.., ready).collect();
+        for (group, waiting) in started {
             let mut reloads = waiting.reloads.into_iter();
             if let Some(first) = reloads.next() {
                 effects.push(first.effect);
@@ -103,24 +105,24 @@ impl Groups {
     pub(super) fn due(
         &self,
         scheduled_at: Duration,
-        gate: impl Fn(&str) -> Option<Duration>,
+        earliest_reload: impl Fn(&str) -> Option<Duration>,
     ) -> Option<Duration> {
         let idle = self.waiting.iter();
         idle.filter(|(group, _)| !self.running.contains_key(*group))
             .map(|(group, waiting)| {
-                let gate = waiting
-                    .gate(gate(group))
-                    .filter(|gate| *gate > scheduled_at);
-                gate.unwrap_or(waiting.since + WAIT_MAX)
+                let earliest_reload = waiting
+                    .not_before(earliest_reload(group))
+                    .filter(|earliest_reload| *earliest_reload > scheduled_at);
+                earliest_reload.unwrap_or(waiting.since + WAIT_MAX)
             })
             .min()
     }
 }
 
 impl Waiting {
-    /// Returns `gate`, unless an urgent reload overrides it.
-    fn gate(&self, gate: Option<Duration>) -> Option<Duration> {
-        gate.filter(|_| !self.reloads.iter().any(|reload| reload.is_urgent))
+    /// Returns `earliest_reload`, unless an urgent reload overrides it.
+    fn not_before(&self, earliest_reload: Option<Duration>) -> Option<Duration> {
+        earliest_reload.filter(|_| !self.reloads.iter().any(|reload| reload.is_urgent))
     }
 }
 
@@ -128,18 +130,19 @@ impl Machine {
     /// Starts the reloads of groups that expect no further members.
     pub(super) fn start_group_reloads(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let reconcilers = &self.reconcilers;
-        let expects = |group: &str, waits: &dyn Fn(&str) -> bool| {
+        let expects_member = |group: &str, waits: &dyn Fn(&str) -> bool| {
             reconcilers.iter().any(|(name, reconciler)| {
                 reconciler.group() == Some(group) && reconciler.may_reload_soon(now) && !waits(name)
             })
         };
-        let gate = |group: &str| gate(reconcilers, group);
-        self.groups.release(now, effects, expects, gate);
+        let earliest_reload = |group: &str| not_before(reconcilers, group);
+        self.groups
+            .release(now, effects, expects_member, earliest_reload);
     }
 
     /// The earliest time of the group's next reload.
-    pub(super) fn gate(&self, group: &str) -> Option<Duration> {
-        gate(&self.reconcilers, group)
+    pub(super) fn not_before(&self, group: &str) -> Option<Duration> {
+        not_before(&self.reconcilers, group)
     }
 
     /// Records the start of a reload. The group's longest `min_reload_interval` applies to all its members.
@@ -168,7 +171,7 @@ impl Machine {
     }
 }
 
-fn gate(reconcilers: &BTreeMap<String, Reconciler>, group: &str) -> Option<Duration> {
+fn not_before(reconcilers: &BTreeMap<String, Reconciler>, group: &str) -> Option<Duration> {
     let members = reconcilers
         .values()
         .filter(|reconciler| reconciler.group() == Some(group));

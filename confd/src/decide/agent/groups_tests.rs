@@ -93,7 +93,7 @@ impl Shop {
             } => {
                 let key = format!("/{name}");
                 let mut reads = ReadSet::default();
-                reads.exact(&key);
+                reads.record_key(&key);
                 let entry = snapshot.get(key.as_bytes()).unwrap();
                 let output = Output {
                     result: Ok(entry.value.as_ref().into()),
@@ -112,13 +112,13 @@ impl Shop {
             Effect::Check { name, pass } => (name, pass, Done::Checked(Ok(()))),
             Effect::Replace { name, pass, .. } => {
                 let text = self.staged.remove(&name).unwrap();
-                let found = self.files.insert(name.clone(), text).map(|old| {
+                let original = self.files.insert(name.clone(), text).map(|old| {
                     let hash = ContentHash::of(old.as_bytes());
                     self.kept.insert(hash, old);
                     hash
                 });
                 let notes = Vec::new();
-                (name, pass, Done::Replaced(Ok(Replaced { notes, found })))
+                (name, pass, Done::Replaced(Ok(Replaced { notes, original })))
             }
             Effect::Reload { name, pass, .. } => {
                 self.reloads += 1;
@@ -144,7 +144,7 @@ impl Shop {
                 let same = self.files.insert(name.clone(), text.clone()) == Some(text);
                 (name, pass, Done::Restored(Ok(same)))
             }
-            Effect::Keep { name, content, .. } => {
+            Effect::SaveCopy { name, content, .. } => {
                 // Another file may stand there by now.
                 let text = self.files[&name].clone();
                 if ContentHash::of(text.as_bytes()) == content {

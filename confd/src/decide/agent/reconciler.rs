@@ -24,7 +24,7 @@ pub(super) use self::status::Outcome;
 use self::status::Status;
 use self::version::Versions;
 use super::report::Step;
-use super::{Done, Effect, Fault, Loaded, Options, Output};
+use super::{Done, Effect, Fault, LoadedResource, Options, Output};
 use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -39,7 +39,7 @@ pub(super) enum Next {
     /// Perform the next step of the pass, or clean up after a failed one.
     Perform(Effect),
     /// The pass succeeded: keep a copy of this content and save the manifest.
-    KeepAndSave(ContentHash),
+    SaveCopyAndManifest(ContentHash),
     /// The pass ended and changed the manifest.
     Save,
 }
@@ -74,7 +74,7 @@ enum PassState {
     Idle,
     Rendering {
         /// A newer version of the resource that this render tries first.
-        candidate: Option<Loaded>,
+        candidate: Option<LoadedResource>,
         /// Changes that arrived during the render. They are matched against its reads when it ends.
         buffered: Vec<(String, ChangeKind)>,
     },
@@ -99,7 +99,7 @@ impl Reconciler {
     pub(super) fn new(
         now: Duration,
         name: String,
-        loaded: Loaded,
+        loaded: LoadedResource,
         options: &Options,
         failures: Failures,
     ) -> Self {
@@ -152,7 +152,7 @@ impl Reconciler {
     }
 
     /// Schedules a pass if a change affects a key that the template read.
-    pub(super) fn changed(&mut self, now: Duration, changes: &[Change]) {
+    pub(super) fn on_key_changed(&mut self, now: Duration, changes: &[Change]) {
         let Some(reads) = &self.reads else { return };
         for change in changes {
             let kind = change.kind();
@@ -170,14 +170,14 @@ impl Reconciler {
             }
             let entry = change.after.as_ref().or(change.before.as_ref());
             let revision = entry.map_or(0, |entry| entry.mod_revision);
-            self.status.counts.joined += u64::from(self.schedule.is_debouncing());
+            self.status.counts.coalesced += u64::from(self.schedule.is_debouncing());
             self.schedule.key_changed(now, path, revision);
             return;
         }
     }
 
     /// Starts a pass; the caller emits [`Effect::Render`].
-    pub(super) fn begin(&mut self, now: Duration, pass: u64, revision: i64) {
+    pub(super) fn start_pass(&mut self, now: Duration, pass: u64, revision: i64) {
         self.force_compare |= self.schedule.is_resync_due(now);
         self.status.trigger = match self.exec.read_at_start {
             true => "the service was started".to_owned(),
@@ -190,13 +190,13 @@ impl Reconciler {
             candidate: self.versions.pending.clone(),
             buffered: Vec::new(),
         };
-        // Makes `changed` buffer changes during the first render too.
+        // Makes `on_key_changed` buffer changes during the first render too.
         self.reads.get_or_insert_default();
         self.status.counts.passes += 1;
     }
 
     /// Advances the pass with the result of its current step. The pass ends unless the handler starts another step.
-    pub(super) fn done(
+    pub(super) fn on_step_done(
         &mut self,
         now: Duration,
         done: Done,
@@ -215,21 +215,21 @@ impl Reconciler {
                 if let Some(candidate) = candidate {
                     self.activate(now, candidate, manifest);
                 }
-                self.rendered(now, output, &buffered, manifest)
+                self.on_rendered(now, output, &buffered, manifest)
             }
             (Rendering { buffered, .. }, Done::RenderedOlder(output, fault)) => {
                 self.load_failed(*fault);
-                if output.reads.has_machine() {
+                if output.reads.depends_on_host() {
                     self.schedule.retry_slowly(now);
                 }
-                self.rendered(now, output, &buffered, manifest)
+                self.on_rendered(now, output, &buffered, manifest)
             }
             (Comparing, Done::Compared(Ok(differs))) => {
                 self.status.would_change = differs;
                 self.succeed(now);
                 Next::Nothing
             }
-            (Staging(hash), Done::Staged(Ok(same))) => self.staged(now, hash, same, manifest),
+            (Staging(hash), Done::Staged(Ok(same))) => self.on_staged(now, hash, same, manifest),
             (Staging(_), Done::Staged(Err(fault))) | (Comparing, Done::Compared(Err(fault))) => {
                 self.fail(now, Step::Stage, fault)
             }
@@ -238,7 +238,7 @@ impl Reconciler {
             (Replacing { hash, running }, Done::Replaced(Ok(replaced))) => {
                 self.status.notes.extend(replaced.notes);
                 self.status.counts.replaced += 1;
-                if let Some(found) = replaced.found {
+                if let Some(found) = replaced.original {
                     manifest.record_original(&self.resource().dest, found);
                 }
                 self.reload(now, hash, running, manifest)
@@ -249,14 +249,14 @@ impl Reconciler {
                 self.verify(now, hash, manifest)
             }
             (Reloading(hash), Done::Reloaded(Err(fault))) => {
-                self.rejected(now, hash, Step::Reload, fault, peers, manifest)
+                self.on_rejected(now, hash, Step::Reload, fault, peers, manifest)
             }
             (Verifying(hash), Done::Verified(Ok(()))) => self.settle(now, hash, manifest),
             (Verifying(hash), Done::Verified(Err(fault))) => {
-                self.rejected(now, hash, Step::Verify, fault, peers, manifest)
+                self.on_rejected(now, hash, Step::Verify, fault, peers, manifest)
             }
             (Restoring(rollback), Done::Restored(Ok(same))) => {
-                self.restored(now, rollback, same, manifest)
+                self.on_restored(now, rollback, same, manifest)
             }
             (Restoring(_), Done::Restored(Err(fault))) => {
                 // The old content is unavailable, so keep trying the new content.
@@ -287,7 +287,7 @@ impl Reconciler {
         (self.name.clone(), self.pass)
     }
 
-    fn rendered(
+    fn on_rendered(
         &mut self,
         now: Duration,
         output: Output,
@@ -332,7 +332,7 @@ impl Reconciler {
         Next::Perform(Effect::Stage { name, pass, text })
     }
 
-    fn staged(
+    fn on_staged(
         &mut self,
         now: Duration,
         hash: ContentHash,
@@ -355,8 +355,8 @@ impl Reconciler {
         self.exec.read_at_start = false;
         let running = self.running(manifest);
         let dest = &self.resource().dest;
-        manifest.begin(dest, hash, self.revision);
-        let first = !manifest.has_good(dest);
+        manifest.begin_replace(dest, hash, self.revision);
+        let first = !manifest.has_rollback_target(dest);
         let owner_changed = self.record_owner(manifest);
         // Save first only if a crash could lose a reload or leave a file without an owner.
         let manifest = (self.has_service() || owner_changed).then(|| Arc::new(manifest.clone()));
@@ -410,16 +410,16 @@ impl Reconciler {
         self.succeed(now);
         let dest = &self.resource().dest;
         if self.resource().is_removed() {
-            manifest.forget(dest);
+            manifest.remove(dest);
             return Next::Save;
         }
-        let is_new = manifest.settle(dest, hash, self.revision);
+        let is_new = manifest.confirm(dest, hash, self.revision);
         if !self.has_service() {
             manifest.remove_target(dest, hash);
         }
         let owner_changed = self.record_owner(manifest);
         match () {
-            () if is_new && self.has_service() => Next::KeepAndSave(hash),
+            () if is_new && self.has_service() => Next::SaveCopyAndManifest(hash),
             () if owner_changed => Next::Save,
             () => Next::Nothing,
         }
@@ -427,8 +427,12 @@ impl Reconciler {
 
     /// Records which `for_each` resource owns the file. Returns whether the manifest changed.
     fn record_owner(&self, manifest: &mut Manifest) -> bool {
-        let Resource { dest, owner_of, .. } = self.resource();
-        owner_of
+        let Resource {
+            dest,
+            expanded_from,
+            ..
+        } = self.resource();
+        expanded_from
             .as_ref()
             .is_some_and(|owner| manifest.set_owner(dest, owner))
     }
@@ -444,7 +448,7 @@ impl Reconciler {
         self.status.mark_stale(now, step, fault);
         if !self.options.once {
             let delay = self.schedule.count_failure();
-            let reads_host = self.reads.as_ref().is_some_and(ReadSet::has_machine);
+            let reads_host = self.reads.as_ref().is_some_and(ReadSet::depends_on_host);
             if step == Step::Render && !reads_host {
                 // The same keys would fail the same way: wait for a change, a new template or the resync.
                 self.schedule.plan_resync(now, &self.options);

@@ -49,7 +49,7 @@ pub enum Step {
 }
 
 impl Step {
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Load => "load",
             Self::Render => "render",
@@ -64,7 +64,7 @@ impl Step {
 }
 
 impl Phase {
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Broken => "broken",
             Self::Waiting => "waiting",
@@ -79,7 +79,7 @@ impl Phase {
 
 impl serde::Serialize for Phase {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.word())
+        serializer.serialize_str(self.as_str())
     }
 }
 
@@ -106,7 +106,7 @@ pub struct Report {
     /// The reason why the newest version of the resource cannot be used.
     pub load_fault: Option<Fault>,
     /// Why the last pass ran.
-    pub because: String,
+    pub trigger: String,
     /// Failed passes since the last good one.
     pub attempts: u32,
     /// When the next pass is due.
@@ -141,7 +141,7 @@ pub struct Counts {
     /// Passes that failed.
     pub failed: u64,
     /// Changes merged into an already scheduled pass.
-    pub joined: u64,
+    pub coalesced: u64,
     /// Completed rollbacks.
     pub rolled_back: u64,
     /// Durations of all reloads, including failed ones.
@@ -156,7 +156,7 @@ impl Report {
             revision: 0,
             stale: None,
             load_fault: Some(fault),
-            because: String::new(),
+            trigger: String::new(),
             attempts: 0,
             due: None,
             succeeded: None,

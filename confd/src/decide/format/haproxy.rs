@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Fault;
-use crate::decide::reload::haproxy::{is_section, words};
+use crate::decide::reload::haproxy::{is_section, split_words};
 
 pub(super) fn check(text: &str) -> Result<(), Fault> {
     let (mut section, mut servers) = (None, BTreeSet::new());
@@ -12,7 +12,7 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
         let fault = |cause: String| Err((at + 1, cause));
         // Server lines in `peers` and `ring` sections follow different rules.
         let is_proxy = matches!(section.as_deref(), Some("backend" | "listen"));
-        let words = match words(line) {
+        let words = match split_words(line) {
             Ok(words) => words,
             Err(cause) => return fault(cause),
         };

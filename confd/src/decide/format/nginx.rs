@@ -35,15 +35,15 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
         line: 1,
     };
     let mut open: Vec<Block> = Vec::new();
-    let (mut words, mut begun) = (Vec::new(), 1);
-    let unended =
+    let (mut words, mut start_line) = (Vec::new(), 1);
+    let unterminated =
         |words: &[String], line| (line, format!("{:?} does not end in ;", words.join(" ")));
     while let Some(token) = reader.token()? {
         let line = reader.line;
         match token {
             Token::Word(word) => {
                 if words.is_empty() {
-                    begun = line;
+                    start_line = line;
                 }
                 words.push(word);
             }
@@ -52,7 +52,7 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
             }
             Token::End => {
                 if let Some(block) = open.last_mut() {
-                    directive(&words, block).map_err(|cause| (begun, cause))?;
+                    directive(&words, block).map_err(|cause| (start_line, cause))?;
                 }
                 words.clear();
             }
@@ -62,10 +62,10 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
             }
             Token::Open => open.push(Block {
                 words: std::mem::take(&mut words),
-                line: begun,
+                line: start_line,
                 has_servers: false,
             }),
-            Token::Close if !words.is_empty() => return Err(unended(&words, begun)),
+            Token::Close if !words.is_empty() => return Err(unterminated(&words, start_line)),
             Token::Close => match open.pop() {
                 None => return Err((line, "unmatched }".to_owned())),
                 Some(block) if block.words[0] == "upstream" && !block.has_servers => {
@@ -79,7 +79,7 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
         }
     }
     match open.pop() {
-        _ if !words.is_empty() => Err(unended(&words, begun)),
+        _ if !words.is_empty() => Err(unterminated(&words, start_line)),
         Some(block) => Err((
             block.line,
             format!("{} is not closed", block.words.join(" ")),
@@ -125,19 +125,19 @@ impl Reader<'_> {
             Some('{') => Token::Open,
             Some('}') => Token::Close,
             Some(quote) => Token::Word(self.quoted(quote)?),
-            None => Token::Word(self.word()),
+            None => Token::Word(self.as_str()),
         }))
     }
 
-    fn word(&mut self) -> String {
+    fn as_str(&mut self) -> String {
         let mut word = String::new();
         loop {
             let is_variable = word.ends_with('$');
-            let ends = |char: &char| {
+            let is_delimiter = |char: &char| {
                 char.is_ascii_whitespace() || *char == ';' || *char == '{' && !is_variable
             };
             match self.chars.peek() {
-                Some(char) if !ends(char) => {}
+                Some(char) if !is_delimiter(char) => {}
                 _ => return word,
             }
             let char = self.char();
@@ -150,10 +150,10 @@ impl Reader<'_> {
 
     /// Reads a quoted string; the opening quote is already consumed.
     fn quoted(&mut self, quote: char) -> Result<String, Fault> {
-        let (begun, mut word) = (self.line, String::new());
+        let (start_line, mut word) = (self.line, String::new());
         loop {
             match self.char() {
-                None => return Err((begun, "a quote is not closed".to_owned())),
+                None => return Err((start_line, "a quote is not closed".to_owned())),
                 Some(char) if char == quote => break,
                 Some('\\') => word.extend(self.char()),
                 Some(char) => word.push(char),
@@ -170,10 +170,10 @@ impl Reader<'_> {
 
     /// Skips a Lua block; the opening brace is already consumed.
     fn skip_block(&mut self) -> Result<(), Fault> {
-        let (begun, mut depth) = (self.line, 1);
+        let (start_line, mut depth) = (self.line, 1);
         while depth > 0 {
             match self.char() {
-                None => return Err((begun, "a block is not closed".to_owned())),
+                None => return Err((start_line, "a block is not closed".to_owned())),
                 Some('{') => depth += 1,
                 Some('}') => depth -= 1,
                 Some(_) => {}

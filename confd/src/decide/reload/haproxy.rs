@@ -107,10 +107,10 @@ impl ServerChange {
 
 /// A server line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Line {
+struct ServerLine {
     address: String,
     /// The options after the address, except `weight` and `disabled`.
-    words: Vec<String>,
+    options: Vec<String>,
     weight: Option<u16>,
     disabled: bool,
     /// Options inherited from `default-server` lines.
@@ -123,12 +123,12 @@ struct Config {
     /// All lines other than server lines, in order.
     rest: Vec<Vec<String>>,
     /// By `backend/server`.
-    servers: BTreeMap<String, Line>,
+    servers: BTreeMap<String, ServerLine>,
 }
 
 /// A server's state as reported by haproxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Running {
+pub struct ServerState {
     pub address: String,
     pub port: u16,
     pub weight: u16,
@@ -138,7 +138,7 @@ pub struct Running {
 
 /// Concatenates the old and the new files of a set, as haproxy does with several files. Other files, such as
 /// certificates and maps, are skipped; it is an error if one of them changed.
-pub fn joined<'a>(
+pub fn concatenate<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<(String, String), String> {
     let (mut before, mut after) = (String::new(), String::new());
@@ -155,26 +155,26 @@ pub fn joined<'a>(
 
 /// Whether the text starts with a section or a preprocessor directive.
 fn is_configuration(text: &str) -> bool {
-    let mut lines = text.lines().map(words);
+    let mut lines = text.lines().map(split_words);
     let first = lines.find(|line| !matches!(line, Ok(words) if words.is_empty()));
     let first = first.and_then(Result::ok);
     first.is_some_and(|words| is_section(&words[0]) || words[0].starts_with('.'))
 }
 
 /// Returns the changes from the running configuration to the new one, or the reason why a reload is needed.
-pub fn moves(
+pub fn server_changes(
     old: &str,
     new: &str,
-    running: &BTreeMap<String, Running>,
+    running: &BTreeMap<String, ServerState>,
 ) -> Result<Vec<ServerChange>, String> {
     let (old, new) = (Config::read(old)?, Config::read(new)?);
     if old.rest != new.rest {
         return Err("more than server lines has changed".to_owned());
     }
-    let mut moves = Vec::new();
+    let mut changes = Vec::new();
     for server in old.servers.keys() {
         if !new.servers.contains_key(server) {
-            moves.push(ServerChange::Remove {
+            changes.push(ServerChange::Remove {
                 server: server.clone(),
             });
         }
@@ -182,44 +182,44 @@ pub fn moves(
     for (server, line) in &new.servers {
         match old.servers.get(server) {
             Some(before) if before == line => {}
-            Some(before) => changed(server, before, line, &mut moves)?,
+            Some(before) => diff_server(server, before, line, &mut changes)?,
             None if running.contains_key(server) => {
                 return Err(format!(
                     "{server} was removed earlier and is still draining"
                 ));
             }
-            None => moves.push(added(server, line)?),
+            None => changes.push(add_server(server, line)?),
         }
     }
-    Ok(moves)
+    Ok(changes)
 }
 
-fn changed(
+fn diff_server(
     server: &str,
-    before: &Line,
-    line: &Line,
-    moves: &mut Vec<ServerChange>,
+    before: &ServerLine,
+    line: &ServerLine,
+    changes: &mut Vec<ServerChange>,
 ) -> Result<(), String> {
-    if (&before.words, &before.defaults) != (&line.words, &line.defaults) {
+    if (&before.options, &before.defaults) != (&line.options, &line.defaults) {
         return Err(format!("the options of {server} have changed"));
     }
     if before.address != line.address {
         let (address, port) = socket(&line.address)
             .ok_or_else(|| format!("{} of {server} is not an IP address and port", line.address))?;
-        moves.push(ServerChange::Address {
+        changes.push(ServerChange::Address {
             server: server.to_owned(),
             address,
             port,
         });
     }
     if before.weight != line.weight {
-        moves.push(ServerChange::Weight {
+        changes.push(ServerChange::Weight {
             server: server.to_owned(),
-            weight: line.share(),
+            weight: line.effective_weight(),
         });
     }
     if before.disabled != line.disabled {
-        moves.push(ServerChange::State {
+        changes.push(ServerChange::State {
             server: server.to_owned(),
             disabled: line.disabled,
         });
@@ -227,7 +227,7 @@ fn changed(
     Ok(())
 }
 
-fn added(server: &str, line: &Line) -> Result<ServerChange, String> {
+fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
     if socket(&line.address).is_none() {
         return Err(format!(
             "{} of {server} is not an IP address and port",
@@ -236,7 +236,7 @@ fn added(server: &str, line: &Line) -> Result<ServerChange, String> {
     }
     // A server added at run time does not inherit `default-server` options, so pass them explicitly.
     let mut words = vec![line.address.clone()];
-    words.extend(line.defaults.iter().chain(&line.words).cloned());
+    words.extend(line.defaults.iter().chain(&line.options).cloned());
     if let Some(weight) = line.weight {
         words.extend([WEIGHT.to_owned(), weight.to_string()]);
     }
@@ -263,7 +263,10 @@ fn added(server: &str, line: &Line) -> Result<ServerChange, String> {
 
 /// Lists the differences between the running servers and the file, one line each. A removed server may stay in
 /// maintenance until its last connection closes. Fails if the file does not parse.
-pub fn mismatches(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<String>, String> {
+pub fn mismatches(
+    new: &str,
+    running: &BTreeMap<String, ServerState>,
+) -> Result<Vec<String>, String> {
     let new = Config::read(new)?;
     let mut mismatches = Vec::new();
     for (server, line) in &new.servers {
@@ -276,11 +279,11 @@ pub fn mismatches(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<
                 mismatches.push(format!("{server} takes requests"));
             }
             Some(now) => {
-                let there = (now.address.clone(), now.port);
-                if socket(&line.address).is_some_and(|wanted| wanted != there) {
+                let actual = (now.address.clone(), now.port);
+                if socket(&line.address).is_some_and(|wanted| wanted != actual) {
                     mismatches.push(format!("{server} serves at {}:{}", now.address, now.port));
                 }
-                if line.share() != now.weight {
+                if line.effective_weight() != now.weight {
                     mismatches.push(format!("{server} has weight {}", now.weight));
                 }
             }
@@ -297,8 +300,8 @@ pub fn mismatches(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<
 }
 
 /// Parses the response to `show servers state`, version 1.
-pub fn running(answer: &str) -> BTreeMap<String, Running> {
-    let rows = answer
+pub fn parse_server_states(response: &str) -> BTreeMap<String, ServerState> {
+    let rows = response
         .lines()
         .filter(|line| !line.starts_with('#'))
         .map(|line| line.split(' ').collect::<Vec<_>>());
@@ -308,7 +311,7 @@ pub fn running(answer: &str) -> BTreeMap<String, Running> {
         let admin = number(6)?;
         Some((
             format!("{}/{}", row.get(1)?, row.get(3)?),
-            Running {
+            ServerState {
                 address: (*row.get(4)?).to_owned(),
                 port: number(18)?,
                 weight: number(7)?,
@@ -344,19 +347,20 @@ impl Config {
         let mut general: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut latest = String::new();
         for line in text.lines() {
-            let words = words(line)?;
+            let words = split_words(line)?;
             let Some(first) = words.first() else { continue };
             match first.as_str() {
                 "defaults" => {
                     backend = None;
-                    let base = named(&words).and_then(|name| general.get(name).cloned());
+                    let base =
+                        inherited_defaults(&words).and_then(|name| general.get(name).cloned());
                     let name = words.get(1).filter(|name| *name != FROM);
                     latest = name.cloned().unwrap_or_default();
                     general.insert(latest.clone(), base.unwrap_or_default());
                 }
                 "backend" | "listen" => {
                     backend = words.get(1).cloned();
-                    let defaults = general.get(named(&words).unwrap_or(&latest));
+                    let defaults = general.get(inherited_defaults(&words).unwrap_or(&latest));
                     own = defaults.cloned().unwrap_or_default();
                 }
                 other if is_section(other) => {
@@ -372,7 +376,7 @@ impl Config {
                         (&backend, words.as_slice())
                     {
                         let server = format!("{backend}/{name}");
-                        let line = Line::new(address, rest, &own)?;
+                        let line = ServerLine::new(address, rest, &own)?;
                         if config.servers.insert(server.clone(), line).is_some() {
                             return Err(format!("{server} is defined twice"));
                         }
@@ -387,9 +391,9 @@ impl Config {
     }
 }
 
-impl Line {
+impl ServerLine {
     /// The effective weight: from the line, from `default-server`, or haproxy's default of 1.
-    fn share(&self) -> u16 {
+    fn effective_weight(&self) -> u16 {
         let default = || {
             let mut pairs = self.defaults.windows(2).rev();
             let weight = pairs.find(|pair| pair[0] == WEIGHT)?;
@@ -406,7 +410,7 @@ impl Line {
     fn new(address: &str, rest: &[String], defaults: &[String]) -> Result<Self, String> {
         let mut line = Self {
             address: address.to_owned(),
-            words: Vec::new(),
+            options: Vec::new(),
             weight: None,
             disabled: false,
             defaults: defaults.to_vec(),
@@ -419,7 +423,7 @@ impl Line {
             } else if word == DISABLED {
                 line.disabled = true;
             } else {
-                line.words.push(word.clone());
+                line.options.push(word.clone());
             }
         }
         Ok(line)
@@ -427,7 +431,7 @@ impl Line {
 }
 
 /// The `defaults` section that a section header names after `from`.
-fn named(words: &[String]) -> Option<&String> {
+fn inherited_defaults(words: &[String]) -> Option<&String> {
     let at = words.iter().position(|word| word == FROM)?;
     words.get(at + 1)
 }
@@ -437,7 +441,7 @@ pub(crate) fn is_section(word: &str) -> bool {
 }
 
 /// Splits a line into words, removing quotes and comments. Fails on an unclosed quote or a trailing backslash.
-pub(crate) fn words(line: &str) -> Result<Vec<String>, String> {
+pub(crate) fn split_words(line: &str) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = line.chars();

@@ -20,7 +20,7 @@ listen admin
 type Expected = Result<&'static [&'static str], &'static str>;
 
 fn between(old: &str, new: &str) -> Result<Vec<String>, String> {
-    let moves = moves(old, new, &BTreeMap::new())?;
+    let moves = server_changes(old, new, &BTreeMap::new())?;
     Ok(moves.iter().flat_map(ServerChange::commands).collect())
 }
 
@@ -141,7 +141,7 @@ const STATE: &str = "1
 
 #[test]
 fn what_runs_is_held_against_the_file() {
-    let now = running(STATE);
+    let now = parse_server_states(STATE);
     assert_eq!(now.len(), 3);
     assert!(mismatches(FILE, &now).unwrap().is_empty());
     for (from, to, expected) in [
@@ -150,7 +150,7 @@ fn what_runs_is_held_against_the_file() {
         ("2 0 10 10", "2 0 3 10", "shop/b has weight 3"),
         ("3 shop 2 b", "3 shop 2 c", "shop/b is missing"),
     ] {
-        let mismatches = mismatches(FILE, &running(&STATE.replace(from, to))).unwrap();
+        let mismatches = mismatches(FILE, &parse_server_states(&STATE.replace(from, to))).unwrap();
         assert_eq!(mismatches[0], expected);
     }
     let disabled = FILE.replace("10.0.0.1:80 check", "10.0.0.1:80 check disabled");
@@ -158,23 +158,23 @@ fn what_runs_is_held_against_the_file() {
         mismatches(&disabled, &now).unwrap(),
         ["shop/a takes requests"]
     );
-    let resting = running(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 5"));
+    let resting = parse_server_states(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 5"));
     assert!(mismatches(&disabled, &resting).unwrap().is_empty());
-    let back = moves(&disabled, FILE, &resting).unwrap();
+    let back = server_changes(&disabled, FILE, &resting).unwrap();
     assert_eq!(back[0].commands(), ["set server shop/a state ready"]);
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
     assert_eq!(
         mismatches(&without, &now).unwrap(),
         ["shop/a still takes requests"]
     );
-    let leaving = running(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 1"));
+    let leaving = parse_server_states(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 1"));
     assert!(mismatches(&without, &leaving).unwrap().is_empty());
 }
 
 #[test]
 fn a_server_that_comes_back_before_it_is_gone_is_a_reload() {
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
-    let reason = moves(&without, FILE, &running(STATE)).unwrap_err();
+    let reason = server_changes(&without, FILE, &parse_server_states(STATE)).unwrap_err();
     assert_eq!(reason, "shop/a was removed earlier and is still draining");
 }
 
@@ -188,7 +188,7 @@ fn the_files_of_a_set_are_read_as_one() {
         (certificate, certificate),
         (shop, moved.as_str()),
     ];
-    let (old, new) = joined(files).unwrap();
+    let (old, new) = concatenate(files).unwrap();
     assert_eq!(
         between(&old, &new).unwrap(),
         ["set server shop/a addr 10.0.0.9 port 80"]
@@ -198,7 +198,7 @@ fn the_files_of_a_set_are_read_as_one() {
         (certificate, "-----BEGIN other"),
         ("color: #1", "color: #2"),
     ] {
-        assert!(joined([file, (shop, shop)]).is_err(), "{file:?}");
+        assert!(concatenate([file, (shop, shop)]).is_err(), "{file:?}");
     }
 }
 

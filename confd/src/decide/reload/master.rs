@@ -8,20 +8,20 @@ pub enum Verdict {
     /// New workers run on the new configuration.
     Accepted,
     /// The old workers keep running. Holds haproxy's error line, which may be empty.
-    Refused(String),
+    Rejected(String),
     /// The result is not known yet; check the process list.
     Unknown,
 }
 
 /// Parses the response to `reload`.
-pub fn verdict(answer: &str) -> Verdict {
-    let mut lines = answer.lines().map(str::trim);
+pub fn parse_verdict(response: &str) -> Verdict {
+    let mut lines = response.lines().map(str::trim);
     match lines.find(|line| line.starts_with("Success=")) {
         Some("Success=1") => Verdict::Accepted,
         Some(_) => {
             let is_error = |line: &&str| line.contains("[ALERT]") || line.contains("error");
             let first = lines.clone().find(is_error);
-            Verdict::Refused(first.or_else(|| lines.next()).unwrap_or("").to_owned())
+            Verdict::Rejected(first.or_else(|| lines.next()).unwrap_or("").to_owned())
         }
         None => Verdict::Unknown,
     }
@@ -39,10 +39,10 @@ pub struct Processes {
 }
 
 /// Parses the response to `show proc`.
-pub fn processes(answer: &str) -> Processes {
+pub fn parse_processes(response: &str) -> Processes {
     let mut found = Processes::default();
     let mut section = "";
-    for line in answer.lines().map(str::trim) {
+    for line in response.lines().map(str::trim) {
         if let Some(title) = line.strip_prefix("# ") {
             section = title;
         }
@@ -70,7 +70,7 @@ pub fn processes(answer: &str) -> Processes {
 pub fn infer_verdict(before: &Processes, now: &Processes) -> Verdict {
     let fresh = |pid: &u32| !before.workers.contains(pid);
     if now.failed > before.failed {
-        return Verdict::Refused(String::new());
+        return Verdict::Rejected(String::new());
     }
     match !now.workers.is_empty() && now.workers.iter().all(fresh) {
         true => Verdict::Accepted,
@@ -84,13 +84,21 @@ mod tests {
 
     #[test]
     fn answers_are_read() {
-        assert_eq!(verdict("Success=1\n--\n[NOTICE] fine\n"), Verdict::Accepted);
         assert_eq!(
-            verdict("Success=0\n--\n[NOTICE] (1) : x\n[ALERT] (1) : config : unknown keyword\n"),
-            Verdict::Refused("[ALERT] (1) : config : unknown keyword".to_owned())
+            parse_verdict("Success=1\n--\n[NOTICE] fine\n"),
+            Verdict::Accepted
         );
-        assert_eq!(verdict("Success=0\n"), Verdict::Refused(String::new()));
-        assert_eq!(verdict(""), Verdict::Unknown);
+        assert_eq!(
+            parse_verdict(
+                "Success=0\n--\n[NOTICE] (1) : x\n[ALERT] (1) : config : unknown keyword\n"
+            ),
+            Verdict::Rejected("[ALERT] (1) : config : unknown keyword".to_owned())
+        );
+        assert_eq!(
+            parse_verdict("Success=0\n"),
+            Verdict::Rejected(String::new())
+        );
+        assert_eq!(parse_verdict(""), Verdict::Unknown);
     }
 
     const BEFORE: &str = "\
@@ -105,7 +113,7 @@ mod tests {
 
     #[test]
     fn processes_tell_what_the_answer_did_not() {
-        let before = processes(BEFORE);
+        let before = parse_processes(BEFORE);
         let expected = Processes {
             workers: vec![1271],
             old_workers: vec![1233],
@@ -113,12 +121,12 @@ mod tests {
         };
         assert_eq!(before, expected);
         assert_eq!(infer_verdict(&before, &before), Verdict::Unknown);
-        let refused = processes(&BEFORE.replace("failed: 0", "failed: 1"));
+        let refused = parse_processes(&BEFORE.replace("failed: 0", "failed: 1"));
         assert_eq!(
             infer_verdict(&before, &refused),
-            Verdict::Refused(String::new())
+            Verdict::Rejected(String::new())
         );
-        let taken = processes(&BEFORE.replace("1271", "1300"));
+        let taken = parse_processes(&BEFORE.replace("1271", "1300"));
         assert_eq!(infer_verdict(&refused, &taken), Verdict::Accepted);
         assert_eq!(
             infer_verdict(&before, &Processes::default()),

@@ -16,7 +16,7 @@ impl Child {
         self.title.contains("worker process")
     }
 
-    fn is_leaving(&self) -> bool {
+    fn is_shutting_down(&self) -> bool {
         self.title.contains("shutting down")
     }
 
@@ -32,14 +32,14 @@ pub fn took_over(before: &[Child], now: &[Child]) -> bool {
     let old = |child: &Child| before.iter().any(|one| one.is(child));
     let fresh = now
         .iter()
-        .any(|child| child.is_worker() && !child.is_leaving() && !old(child));
-    fresh && workers.all(|child| child.is_leaving() || !old(child))
+        .any(|child| child.is_worker() && !child.is_shutting_down() && !old(child));
+    fresh && workers.all(|child| child.is_shutting_down() || !old(child))
 }
 
 /// The old workers that still accept connections, once there are at least as many new workers. All old workers must
 /// still run, so that the replacement of a crashed worker does not count as new.
 pub fn superseded(before: &[Child], now: &[Child]) -> Vec<u32> {
-    let accepts = |child: &&Child| child.is_worker() && !child.is_leaving();
+    let accepts = |child: &&Child| child.is_worker() && !child.is_shutting_down();
     let (old, new): (Vec<_>, Vec<_>) = now
         .iter()
         .filter(accepts)

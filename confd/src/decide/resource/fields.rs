@@ -12,7 +12,7 @@ use super::{
     Account, KEYS, Layer, MissingKeys, OnMissing, Resource, ResourceError, is_toml, original, stem,
 };
 use crate::decide::defaults::{Defaults, KeyOrigin};
-use crate::decide::each;
+use crate::decide::for_each;
 use crate::decide::format::Format;
 use crate::render::engine::EngineName;
 
@@ -30,9 +30,9 @@ pub(super) struct Fields<'a> {
 fn origin(defaults: &Defaults, layers: &[Layer]) -> KeyOrigin {
     match layers {
         [] => defaults.origin,
-        [Layer::Own(settings)] => {
+        [Layer::Inline(settings)] => {
             let name = settings.get("backend").and_then(Value::as_str);
-            KeyOrigin::of(name.unwrap_or_default())
+            KeyOrigin::from_backend(name.unwrap_or_default())
         }
         _ => KeyOrigin::Store,
     }
@@ -55,9 +55,9 @@ impl Fields<'_> {
         } else if Path::new(&src).is_absolute() || src.split('/').any(|part| part == "..") {
             return Err(self
                 .fault("src", "leaves the template directory")
-                .hinted("templates are looked up below the template directory"));
+                .with_hint("templates are looked up below the template directory"));
         }
-        let mut prefix = defaults.prefix_of(&self.text("prefix")?.unwrap_or_default());
+        let mut prefix = defaults.effective_prefix(&self.text("prefix")?.unwrap_or_default());
         let given = self.quiet_min()?;
         let quiet_first = given.unwrap_or(defaults.quiet_first);
         let quiet_min = given.unwrap_or(defaults.quiet_min);
@@ -74,13 +74,13 @@ impl Fields<'_> {
         let origin = origin(defaults, &layers);
         if origin == KeyOrigin::Environment {
             // If no variable's key can start with the prefix, it is never stripped, so make it part of the keys.
-            if original::of_variable(&prefix) != prefix {
+            if original::normalize_env_key(&prefix) != prefix {
                 let prefix = std::mem::take(&mut prefix);
                 keys.iter_mut()
                     .for_each(|key| *key = format!("{prefix}/{key}"));
             }
             keys.iter_mut()
-                .for_each(|key| *key = original::of_variable(key));
+                .for_each(|key| *key = original::normalize_env_key(key));
         }
         Ok(Resource {
             name: stem(self.file).to_owned(),
@@ -92,7 +92,7 @@ impl Fields<'_> {
             keys,
             prefix,
             lenient,
-            by_beginning: lenient && origin != KeyOrigin::Store,
+            matches_prefixes: lenient && origin != KeyOrigin::Store,
             mode: self.mode()?,
             owner: self.account("uid", "owner")?,
             group: self.account("gid", "group")?,
@@ -114,8 +114,8 @@ impl Fields<'_> {
             guard: self.guard()?,
             for_each,
             on_missing: self.on_missing()?,
-            owner_of: None,
-            gone: false,
+            expanded_from: None,
+            deleted: false,
             missing_keys: self.missing_keys()?,
             output_format: self.output_format()?,
             trim_blocks: self.flag("trim_blocks")?.unwrap_or(true),
@@ -135,19 +135,19 @@ impl Fields<'_> {
             Some("gotmpl") => Ok(Some(EngineName::GoTemplates)),
             Some(other) => Err(self
                 .fault("engine", &format!("{other:?} is not known"))
-                .hinted("known: tera, gotmpl")),
+                .with_hint("known: tera, gotmpl")),
         }
     }
 
     fn for_each(&self, dest: &Path) -> Result<Option<String>, ResourceError> {
         let path = self.text("for_each")?.filter(|path| !path.is_empty());
-        match (&path, each::has_placeholder(&dest.to_string_lossy())) {
+        match (&path, for_each::has_placeholder(&dest.to_string_lossy())) {
             (Some(_), false) => Err(self
                 .fault("dest", "is the same for every name of for_each")
-                .hinted("add {{name}} to the path")),
+                .with_hint("add {{name}} to the path")),
             (None, true) => Err(self
                 .fault("dest", "contains {{name}}, but for_each is not set")
-                .hinted("set for_each to the path that contains the names")),
+                .with_hint("set for_each to the path that contains the names")),
             _ => Ok(path),
         }
     }
@@ -161,14 +161,14 @@ impl Fields<'_> {
             Some(other) => {
                 return Err(self
                     .fault("on_missing", &format!("{other:?} is not known"))
-                    .hinted("known: delete, empty, keep"));
+                    .with_hint("known: delete, empty, keep"));
             }
         };
         match self.map.contains_key("for_each") {
             true => Ok(known),
             false => Err(self
                 .fault("on_missing", "requires for_each")
-                .hinted("use missing_keys to handle missing keys")),
+                .with_hint("use missing_keys to handle missing keys")),
         }
     }
 
@@ -187,7 +187,7 @@ impl Fields<'_> {
 
     fn unknown_policy(&self) -> ResourceError {
         self.fault("missing_keys", "is not a valid policy")
-            .hinted("known: error, keep, {default: TEXT}")
+            .with_hint("known: error, keep, {default: TEXT}")
     }
 
     /// confd's fork calls this setting `debounce`.
@@ -195,7 +195,7 @@ impl Fields<'_> {
         match (self.duration("quiet_min")?, self.duration("debounce")?) {
             (Some(_), Some(_)) => Err(self
                 .fault("debounce", "cannot be combined with its synonym quiet_min")
-                .hinted("keep one of them")),
+                .with_hint("keep one of them")),
             (own, fork) => Ok(own.or(fork)),
         }
     }
@@ -204,27 +204,27 @@ impl Fields<'_> {
         let Some(name) = self.text("output_format")?.filter(|name| !name.is_empty()) else {
             return Ok(None);
         };
-        match Format::named(&name) {
+        match Format::from_name(&name) {
             Some(format) => Ok(Some(format)),
             None => Err(self
                 .fault("output_format", &format!("{name:?} is not known"))
-                .hinted(format!("known: {}", Format::NAMES.join(", ")))),
+                .with_hint(format!("known: {}", Format::NAMES.join(", ")))),
         }
     }
 
-    pub(super) fn refuse_unknown(&self) -> Result<(), ResourceError> {
+    pub(super) fn reject_unknown(&self) -> Result<(), ResourceError> {
         let Some(unknown) = self.map.keys().find(|key| !KEYS.contains(&key.as_str())) else {
             return Ok(());
         };
-        let error = ResourceError::new(&self.place(unknown), format!("unknown key {unknown:?}"));
+        let error = ResourceError::new(&self.location(unknown), format!("unknown key {unknown:?}"));
         Err(match spelling::nearest(unknown, KEYS.iter().copied()) {
-            Some(near) => error.hinted(format!("did you mean {near:?}?")),
-            None => error.hinted(format!("known: {}", KEYS.join(", "))),
+            Some(suggestion) => error.with_hint(format!("did you mean {suggestion:?}?")),
+            None => error.with_hint(format!("known: {}", KEYS.join(", "))),
         })
     }
 
     /// Finds the `file:line` of a key by text search, because the parsers do not keep positions.
-    fn place(&self, key: &str) -> String {
+    fn location(&self, key: &str) -> String {
         let at = self.text.lines().position(|line| {
             let line = line.trim_start().trim_start_matches(['"', '\'']);
             line.strip_prefix(key).is_some_and(|rest| {
@@ -240,7 +240,7 @@ impl Fields<'_> {
     }
 
     pub(super) fn fault(&self, key: &str, problem: &str) -> ResourceError {
-        ResourceError::new(&self.place(key), format!("{key} {problem}"))
+        ResourceError::new(&self.location(key), format!("{key} {problem}"))
     }
 
     fn text(&self, key: &str) -> Result<Option<String>, ResourceError> {
@@ -282,10 +282,10 @@ impl Fields<'_> {
         match () {
             () if !names(&wrap, &["src", "set"]) => Err(self
                 .fault("check_wrap", "does not include the staged file")
-                .hinted("use {{src}} for the path of the staged file")),
+                .with_hint("use {{src}} for the path of the staged file")),
             () if !names(&check, &["wrap"]) => Err(self
                 .fault("check_wrap", "is not used by check_cmd")
-                .hinted("use {{wrap}} in check_cmd, like \"nginx -t -c {{wrap}}\"")),
+                .with_hint("use {{wrap}} in check_cmd, like \"nginx -t -c {{wrap}}\"")),
             () => Ok(Some(wrap)),
         }
     }
@@ -323,15 +323,16 @@ impl Fields<'_> {
             Some(Value::Array(list)) => list.clone(),
             Some(one) => vec![one.clone()],
         };
-        let fit = |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
+        let is_valid =
+            |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
         let layers = list.into_iter().map(|layer| match layer {
-            Value::String(name) if !name.is_empty() && name.chars().all(fit) => {
+            Value::String(name) if !name.is_empty() && name.chars().all(is_valid) => {
                 Ok(Layer::Named(name))
             }
-            Value::Object(settings) => Ok(Layer::Own(settings)),
+            Value::Object(settings) => Ok(Layer::Inline(settings)),
             _ => Err(self
                 .fault("backends", "is not a list of backends")
-                .hinted("each item must be the NAME of a [backends.NAME] in confd.toml, or a table of settings")),
+                .with_hint("each item must be the NAME of a [backends.NAME] in confd.toml, or a table of settings")),
         });
         layers.collect()
     }
@@ -352,20 +353,20 @@ impl Fields<'_> {
             None | Some(Value::Null) => return Ok(None),
             Some(Value::String(text)) if text.is_empty() => return Ok(None),
             Some(Value::String(text)) => text.clone(),
-            Some(_) => return Err(self.fault("mode", "is a bare number").hinted(HINT)),
+            Some(_) => return Err(self.fault("mode", "is a bare number").with_hint(HINT)),
         };
         let digits = text.strip_prefix("0o").unwrap_or(&text);
         match u32::from_str_radix(digits, 8) {
             Ok(mode) if mode <= 0o7777 => {
                 if !text.starts_with('0') {
-                    let place = self.place("mode");
+                    let location = self.location("mode");
                     self.warnings.push(format!(
-                        "{place}: mode {text:?} is read as octal 0{text}; confd would read it as a decimal number"
+                        "{location}: mode {text:?} is read as octal 0{text}; confd would read it as a decimal number"
                     ));
                 }
                 Ok(Some(mode))
             }
-            _ => Err(self.fault("mode", "is not a file mode").hinted(HINT)),
+            _ => Err(self.fault("mode", "is not a file mode").with_hint(HINT)),
         }
     }
 
@@ -378,7 +379,7 @@ impl Fields<'_> {
                     Some(number) => Ok(Some(Account::Id(number))),
                     None => Err(self
                         .fault(id, "is not a number")
-                        .hinted(format!("use {name:?} to give a name"))),
+                        .with_hint(format!("use {name:?} to give a name"))),
                 };
             }
         }
@@ -416,7 +417,7 @@ impl Fields<'_> {
             Some(_) => Err(self.fault(key, "is longer than a day")),
             None => Err(self
                 .fault(key, "is not a duration")
-                .hinted("write it like \"50ms\", \"2s\" or \"1m30s\"")),
+                .with_hint("write it like \"50ms\", \"2s\" or \"1m30s\"")),
         }
     }
 }

@@ -55,13 +55,13 @@ impl Fields<'_> {
             if self.map.get(key).is_some_and(|value| !value.is_null()) {
                 return Err(self
                     .fault(key, "cannot be combined with files")
-                    .hinted("give each item of files its own src and dest"));
+                    .with_hint("give each item of files its own src and dest"));
             }
         }
         if self.map.contains_key("for_each") {
             return Err(self
                 .fault("for_each", "cannot be combined with files")
-                .hinted("for_each creates single files, not sets; remove one of the two keys"));
+                .with_hint("for_each creates single files, not sets; remove one of the two keys"));
         }
         let mut common = self.map.clone();
         SET_KEYS.iter().for_each(|key| drop(common.remove(*key)));
@@ -70,7 +70,7 @@ impl Fields<'_> {
             let Value::Object(own) = file else {
                 return Err(self
                     .fault("files", "contains an item that is not a table")
-                    .hinted("each file needs at least src and dest"));
+                    .with_hint("each file needs at least src and dest"));
             };
             let mut part = self.part(&common, own)?.resource(defaults)?;
             if let Some(other) = parts.iter().find(|other| other.dest == part.dest) {
@@ -109,11 +109,11 @@ impl Fields<'_> {
             let error = self.fault("files", &format!("has an unknown key {unknown:?}"));
             return Err(
                 match spelling::nearest(unknown, FILE_KEYS.iter().copied()) {
-                    _ if KEYS.contains(&unknown.as_str()) => error.hinted(format!(
+                    _ if KEYS.contains(&unknown.as_str()) => error.with_hint(format!(
                         "{unknown} is for the whole set: move it out of files"
                     )),
-                    Some(near) => error.hinted(format!("did you mean {near:?}?")),
-                    None => error.hinted(format!("known: {}", FILE_KEYS.join(", "))),
+                    Some(suggestion) => error.with_hint(format!("did you mean {suggestion:?}?")),
+                    None => error.with_hint(format!("known: {}", FILE_KEYS.join(", "))),
                 },
             );
         }

@@ -17,17 +17,17 @@ impl Fields<'_> {
             Some(_) => {
                 return Err(self
                     .fault("guard", "is neither true nor a table")
-                    .hinted("write it like {lose_max: 50%, keep_min: 2}"));
+                    .with_hint("write it like {lose_max: 50%, keep_min: 2}"));
             }
         };
         for (key, value) in map {
             match key.as_str() {
                 "lose_max" => {
-                    guard.lose_max_percent = share(value)
+                    guard.lose_max_percent = parse_percent(value)
                         .ok_or_else(|| self.fault("guard", "needs a lose_max from 0% to 100%"))?;
                 }
                 "gone_max" => {
-                    let share = share(value)
+                    let share = parse_percent(value)
                         .ok_or_else(|| self.fault("guard", "needs a gone_max from 0% to 100%"))?;
                     guard.gone_max_percent = Some(share);
                 }
@@ -42,7 +42,7 @@ impl Fields<'_> {
                 other => {
                     return Err(self
                         .fault("guard", &format!("has an unknown key {other:?}"))
-                        .hinted("known: lose_max, keep_min, gone_max"));
+                        .with_hint("known: lose_max, keep_min, gone_max"));
                 }
             }
         }
@@ -51,7 +51,7 @@ impl Fields<'_> {
 }
 
 /// Parses a percentage from 0 to 100.
-fn share(value: &Value) -> Option<u8> {
+fn parse_percent(value: &Value) -> Option<u8> {
     let percent = match value {
         Value::String(text) => text.trim_end_matches('%').trim().parse().ok(),
         other => other.as_u64().and_then(|number| u8::try_from(number).ok()),

@@ -10,13 +10,13 @@ use super::KEYS;
 const SECTIONS: &[&str] = &["template", "backend"];
 
 /// Normalizes the case of known keys and drops unknown ones.
-pub(super) fn known(document: Value, warnings: &mut Vec<String>) -> Value {
+pub(super) fn normalize_keys(document: Value, warnings: &mut Vec<String>) -> Value {
     let Value::Object(top) = document else {
         return document;
     };
-    let mut top = renamed(top, SECTIONS, "section", warnings);
+    let mut top = normalize_table(top, SECTIONS, "section", warnings);
     if let Some(Value::Object(table)) = top.get_mut("template") {
-        let mut keys = renamed(std::mem::take(table), KEYS, "key", warnings);
+        let mut keys = normalize_table(std::mem::take(table), KEYS, "key", warnings);
         // In confd, -1 means "not set".
         keys.retain(|key, value| {
             !(matches!(key.as_str(), "uid" | "gid") && value.as_i64() == Some(-1))
@@ -26,10 +26,10 @@ pub(super) fn known(document: Value, warnings: &mut Vec<String>) -> Value {
     Value::Object(top)
 }
 
-fn renamed(
+fn normalize_table(
     table: Map<String, Value>,
     known: &[&str],
-    what: &str,
+    kind: &str,
     warnings: &mut Vec<String>,
 ) -> Map<String, Value> {
     let mut kept = Map::new();
@@ -38,15 +38,17 @@ fn renamed(
         .partition(|(key, _)| known.contains(&key.as_str()));
     kept.extend(exact);
     for (key, value) in others {
-        let meant = known.iter().find(|known| known.eq_ignore_ascii_case(&key));
-        if let Some(meant) = meant.filter(|meant| !kept.contains_key(**meant)) {
-            kept.insert((*meant).to_owned(), value);
+        let canonical = known.iter().find(|known| known.eq_ignore_ascii_case(&key));
+        if let Some(canonical) = canonical.filter(|canonical| !kept.contains_key(**canonical)) {
+            kept.insert((*canonical).to_owned(), value);
             continue;
         }
-        let near = spelling::nearest(&key, known.iter().copied());
-        let near = near.map_or_else(String::new, |near| format!("; did you mean {near:?}?"));
+        let suggestion = spelling::nearest(&key, known.iter().copied());
+        let suggestion = suggestion.map_or_else(String::new, |suggestion| {
+            format!("; did you mean {suggestion:?}?")
+        });
         warnings.push(format!(
-            "{what} {key:?} is not known and has no effect{near}"
+            "{kind} {key:?} is not known and has no effect{suggestion}"
         ));
     }
     kept
@@ -65,7 +67,7 @@ pub(super) fn source(src: &str) -> String {
 }
 
 /// Converts a key to the form of confd's env backend: lowercase, with `/` for `_`.
-pub(super) fn of_variable(key: &str) -> String {
+pub(super) fn normalize_env_key(key: &str) -> String {
     key.to_lowercase().replace('_', "/")
 }
 

@@ -30,7 +30,7 @@ impl Fields<'_> {
             None | Some(Value::Null) => return Ok(None),
             Some(Value::Object(map)) => map,
             Some(_) => {
-                return Err(self.fault("reload", "is not a table").hinted(
+                return Err(self.fault("reload", "is not a table").with_hint(
                     "reload takes a driver and its settings; use reload_cmd for a command",
                 ));
             }
@@ -42,18 +42,20 @@ impl Fields<'_> {
         };
         let name = table.required("driver")?;
         let driver = table.driver(&name)?;
-        table.refuse_unknown()?;
+        table.reject_unknown()?;
         let falls_back = matches!(driver, Driver::HaproxyRuntime { master: None, .. });
         match (self.command("reload_cmd")?.is_some(), falls_back) {
             (true, false) => Err(self
                 .fault("reload_cmd", "cannot be combined with a reload driver")
-                .hinted("keep one of them")),
+                .with_hint("keep one of them")),
             (false, true) => Err(self
                 .fault(
                     "reload",
                     "has no way to reload when more than servers change",
                 )
-                .hinted("set master to the path of haproxy's master socket, or add a reload_cmd")),
+                .with_hint(
+                    "set master to the path of haproxy's master socket, or add a reload_cmd",
+                )),
             _ => Ok(Some(driver)),
         }
     }
@@ -75,9 +77,9 @@ impl Fields<'_> {
 pub(crate) fn socket_file(url: &str) -> Option<Result<(&str, &str), String>> {
     let rest = url.strip_prefix("http://unix:")?;
     let (socket, path) = rest.split_once(':').unwrap_or((rest, "/"));
-    let is_good = socket.starts_with('/') && path.starts_with('/');
+    let is_valid = socket.starts_with('/') && path.starts_with('/');
     let bad = || format!("{url:?} does not have the form http://unix:/run/web.sock:/path");
-    Some(is_good.then_some((socket, path)).ok_or_else(bad))
+    Some(is_valid.then_some((socket, path)).ok_or_else(bad))
 }
 
 fn is_url(text: &str) -> bool {
@@ -143,8 +145,10 @@ impl Table<'_> {
                 let fault = self.fault("driver", &format!("{other:?} is not known"));
                 return Err(
                     match spelling::nearest(other, Driver::NAMES.iter().copied()) {
-                        Some(near) => fault.hinted(format!("did you mean {near:?}?")),
-                        None => fault.hinted(format!("known: {}", Driver::NAMES.join(", "))),
+                        Some(suggestion) => {
+                            fault.with_hint(format!("did you mean {suggestion:?}?"))
+                        }
+                        None => fault.with_hint(format!("known: {}", Driver::NAMES.join(", "))),
                     },
                 );
             }
@@ -194,7 +198,7 @@ impl Table<'_> {
             Some(name) => Ok(Some(name)),
             None => Err(self
                 .fault("signal", &format!("{text:?} is not known"))
-                .hinted(format!("known: {}", reload::SIGNALS.join(", ")))),
+                .with_hint(format!("known: {}", reload::SIGNALS.join(", ")))),
         }
     }
 
@@ -205,7 +209,7 @@ impl Table<'_> {
             Some(word) if known.contains(&word.as_str()) => Ok(word),
             Some(other) => Err(self
                 .fault(key, &format!("{other:?} is not known"))
-                .hinted(format!("known: {}", known.join(", ")))),
+                .with_hint(format!("known: {}", known.join(", ")))),
         }
     }
 
@@ -222,15 +226,15 @@ impl Table<'_> {
         }
     }
 
-    fn refuse_unknown(&self) -> Result<(), ResourceError> {
+    fn reject_unknown(&self) -> Result<(), ResourceError> {
         let known = || self.known.iter().copied();
         let Some(unknown) = self.map.keys().find(|key| known().all(|one| one != *key)) else {
             return Ok(());
         };
         let fault = self.fault(unknown, "is not known to this driver");
         Err(match spelling::nearest(unknown, known()) {
-            Some(near) => fault.hinted(format!("did you mean {near:?}?")),
-            None => fault.hinted(format!("known: {}", self.known.join(", "))),
+            Some(suggestion) => fault.with_hint(format!("did you mean {suggestion:?}?")),
+            None => fault.with_hint(format!("known: {}", self.known.join(", "))),
         })
     }
 }

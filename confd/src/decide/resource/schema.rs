@@ -9,7 +9,7 @@ use crate::decide::format::Format;
 use crate::decide::reload::{Driver, SIGNALS};
 
 /// Pattern of a duration.
-const TIME: &str = r"^(0|([0-9]+(\.[0-9]+)?(us|µs|ms|s|m|h))+)$";
+const DURATION_PATTERN: &str = r"^(0|([0-9]+(\.[0-9]+)?(us|µs|ms|s|m|h))+)$";
 
 fn text(description: &str, example: &str) -> Value {
     json!({"type": "string", "minLength": 1, "description": description, "examples": [example]})
@@ -19,13 +19,13 @@ fn path(description: &str, example: &str) -> Value {
     json!({"type": "string", "pattern": "^/.*[^/]$", "description": description, "examples": [example]})
 }
 
-fn time(description: &str, example: &str) -> Value {
-    json!({"type": ["string", "integer"], "pattern": TIME, "maximum": 0, "minimum": 0, "description": description,
+fn duration(description: &str, example: &str) -> Value {
+    json!({"type": ["string", "integer"], "pattern": DURATION_PATTERN, "maximum": 0, "minimum": 0, "description": description,
            "examples": [example]})
 }
 
-fn flag(description: &str, usual: bool) -> Value {
-    json!({"type": "boolean", "default": usual, "description": description, "examples": [!usual]})
+fn flag(description: &str, default: bool) -> Value {
+    json!({"type": "boolean", "default": default, "description": description, "examples": [!default]})
 }
 
 fn one_of(description: &str, known: &[&str]) -> Value {
@@ -104,19 +104,19 @@ fn key(name: &str) -> Value {
             "description": "URL that returns the config_hash() of the file that the service runs on",
         }),
         "rollback" => flag("Roll back content that the service rejects", true),
-        "check_cmd_timeout" => time("Timeout of check_cmd [30s]", "10s"),
-        "reload_cmd_timeout" => time("Timeout of reload_cmd and of verify_cmd [60s]", "2m"),
-        "quiet_min" => time(
+        "check_cmd_timeout" => duration("Timeout of check_cmd [30s]", "10s"),
+        "reload_cmd_timeout" => duration("Timeout of reload_cmd and of verify_cmd [60s]", "2m"),
+        "quiet_min" => duration(
             "Time to wait for more changes [50ms; no wait for the first change after an idle period]",
             "200ms",
         ),
-        "quiet_max" => time("Maximum delay of a change [1s]", "5s"),
-        "debounce" => time("Synonym of quiet_min, from confd's fork", "2s"),
-        "splay" => time(
+        "quiet_max" => duration("Maximum delay of a change [1s]", "5s"),
+        "debounce" => duration("Synonym of quiet_min, from confd's fork", "2s"),
+        "splay" => duration(
             "Maximum additional random delay, different on each host [0s]",
             "30s",
         ),
-        "min_reload_interval" => time("Shortest time between two reloads", "10s"),
+        "min_reload_interval" => duration("Shortest time between two reloads", "10s"),
         "guard" => json!({
             "description": "Reject a file in which a group would lose too many servers at once",
             "oneOf": [{"type": "boolean"}, {
@@ -226,7 +226,7 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
                 ("command", text("Command that runs nginx", "nginx")),
                 (
                     "proof_timeout",
-                    time("Time to wait for new workers [10s]", "5s"),
+                    duration("Time to wait for new workers [10s]", "5s"),
                 ),
                 (
                     "handover",
@@ -314,7 +314,7 @@ mod tests {
     use crate::decide::defaults::Defaults;
     use crate::decide::resource::{Resource, ResourceError, parse};
 
-    /// What the parser makes of a resource with these keys.
+    /// Parses a resource with these keys.
     fn read(keys: &[(&str, &Value)]) -> Result<Resource, ResourceError> {
         let mut resource = json!({"src": "a.tera", "dest": "/etc/a", "keys": ["/a"]});
         for (key, value) in keys {
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn times_are_written_as_the_parser_reads_them() {
-        let pattern = regex::Regex::new(TIME).unwrap();
+        let pattern = regex::Regex::new(DURATION_PATTERN).unwrap();
         for (text, good) in [
             ("50ms", true),
             ("1m30s", true),

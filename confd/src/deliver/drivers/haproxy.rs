@@ -9,11 +9,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
-use super::{POLL_INTERVAL, fault, hinted};
+use super::{POLL_INTERVAL, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::bundle;
-use crate::decide::reload::haproxy::{Running, ServerChange, joined, mismatches, moves, running};
-use crate::decide::reload::master::{Verdict, infer_verdict, processes, verdict};
+use crate::decide::reload::haproxy::{
+    ServerChange, ServerState, concatenate, mismatches, parse_server_states, server_changes,
+};
+use crate::decide::reload::master::{Verdict, infer_verdict, parse_processes, parse_verdict};
 use crate::decide::resource::Resource;
 
 /// Maximum response size. 16 MiB holds the states of 100,000 servers.
@@ -45,12 +47,12 @@ async fn connect(socket: &Path) -> std::io::Result<UnixStream> {
 /// Sends one command and returns the whole response.
 pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String, Fault> {
     let failed = |error: std::io::Error| {
-        hinted(
+        fault_with_hint(
             format!("haproxy at {}: {error}", socket.display()),
             "check that haproxy is running, that the socket path is right and that confd may access it",
         )
     };
-    let talk = async {
+    let exchange = async {
         let mut stream = connect(socket).await?;
         stream.write_all(format!("{command}\n").as_bytes()).await?;
         // Before haproxy 2.7, the master waits for more commands until the client closes its side.
@@ -67,25 +69,25 @@ pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String,
         }?;
         Ok(String::from_utf8_lossy(&response).into_owned())
     };
-    match tokio::time::timeout(RESPONSE_TIMEOUT, talk).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await {
         Ok(response) => response.map_err(failed),
         Err(_) => Err(failed(std::io::ErrorKind::TimedOut.into())),
     }
 }
 
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
-pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
-    let before = processes(&send_command(socket, "show proc").await?);
-    let mut found = verdict(&send_command(socket, "reload").await?);
+pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
+    let before = parse_processes(&send_command(socket, "show proc").await?);
+    let mut found = parse_verdict(&send_command(socket, "reload").await?);
     loop {
         match found {
             Verdict::Accepted => return Ok(()),
-            Verdict::Refused(line) => {
+            Verdict::Rejected(line) => {
                 let line = match line.as_str() {
                     "" => String::new(),
                     line => format!(": {line}"),
                 };
-                return Err(hinted(
+                return Err(fault_with_hint(
                     format!("haproxy rejected the reload and keeps its old configuration{line}"),
                     "run `haproxy -c -f FILE` to see the error",
                 ));
@@ -94,7 +96,7 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 // The socket is unavailable while the master re-executes.
                 found = match send_command(socket, "show proc").await {
-                    Ok(response) => infer_verdict(&before, &processes(&response)),
+                    Ok(response) => infer_verdict(&before, &parse_processes(&response)),
                     Err(_) => Verdict::Unknown,
                 };
             }
@@ -103,17 +105,17 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
 }
 
 /// Applies the new file through the runtime API. An error gives the reason why a reload is needed instead.
-pub(super) async fn runtime(
+pub(super) async fn apply_at_runtime(
     resource: &Resource,
     socket: &Path,
     old: Option<&[u8]>,
 ) -> Result<(), String> {
-    let (old, new) = texts(resource, old)?;
+    let (old, new) = old_and_new_config(resource, old)?;
     let now = states(socket).await.map_err(|fault| fault.message)?;
-    let moves = moves(&old, &new, &now)?;
-    let steps = moves.len();
-    let mut leaving = Vec::new();
-    for one in moves {
+    let changes = server_changes(&old, &new, &now)?;
+    let steps = changes.len();
+    let mut removed = Vec::new();
+    for one in changes {
         for command in one.commands() {
             let response = send_command(socket, &command)
                 .await
@@ -124,10 +126,10 @@ pub(super) async fn runtime(
             }
         }
         if let ServerChange::Remove { server } = one {
-            leaving.push(server);
+            removed.push(server);
         }
     }
-    remove(socket, &leaving).await?;
+    remove(socket, &removed).await?;
     let now = states(socket).await.map_err(|fault| fault.message)?;
     match mismatches(&new, &now)?.first() {
         Some(first) => Err(first.clone()),
@@ -139,26 +141,26 @@ pub(super) async fn runtime(
 }
 
 /// Returns the running configuration and the one on disk. The files of a set are concatenated.
-fn texts(resource: &Resource, old: Option<&[u8]>) -> Result<(String, String), String> {
+fn old_and_new_config(resource: &Resource, old: Option<&[u8]>) -> Result<(String, String), String> {
     let old = old.and_then(|old| bundle::split(resource, old));
     let old = old.ok_or("haproxy's running configuration is unknown")?;
     let mut files = Vec::new();
-    for (part, then) in old {
+    for (part, old_content) in old {
         let now = std::fs::read_to_string(&part.dest);
         let now = now.map_err(|error| format!("{}: {error}", part.dest.display()))?;
-        let then = then.unwrap_or_default();
-        files.push((String::from_utf8_lossy(&then).into_owned(), now));
+        let old_content = old_content.unwrap_or_default();
+        files.push((String::from_utf8_lossy(&old_content).into_owned(), now));
     }
     match files.as_slice() {
         [(old, new)] => Ok((old.clone(), new.clone())),
-        files => joined(files.iter().map(|(old, new)| (old.as_str(), new.as_str()))),
+        files => concatenate(files.iter().map(|(old, new)| (old.as_str(), new.as_str()))),
     }
 }
 
 /// Deletes servers once they have no connections left.
-async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
+async fn remove(socket: &Path, removed: &[String]) -> Result<(), String> {
     let end = Instant::now() + REMOVAL_TIMEOUT;
-    for server in leaving {
+    for server in removed {
         loop {
             let response = send_command(socket, &format!("del server {server}")).await;
             let response = response.map_err(|fault| fault.message)?;
@@ -179,9 +181,9 @@ async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-async fn states(socket: &Path) -> Result<BTreeMap<String, Running>, Fault> {
+async fn states(socket: &Path) -> Result<BTreeMap<String, ServerState>, Fault> {
     let response = send_command(socket, "show servers state").await?;
-    let states = running(&response);
+    let states = parse_server_states(&response);
     match states.is_empty() && !response.starts_with('1') {
         true => Err(fault(format!(
             "unexpected response from haproxy: {:?}",
@@ -249,7 +251,7 @@ mod tests {
         ] {
             let socket = home.path().join(name);
             let server = answering(&socket, answers);
-            let result = master(&socket).await;
+            let result = reload_master(&socket).await;
             server.join().unwrap();
             assert_eq!(
                 result.err().map(|fault| fault.message).as_deref(),
@@ -257,7 +259,7 @@ mod tests {
                 "{name}"
             );
         }
-        let missing = master(&home.path().join("none")).await.unwrap_err();
+        let missing = reload_master(&home.path().join("none")).await.unwrap_err();
         assert!(missing.hint.unwrap().contains("haproxy is running"));
     }
 

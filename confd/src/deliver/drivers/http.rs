@@ -10,7 +10,7 @@ use hyper::{Method, Uri};
 use store_transport::dial::{Destination, Target};
 use syntax::percent;
 
-use super::{fault, hinted};
+use super::{fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
@@ -21,7 +21,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Sends a request and returns the response body. Fails unless the status is 2xx.
 pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
     let failed = |cause: String| {
-        hinted(
+        fault_with_hint(
             format!("{method} {url}: {cause}"),
             "check that the service is running and listens on this address",
         )
@@ -52,9 +52,12 @@ pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
     let (Some(scheme @ ("http" | "https")), Some(host)) = (uri.scheme_str(), uri.host()) else {
         return Err(bad());
     };
-    let usual = if scheme == "https" { 443 } else { 80 };
-    let authority = format!("{scheme}://{host}:{}", uri.port_u16().unwrap_or(usual));
-    let target = http_client::target(&authority, scheme, usual).map_err(|_| bad())?;
+    let default_port = if scheme == "https" { 443 } else { 80 };
+    let authority = format!(
+        "{scheme}://{host}:{}",
+        uri.port_u16().unwrap_or(default_port)
+    );
+    let target = http_client::target(&authority, scheme, default_port).map_err(|_| bad())?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     Ok((target, path.to_owned()))
 }
@@ -72,7 +75,7 @@ fn unix_target(socket: &Path, authority: &str) -> Target {
 /// later reads the new file anyway.
 pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) -> Result<(), Fault> {
     let failed = |cause: String| {
-        hinted(
+        fault_with_hint(
             format!("Docker at {}: {cause}", socket.display()),
             "check that Docker is running and that confd may access its socket",
         )
@@ -170,7 +173,10 @@ mod tests {
             format!("POST {url}: status 500: yaml: line 3")
         );
         assert_eq!(server.join().unwrap()[0], "POST /-/reload?x=1 HTTP/1.1");
-        assert!(request("POST", &url).await.is_err(), "nobody is there");
+        assert!(
+            request("POST", &url).await.is_err(),
+            "no server is listening"
+        );
         let (target, path) = parse("https://x/y?z").unwrap();
         assert_eq!(
             (target.secure, target.authority.as_str(), path.as_str()),

@@ -9,7 +9,7 @@ use super::fault;
 use super::haproxy::send_command;
 use crate::decide::agent::Fault;
 use crate::decide::reload::Driver;
-use crate::decide::reload::master::processes;
+use crate::decide::reload::master::parse_processes;
 
 /// Returns one count per instance; zero if the proxy cannot be inspected.
 pub(crate) async fn in_flight(
@@ -27,7 +27,7 @@ pub(crate) async fn in_flight(
         Some(Driver::HaproxyRuntime { socket, .. }) => send_command(socket, "show sess").await?,
         _ => {
             let instances = instances.to_vec();
-            let counted = tokio::task::spawn_blocking(move || of_nginx(&instances)).await;
+            let counted = tokio::task::spawn_blocking(move || nginx_in_flight(&instances)).await;
             return counted.map_err(|error| fault(error.to_string()));
         }
     };
@@ -41,7 +41,7 @@ pub(crate) async fn in_flight(
 
 /// The streams of all workers (haproxy's management guide, "show sess" and "Master CLI").
 async fn all_streams(master: &Path) -> Result<String, Fault> {
-    let all = processes(&send_command(master, "show proc").await?);
+    let all = parse_processes(&send_command(master, "show proc").await?);
     let mut streams = String::new();
     for pid in all.workers.iter().chain(&all.old_workers) {
         streams.push_str(&send_command(master, &format!("@!{pid} show sess")).await?);
@@ -49,21 +49,25 @@ async fn all_streams(master: &Path) -> Result<String, Fault> {
     Ok(streams)
 }
 
-fn of_nginx(instances: &[SocketAddr]) -> Vec<usize> {
+fn nginx_in_flight(instances: &[SocketAddr]) -> Vec<usize> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
         .map(|file| std::fs::read_to_string(file).unwrap_or_default());
-    let (table, sockets) = (tables.concat(), sockets_of_nginx());
-    let is_of_nginx = |inode: &&str| {
+    let (table, sockets) = (tables.concat(), nginx_sockets());
+    let is_nginx_socket = |inode: &&str| {
         sockets
             .as_ref()
             .is_none_or(|all| all.contains(&format!("socket:[{inode}]")))
     };
-    let count = |instance: &SocketAddr| connections(&table, *instance).filter(is_of_nginx).count();
+    let count = |instance: &SocketAddr| {
+        connections(&table, *instance)
+            .filter(is_nginx_socket)
+            .count()
+    };
     instances.iter().map(count).collect()
 }
 
 /// The open files of all nginx workers; `None` if those of a worker that is shutting down are not readable.
-fn sockets_of_nginx() -> Option<BTreeSet<String>> {
+fn nginx_sockets() -> Option<BTreeSet<String>> {
     let mut sockets = BTreeSet::new();
     for process in std::fs::read_dir("/proc").ok()?.flatten() {
         let title = std::fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
@@ -99,8 +103,8 @@ fn connections(table: &str, peer: SocketAddr) -> impl Iterator<Item = &str> {
     let peer = format!("{}:{:04X}", words.collect::<String>(), peer.port());
     table.lines().filter_map(move |line| {
         let mut fields = line.split_whitespace();
-        let is_it = fields.nth(2)? == peer && fields.next()? == "01";
-        fields.nth(5).filter(|_| is_it)
+        let is_match = fields.nth(2)? == peer && fields.next()? == "01";
+        fields.nth(5).filter(|_| is_match)
     })
 }
 

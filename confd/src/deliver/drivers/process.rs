@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
-use super::{POLL_INTERVAL, fault, hinted};
+use super::{POLL_INTERVAL, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::reload::NginxSettings;
 use crate::decide::reload::nginx::{Child, superseded, took_over};
@@ -41,7 +41,7 @@ pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
     let pid = read_pid(pid_file)?;
     let signal = signal_number(signal).ok_or_else(|| fault(format!("unknown signal {signal}")))?;
     kill_process(pid, signal).map_err(|error| {
-        hinted(
+        fault_with_hint(
             format!(
                 "signal process {} of {}: {error}",
                 pid.as_raw_nonzero(),
@@ -60,7 +60,7 @@ pub(super) fn is_blank(pid_file: &Path) -> bool {
 
 fn read_pid(pid_file: &Path) -> Result<Pid, Fault> {
     let text = std::fs::read_to_string(pid_file).map_err(|error| {
-        hinted(
+        fault_with_hint(
             format!("read {}: {error}", pid_file.display()),
             "check that the service is running and that pid_file is right",
         )
@@ -82,8 +82,8 @@ pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Re
     let unit = shell_quote(unit).unwrap_or_default();
     let limit = resource.reload_cmd_timeout;
     command::run("systemctl", &format!("systemctl {action} {unit}"), limit).await?;
-    let look = format!("systemctl is-active {unit}");
-    Ok(command::run("systemctl", &look, limit).await?)
+    let probe = format!("systemctl is-active {unit}");
+    Ok(command::run("systemctl", &probe, limit).await?)
 }
 
 /// Runs `nginx -t`, sends SIGHUP and waits for new workers, which prove that the reload succeeded.
@@ -97,17 +97,17 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     let mut others = BTreeSet::new();
     let before = children(master, &mut others).await;
     signal(&settings.pid_file, "HUP")?;
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         let now = children(master, &mut others).await;
         if took_over(&before, &now) {
             return Ok(());
         }
-        if began.elapsed() >= settings.proof_timeout {
+        if started.elapsed() >= settings.proof_timeout {
             break;
         }
-        let hurries = settings.is_fast && began.elapsed() < OVERLAP;
-        if hurries {
+        let in_overlap = settings.is_fast && started.elapsed() < OVERLAP;
+        if in_overlap {
             let old = superseded(&before, &now).into_iter();
             for worker in old.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
                 // Graceful shutdown ("Controlling nginx"). If this fails, the master requests the same shortly.
@@ -117,14 +117,14 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
             // The master checks the file itself and keeps its old configuration if it is bad, but it does not say why.
             command::run("nginx -t", &check, limit).await?;
         }
-        tokio::time::sleep(if hurries {
+        tokio::time::sleep(if in_overlap {
             OVERLAP_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         })
         .await;
     }
-    Err(hinted(
+    Err(fault_with_hint(
         format!(
             "nginx started no new workers within {:?} and keeps its old configuration",
             settings.proof_timeout
@@ -140,7 +140,7 @@ fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
             return Ok(master);
         }
     }
-    Err(hinted(
+    Err(fault_with_hint(
         format!(
             "nginx is not running: {} names no process",
             pid_file.display()
@@ -152,7 +152,7 @@ fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
 /// Lists the children of a process. `others` caches the PIDs of all other processes, to speed up the next scan.
 async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (parent, known) = (parent.as_raw_nonzero().get(), std::mem::take(others));
-    let look = move || {
+    let probe = move || {
         let (mut found, mut others) = (Vec::new(), BTreeSet::new());
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
@@ -167,7 +167,7 @@ async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
         (found, others)
     };
     // Fails only during shutdown.
-    let (found, rest) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+    let (found, rest) = tokio::task::spawn_blocking(probe).await.unwrap_or_default();
     *others = rest;
     found
 }

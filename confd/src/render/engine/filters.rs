@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
-use super::functions::{check, hinted, parsed};
+use super::functions::{check, decode_json, error_with_hint};
 use super::quote::{self, InvalidValue, QUOTES};
 use super::tera::with_frame;
 use super::text;
@@ -83,14 +83,14 @@ pub(super) const NAMES: &[&str] = &[
     "group_by",
 ];
 
-type Change = fn(&str) -> String;
+type StringFilter = fn(&str) -> String;
 
 /// String-to-string filters without arguments.
-const CHANGES: &[(&str, Change)] = &[
-    ("nospace", text::without_space),
+const STRING_FILTERS: &[(&str, StringFilter)] = &[
+    ("nospace", text::remove_whitespace),
     ("snake_case", |text| text::words(text).join("_")),
     ("kebab_case", |text| text::words(text).join("-")),
-    ("camel_case", text::camel),
+    ("camel_case", text::camel_case),
     ("sha256", text::sha256),
 ];
 
@@ -104,14 +104,14 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_filter("json_encode", json_encode);
     tera.register_filter("b64_encode", b64_encode);
     tera.register_filter("b64_decode", b64_decode);
-    tera.register_filter("unseal", unseal);
+    tera.register_filter("unseal", decrypt);
     tera.register_filter("sort_by_length", sort_by_length);
     tera.register_filter("append", append);
     tera.register_filter("repeat", repeat);
     tera.register_filter("regex_find", regex_find);
     tera.register_filter("regex_replace", regex_replace);
     tera.register_filter("one_of", one_of);
-    for (name, change) in CHANGES {
+    for (name, change) in STRING_FILTERS {
         tera.register_filter(*name, move |text: &str, kwargs: Kwargs, _: &State| {
             check(name, &kwargs, &[])?;
             Ok::<_, Error>(change(text))
@@ -126,7 +126,7 @@ pub(super) fn register(tera: &mut Tera) {
     for (name, quote) in QUOTES {
         tera.register_filter(*name, move |value: Value, kwargs: Kwargs, _: &State| {
             check(name, &kwargs, &[])?;
-            quote(&value.to_string()).map_err(refused)
+            quote(&value.to_string()).map_err(invalid_value)
         });
         // `{% if s.name is host %}` tests what `{{ s.name | must_host }}` enforces, so a template can skip an invalid
         // record.
@@ -140,20 +140,20 @@ pub(super) fn register(tera: &mut Tera) {
 
 /// Names of the tests that [`register`] adds.
 pub(super) fn tests() -> Vec<&'static str> {
-    let demands = QUOTES
+    let validators = QUOTES
         .iter()
         .filter_map(|(name, _)| name.strip_prefix("must_"));
-    ["key", "matching"].into_iter().chain(demands).collect()
+    ["key", "matching"].into_iter().chain(validators).collect()
 }
 
 /// Decrypts a value with the PGP keyring.
-fn unseal(sealed: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
+fn decrypt(sealed: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("unseal", &kwargs, &[])?;
     with_frame(|frame| {
-        let opened = frame.outside().open(sealed);
-        opened.map_err(|why| {
-            hinted(
-                why,
+        let opened = frame.host().open(sealed);
+        opened.map_err(|reason| {
+            error_with_hint(
+                reason,
                 "pass the file with the secret keys as --secret-keyring",
             )
         })
@@ -191,13 +191,13 @@ fn join(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<String> {
 
 fn parse_json(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("parse_json", &kwargs, &[])?;
-    parsed("the value", text)
+    decode_json("the value", text)
 }
 
 fn parse_bool(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<bool> {
     check("parse_bool", &kwargs, &[])?;
     text::parse_bool(text).ok_or_else(|| {
-        hinted(
+        error_with_hint(
             format!("{text:?} is neither true nor false"),
             "write true, false, 1 or 0",
         )
@@ -244,7 +244,7 @@ fn append(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {
 
 fn repeat(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("repeat", &kwargs, &["count"])?;
-    text::repeated(text, kwargs.must_get("count")?).map_err(Error::message)
+    text::repeat(text, kwargs.must_get("count")?).map_err(Error::message)
 }
 
 /// Compiles the `pat` argument of a filter or test.
@@ -319,7 +319,7 @@ fn group_by(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("group_by", &kwargs, &["attribute"])?;
     let attribute: &str = kwargs.must_get("attribute")?;
     let mut groups: Vec<(String, Vec<Value>)> = Vec::new();
-    let mut places: BTreeMap<String, usize> = BTreeMap::new();
+    let mut indexes: BTreeMap<String, usize> = BTreeMap::new();
     for value in list {
         let Some(group) = value.get_from_path(attribute) else {
             return Err(Error::message(format!(
@@ -331,11 +331,11 @@ fn group_by(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             continue;
         }
         let group = group.to_string();
-        let place = *places.entry(group.clone()).or_insert(groups.len());
-        if place == groups.len() {
+        let index = *indexes.entry(group.clone()).or_insert(groups.len());
+        if index == groups.len() {
             groups.push((group, Vec::new()));
         }
-        groups[place].1.push(value.clone());
+        groups[index].1.push(value.clone());
     }
     let mut map = Map::new();
     for (group, values) in groups {
@@ -347,18 +347,18 @@ fn group_by(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 fn must_int(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<i64> {
     check("must_int", &kwargs, &["min", "max"])?;
     let (min, max) = (kwargs.get::<i64>("min")?, kwargs.get::<i64>("max")?);
-    quote::must_int(&value.to_string(), min, max).map_err(refused)
+    quote::must_int(&value.to_string(), min, max).map_err(invalid_value)
 }
 
 fn must_match(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("must_match", &kwargs, &["pat"])?;
     let pattern: &str = kwargs.must_get("pat")?;
-    quote::must_match(&value.to_string(), pattern).map_err(refused)
+    quote::must_match(&value.to_string(), pattern).map_err(invalid_value)
 }
 
-fn refused(refusal: InvalidValue) -> Error {
-    match refusal.hint {
-        Some(hint) => hinted(refusal.message, hint),
-        None => Error::message(refusal.message),
+fn invalid_value(invalid: InvalidValue) -> Error {
+    match invalid.hint {
+        Some(hint) => error_with_hint(invalid.message, hint),
+        None => Error::message(invalid.message),
     }
 }

@@ -1,11 +1,11 @@
 //! Pure: Gives the template functions of both engines access to the current render.
 //!
 //! Template functions are closures without access to per-render state, so that state lives in a thread-local that
-//! [`Slot`] sets and clears. Rendering is synchronous and never moves to another thread.
+//! [`FrameGuard`] sets and clears. Rendering is synchronous and never moves to another thread.
 
 use std::cell::RefCell;
 
-use super::{Globals, Outside};
+use super::{Globals, Host};
 use crate::render::tree::{ReadLog, Reader};
 
 /// The inputs of one render.
@@ -16,9 +16,9 @@ pub(super) struct Frame {
 
 impl Frame {
     /// Returns the host and records that the render depends on it.
-    pub(super) fn outside(&mut self) -> &dyn Outside {
-        self.reader.machine();
-        &*self.globals.outside
+    pub(super) fn host(&mut self) -> &dyn Host {
+        self.reader.record_host();
+        &*self.globals.host
     }
 }
 
@@ -27,11 +27,11 @@ thread_local! {
 }
 
 /// Guard of the thread-local. It also clears it on drop, so a panic leaves no stale state.
-pub(super) struct Slot;
+pub(super) struct FrameGuard;
 
-impl Slot {
+impl FrameGuard {
     /// Begins a render on this thread.
-    pub(super) fn fill(reader: Reader, globals: Globals) -> Self {
+    pub(super) fn enter(reader: Reader, globals: Globals) -> Self {
         FRAME.with_borrow_mut(|frame| *frame = Some(Frame { reader, globals }));
         Self
     }
@@ -45,7 +45,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for FrameGuard {
     fn drop(&mut self) {
         FRAME.take();
     }

@@ -9,7 +9,7 @@
 use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
-use super::outside::{SrvRecord, sorted_services, srv_name};
+use super::host::{SrvRecord, sorted_services, srv_name};
 use super::routes::{self, AuthSupport, Certificate, FixedRoute, certificate_for};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
@@ -74,23 +74,28 @@ pub(super) fn register(tera: &mut Tera) {
 }
 
 /// An error with a hint.
-pub(super) fn hinted(message: impl std::fmt::Display, hint: impl std::fmt::Display) -> Error {
+pub(super) fn error_with_hint(
+    message: impl std::fmt::Display,
+    hint: impl std::fmt::Display,
+) -> Error {
     Error::message(format!("{message}{HINT_MARK}{hint}"))
 }
 
-/// Rejects arguments that are not in `known`. `what` is the name of the function or filter.
-pub(super) fn check(what: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<()> {
+/// Rejects arguments that are not in `known`. `subject` is the name of the function or filter.
+pub(super) fn check(subject: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<()> {
     for (key, _) in kwargs.iter() {
         let name = key.as_str().unwrap_or_default();
         if !known.contains(&name) {
-            let message = format!("`{what}` has no argument `{name}`");
+            let message = format!("`{subject}` has no argument `{name}`");
             return Err(
                 match syntax::spelling::nearest(name, known.iter().copied()) {
-                    Some(near) => hinted(message, format!("did you mean `{near}`?")),
-                    None if known.is_empty() => {
-                        hinted(message, format!("`{what}` takes no arguments"))
+                    Some(suggestion) => {
+                        error_with_hint(message, format!("did you mean `{suggestion}`?"))
                     }
-                    None => hinted(message, format!("known: {}", known.join(", "))),
+                    None if known.is_empty() => {
+                        error_with_hint(message, format!("`{subject}` takes no arguments"))
+                    }
+                    None => error_with_hint(message, format!("known: {}", known.join(", "))),
                 },
             );
         }
@@ -100,11 +105,13 @@ pub(super) fn check(what: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<(
 
 fn read_error(error: &ReadError) -> Error {
     match error {
-        ReadError::Absent { .. } => {
-            hinted(error, "use getv(key=…, default=…) if the key is optional")
+        ReadError::NotFound { .. } => {
+            error_with_hint(error, "use getv(key=…, default=…) if the key is optional")
         }
-        ReadError::Binary { .. } => hinted(error, "Tera templates can only read UTF-8 values"),
-        ReadError::Pattern(_) => hinted(
+        ReadError::Binary { .. } => {
+            error_with_hint(error, "Tera templates can only read UTF-8 values")
+        }
+        ReadError::Pattern(_) => error_with_hint(
             error,
             "patterns support * ? [a-z] [^a-z], and \\ to escape them",
         ),
@@ -250,14 +257,14 @@ fn json(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             Err(default) => return Ok(default),
         };
         let text = pair.text().map_err(|error| read_error(&error))?;
-        parsed(&format!("the value of {}", pair.key), text)
+        decode_json(&format!("the value of {}", pair.key), text)
     })
 }
 
-/// Parses JSON. `what` names the value in the error message.
-pub(super) fn parsed(what: &str, text: &str) -> TeraResult<Value> {
+/// Parses JSON. `subject` names the value in the error message.
+pub(super) fn decode_json(subject: &str, text: &str) -> TeraResult<Value> {
     let value: serde_json::Value = serde_json::from_str(text)
-        .map_err(|error| Error::message(format!("{what} is not JSON: {error}")))?;
+        .map_err(|error| Error::message(format!("{subject} is not JSON: {error}")))?;
     Value::try_from_serializable(&value)
 }
 
@@ -268,7 +275,7 @@ fn env(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     with_frame(|frame| match (frame.globals.env.get(name), default) {
         (Some(value), _) => Ok(Value::from(value.as_str())),
         (None, Some(default)) => Ok(default),
-        (None, None) => Err(hinted(
+        (None, None) => Err(error_with_hint(
             format!("environment variable {name} is not set"),
             "set it, or use env(name=…, default=…)",
         )),
@@ -286,14 +293,14 @@ fn now(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let format: &str = kwargs.get("format")?.unwrap_or("%Y-%m-%dT%H:%M:%S%:z");
     let is_utc: bool = kwargs.get("utc")?.unwrap_or(false);
     with_frame(|frame| {
-        frame.reader.time();
+        frame.reader.record_time();
         let now = match is_utc {
             true => frame.globals.now.with_time_zone(TimeZone::UTC),
             false => frame.globals.now.clone(),
         };
         match jiff::fmt::strtime::format(format, &now) {
             Ok(text) => Ok(Value::from(text)),
-            Err(error) => Err(hinted(
+            Err(error) => Err(error_with_hint(
                 format!("invalid time format {format:?}: {error}"),
                 "use the syntax of date(1), such as %Y-%m-%d %H:%M",
             )),
@@ -304,14 +311,14 @@ fn now(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 fn file_exists(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("file_exists", &kwargs, &["path"])?;
     let path: &str = kwargs.must_get("path")?;
-    with_frame(|frame| Ok(Value::from(frame.outside().file_exists(path))))
+    with_frame(|frame| Ok(Value::from(frame.host().file_exists(path))))
 }
 
 /// The addresses of a host as sorted strings; empty if the lookup fails.
 fn lookup_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("lookup_ip", &kwargs, &["host"])?;
     let host: &str = kwargs.must_get("host")?;
-    let found = with_frame(|frame| Ok(frame.outside().addresses(host)))?;
+    let found = with_frame(|frame| Ok(frame.host().addresses(host)))?;
     let mut texts: Vec<String> = found.iter().map(ToString::to_string).collect();
     texts.sort();
     texts.dedup();
@@ -326,7 +333,7 @@ fn lookup_srv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let name: &str = kwargs.must_get("name")?;
     let found = with_frame(|frame| {
         let record = srv_name(service, proto, name);
-        Ok(sorted_services(frame.outside().services(&record)))
+        Ok(sorted_services(frame.host().services(&record)))
     })?;
     let value = |one: SrvRecord| {
         map_of([
@@ -347,16 +354,16 @@ fn interface_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let name: &str = kwargs.must_get("name")?;
     let version: u64 = kwargs.get("version")?.unwrap_or(4);
     if !matches!(version, 4 | 6) {
-        return Err(hinted(
+        return Err(error_with_hint(
             format!("there is no IP version {version}"),
             "use version=4 or version=6",
         ));
     }
-    let found = with_frame(|frame| Ok(frame.outside().interface(name)))?;
+    let found = with_frame(|frame| Ok(frame.host().interface(name)))?;
     let mut wanted = found.iter().filter(|ip| ip.is_ipv4() == (version == 4));
     match wanted.next() {
         Some(ip) => Ok(Value::from(ip.to_string())),
-        None => Err(hinted(
+        None => Err(error_with_hint(
             format!("interface {name:?} has no IPv{version} address"),
             "check the interface name, or pass the address in a variable and read it with env(name=…)",
         )),
@@ -402,7 +409,7 @@ fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
         None => vec![given.to_string()],
     };
     match names.iter().find(|name| !KNOWN.contains(&name.as_str())) {
-        Some(unknown) => Err(hinted(
+        Some(unknown) => Err(error_with_hint(
             format!("unknown service state {unknown:?}"),
             format!("known: {}", KNOWN.join(", ")),
         )),
@@ -483,7 +490,7 @@ fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
                 names,
                 file: file.to_owned(),
             }),
-            None => Err(hinted(
+            None => Err(error_with_hint(
                 format!("the certificate {one} has no names or no file"),
                 "each certificate needs `names`, a list of hosts, and `file`, which holds the certificate and its key",
             )),
@@ -497,7 +504,7 @@ fn fixed_routes(given: &[Value]) -> TeraResult<Vec<FixedRoute>> {
         let route = serde_json::to_value(route).unwrap_or_default();
         let text = |name: &str| route[name].as_str().unwrap_or_default();
         match text("service") {
-            "" => Err(hinted(
+            "" => Err(error_with_hint(
                 format!("the route {route} has no service"),
                 "a route has the fields host, path and service",
             )),

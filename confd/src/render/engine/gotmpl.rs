@@ -15,9 +15,11 @@ use std::sync::{Arc, LazyLock};
 
 use confd_gotemplate::{Failure, Fault, Function, Functions, Type, Value};
 
-use self::arguments::{Arguments, outside};
-use super::frame::Slot;
-use super::{CompileOptions, Engine, Globals, Place, Rendered, Sources, Template, TemplateError};
+use self::arguments::{Arguments, no_frame_error};
+use super::frame::FrameGuard;
+use super::{
+    CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError,
+};
 use crate::render::tree::Reader;
 
 /// Maximum depth of `include`, as in confd's fork.
@@ -43,19 +45,19 @@ impl Engine for GoTemplates {
     ) -> Result<Box<dyn Template>, TemplateError> {
         let mut files = Files::new();
         let mut wanted = vec![(name.to_owned(), name.to_owned())];
-        while let Some((name, asked_by)) = wanted.pop() {
+        while let Some((name, included_by)) = wanted.pop() {
             if files.contains_key(&name) {
                 continue;
             }
             let Some(text) = sources.get(&name) else {
-                return Err(TemplateError::of_file(
-                    &asked_by,
+                return Err(TemplateError::in_file(
+                    &included_by,
                     format!("template {name:?} does not exist"),
                 )
                 .with_hint("templates are looked up below the template directory"));
             };
             let file = confd_gotemplate::Template::parse(&name, text, FUNCTIONS.clone())
-                .map_err(unparsed)?;
+                .map_err(parse_error)?;
             let includes = file
                 .calls()
                 .iter()
@@ -73,22 +75,22 @@ impl Engine for GoTemplates {
 }
 
 /// Converts an error and makes its column 1-based.
-fn located(fault: Fault) -> TemplateError {
+fn to_template_error(fault: Fault) -> TemplateError {
     TemplateError {
-        place: Place::new(&fault.file, Some((fault.line, fault.column + 1))),
+        location: Location::new(&fault.file, Some((fault.line, fault.column + 1))),
         message: fault.message,
         hint: fault.hint,
     }
 }
 
-fn unparsed(fault: Fault) -> TemplateError {
-    let near = fault
+fn parse_error(fault: Fault) -> TemplateError {
+    let suggestion = fault
         .unknown_function
         .as_deref()
         .and_then(|unknown| syntax::spelling::nearest(unknown, names().into_iter()));
-    let error = located(fault);
-    match near {
-        Some(near) => error.with_hint(format!("did you mean {near:?}?")),
+    let error = to_template_error(fault);
+    match suggestion {
+        Some(suggestion) => error.with_hint(format!("did you mean {suggestion:?}?")),
         None => error,
     }
 }
@@ -142,9 +144,9 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
         return Err(Failure::new("include takes a name and one value"));
     }
     let files = INCLUDES.with_borrow_mut(|progress| {
-        let progress = progress.as_mut().ok_or_else(outside)?;
+        let progress = progress.as_mut().ok_or_else(no_frame_error)?;
         if !progress.files.contains_key(name) {
-            return Err(arguments::hinted(
+            return Err(arguments::error_with_hint(
                 format!("unknown template {name:?}"),
                 "the name of an included template must be a string literal",
             ));
@@ -184,7 +186,7 @@ fn execute(files: &Files, name: &str, data: Value) -> Result<Vec<u8>, Fault> {
 
 impl Template for Compiled {
     fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
-        let slot = Slot::fill(reader, globals.clone());
+        let slot = FrameGuard::enter(reader, globals.clone());
         INCLUDES.set(Some(IncludeState {
             files: self.files.clone(),
             open: vec![self.name.clone()],
@@ -193,7 +195,7 @@ impl Template for Compiled {
         let result = execute(&self.files, &self.name, Value::Nil);
         let failed = INCLUDES.take().and_then(|progress| progress.failed);
         let seen = slot.empty();
-        let result = result.map_err(|fault| located(failed.unwrap_or(fault)));
+        let result = result.map_err(|fault| to_template_error(failed.unwrap_or(fault)));
         Rendered::new(result, seen)
     }
 

@@ -3,7 +3,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use store_client::mirror::{ChangeKind, KeyState, Snapshot};
 
-use super::super::{EngineName, Outside, SrvRecord, for_file};
+use super::super::{EngineName, Host, SrvRecord, for_file};
 use super::*;
 use crate::render::tree::Scope;
 
@@ -11,7 +11,7 @@ use crate::render::tree::Scope;
 #[derive(Debug)]
 struct Known;
 
-impl Outside for Known {
+impl Host for Known {
     fn file_exists(&self, path: &str) -> bool {
         path == "/there"
     }
@@ -98,7 +98,7 @@ fn render_with(engine: EngineName, sources: &[(&str, &str)]) -> Rendered {
                 .into(),
         ),
         hostname: "host1".to_owned(),
-        outside: Arc::new(Known),
+        host: Arc::new(Known),
         ..Globals::default()
     };
     let template =
@@ -679,7 +679,7 @@ fn includes_take_data_and_know_their_own_places() {
     let error = render_with(EngineName::GoTemplates, &sources)
         .result
         .unwrap_err();
-    assert_eq!(error.place.to_string(), "part.tmpl:3:4");
+    assert_eq!(error.location.to_string(), "part.tmpl:3:4");
     assert_eq!(
         error.message,
         "executing \"part.tmpl\" at <getv \"/no\">: error calling getv: key does not exist: /no"

@@ -19,14 +19,14 @@ enum Kind {
     /// Text that is copied to the output.
     Text,
     /// `{% … %}` or `{# … #}`.
-    Silent,
+    Statement,
     /// `{{ … }}`.
-    Printed,
+    Expression,
 }
 
 impl Trimmed {
     /// Leaves the source as it is.
-    pub(super) fn untouched(source: &str) -> Self {
+    pub(super) fn unchanged(source: &str) -> Self {
         Self {
             text: source.to_owned(),
             original: source.to_owned(),
@@ -73,7 +73,7 @@ impl Trimmed {
     }
 
     /// Maps an offset in `text` to a line and column of the original (1-based, in characters).
-    pub(super) fn place(&self, offset: usize) -> (usize, usize) {
+    pub(super) fn original_position(&self, offset: usize) -> (usize, usize) {
         let before = self.cuts.partition_point(|(at, _)| *at <= offset);
         let shift = before.checked_sub(1).map_or(0, |index| self.cuts[index].1);
         let mut at = (offset + shift).min(self.original.len());
@@ -96,10 +96,10 @@ fn cuts(source: &str) -> Vec<std::ops::Range<usize>> {
     // lines of a multi-line tag count as one.
     let mut blanks: Vec<std::ops::Range<usize>> = Vec::new();
     let (mut tagged, mut other) = (false, false);
-    for (kind, piece) in pieces(source) {
+    for (kind, piece) in tokenize(source) {
         match kind {
-            Kind::Silent => tagged = true,
-            Kind::Printed => other = true,
+            Kind::Statement => tagged = true,
+            Kind::Expression => other = true,
             Kind::Text => {
                 let mut at = piece.start;
                 for line in source[piece.clone()].split_inclusive('\n') {
@@ -126,7 +126,7 @@ fn cuts(source: &str) -> Vec<std::ops::Range<usize>> {
 }
 
 /// Splits a source into text and tags. An unclosed tag extends to the end; the compiler reports it.
-fn pieces(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
+fn tokenize(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
     let mut pieces = Vec::new();
     let mut at = 0;
     while at < source.len() {
@@ -143,27 +143,27 @@ fn pieces(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
         }
         let (kind, length) = match &rest[..2] {
             "{#" => (
-                Kind::Silent,
+                Kind::Statement,
                 rest.find("#}").map_or(rest.len(), |end| end + 2),
             ),
-            "{{" => (Kind::Printed, tag_length(rest, "}}")),
-            _ => (Kind::Silent, tag_length(rest, "%}")),
+            "{{" => (Kind::Expression, tag_length(rest, "}}")),
+            _ => (Kind::Statement, tag_length(rest, "%}")),
         };
         pieces.push((kind, at..at + length));
         let tag = &rest[..length];
         at += length;
-        if kind == Kind::Silent && word(tag) == Some("raw") {
+        if kind == Kind::Statement && tag_name(tag) == Some("raw") {
             // Everything up to `endraw` is text.
             let rest = &source[at..];
             let mut end = 0;
             while let Some(next) = rest[end..].find("{%") {
                 end += next;
-                if word(&rest[end..]) == Some("endraw") {
+                if tag_name(&rest[end..]) == Some("endraw") {
                     break;
                 }
                 end += 2;
             }
-            let end = if word(&rest[end..]) == Some("endraw") {
+            let end = if tag_name(&rest[end..]) == Some("endraw") {
                 end
             } else {
                 rest.len()
@@ -176,7 +176,7 @@ fn pieces(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
 }
 
 /// The first word of a block tag.
-fn word(tag: &str) -> Option<&str> {
+fn tag_name(tag: &str) -> Option<&str> {
     let inner = tag.strip_prefix("{%")?;
     let inner = inner.strip_prefix('-').unwrap_or(inner).trim_start();
     inner
@@ -253,9 +253,9 @@ mod tests {
             ("{{ z", (4, 4)),
         ] {
             let offset = trimmed.text.find(what).unwrap();
-            assert_eq!(trimmed.place(offset), place, "{what}");
+            assert_eq!(trimmed.original_position(offset), place, "{what}");
         }
-        assert_eq!(trimmed.place(10_000), (5, 1), "behind the end");
+        assert_eq!(trimmed.original_position(10_000), (5, 1), "behind the end");
     }
 
     proptest! {
@@ -271,7 +271,7 @@ mod tests {
             prop_assert_eq!(solid(&trimmed.text), solid(&source));
             let lines: Vec<&str> = source.split('\n').collect();
             for (offset, char) in trimmed.text.char_indices() {
-                let (line, column) = trimmed.place(offset);
+                let (line, column) = trimmed.original_position(offset);
                 let found = lines[line - 1].chars().nth(column - 1).unwrap_or('\n');
                 prop_assert_eq!(found, char);
             }

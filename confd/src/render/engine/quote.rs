@@ -27,9 +27,9 @@ pub(super) const QUOTES: &[(&str, Quote)] = &[
     ("nginx_quote", nginx),
     ("haproxy_arg", haproxy),
     ("shell_quote", shell),
-    ("yaml_quote", double),
-    ("json_quote", double),
-    ("toml_quote", double),
+    ("yaml_quote", double_quoted),
+    ("json_quote", double_quoted),
+    ("toml_quote", double_quoted),
     ("must_port", must_port),
     ("must_ip", must_ip),
     ("must_cidr", must_cidr),
@@ -38,16 +38,16 @@ pub(super) const QUOTES: &[(&str, Quote)] = &[
     ("must_word", must_word),
 ];
 
-fn refused<T>(message: String) -> Result<T> {
+fn invalid_value<T>(message: String) -> Result<T> {
     Err(InvalidValue {
         message,
         hint: None,
     })
 }
 
-fn control<T>(text: &str, what: &str) -> Result<T> {
-    refused(format!(
-        "{text:?} cannot be {what}: it contains a control character"
+fn control_char_error<T>(text: &str, language: &str) -> Result<T> {
+    invalid_value(format!(
+        "{text:?} cannot be {language}: it contains a control character"
     ))
 }
 
@@ -78,7 +78,7 @@ pub(super) fn nginx(text: &str) -> Result {
             '\n' => quoted.push_str("\\n"),
             '\r' => quoted.push_str("\\r"),
             '\t' => quoted.push_str("\\t"),
-            char if char.is_control() => return control(text, "an nginx parameter"),
+            char if char.is_control() => return control_char_error(text, "an nginx parameter"),
             char => quoted.push(char),
         }
     }
@@ -90,7 +90,7 @@ pub(super) fn nginx(text: &str) -> Result {
 /// breaks, which cannot be represented.
 pub(super) fn haproxy(text: &str) -> Result {
     if text.chars().any(char::is_control) {
-        return control(text, "a haproxy argument");
+        return control_char_error(text, "a haproxy argument");
     }
     Ok(if is_plain(text, "=,*()") {
         text.to_owned()
@@ -102,7 +102,7 @@ pub(super) fn haproxy(text: &str) -> Result {
 pub(super) fn shell(text: &str) -> Result {
     match shell_quote(text) {
         Some(quoted) => Ok(quoted),
-        None => control(text, "a shell word"),
+        None => control_char_error(text, "a shell word"),
     }
 }
 
@@ -127,7 +127,7 @@ fn single_quoted(text: &str) -> String {
     clippy::unnecessary_wraps,
     reason = "must match the signature of `Quote`"
 )]
-pub(super) fn double(text: &str) -> Result {
+pub(super) fn double_quoted(text: &str) -> Result {
     let quoted = serde_json::Value::from(text).to_string();
     let mut out = String::with_capacity(quoted.len());
     for char in quoted.chars() {
@@ -144,15 +144,15 @@ pub(super) fn double(text: &str) -> Result {
 
 /// The forms that a value can take after a filter or function has escaped it, without surrounding quotes. Redaction
 /// uses them to find secrets in files and messages.
-pub(crate) fn written(text: &str) -> BTreeSet<String> {
+pub(crate) fn encoded_forms(text: &str) -> BTreeSet<String> {
     let inner = |quoted: String| {
-        let ends = quoted.starts_with(['"', '\'']) && quoted.len() > 1;
-        match ends {
+        let has_quotes = quoted.starts_with(['"', '\'']) && quoted.len() > 1;
+        match has_quotes {
             true => quoted[1..quoted.len() - 1].to_owned(),
             false => quoted,
         }
     };
-    let quotes = [nginx, haproxy, shell, double];
+    let quotes = [nginx, haproxy, shell, double_quoted];
     let mut found: BTreeSet<String> = quotes
         .iter()
         .filter_map(|quote| quote(text).ok())
@@ -160,7 +160,7 @@ pub(crate) fn written(text: &str) -> BTreeSet<String> {
         .collect();
     let json = inner(serde_json::Value::from(text).to_string());
     // Go's JSON encoding.
-    found.insert(replaced(
+    found.insert(replace_all(
         &json,
         &[("&", "\\u0026"), ("<", "\\u003c"), (">", "\\u003e")],
     ));
@@ -170,12 +170,12 @@ pub(crate) fn written(text: &str) -> BTreeSet<String> {
     let tags = [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;")];
     for (double, single) in [("&quot;", "&#x27;"), ("&#34;", "&#39;")] {
         let quotes = [("\"", double), ("'", single)];
-        found.insert(replaced(text, &[&tags[..], &quotes].concat()));
+        found.insert(replace_all(text, &[&tags[..], &quotes].concat()));
     }
     found.insert(percent::component(text));
     found.insert(percent::component(text).replace("%20", "+"));
     found.insert(percent::component(text).replace("%2F", "/"));
-    found.insert(replaced(
+    found.insert(replace_all(
         text,
         &[
             ("\\", "\\\\"),
@@ -191,7 +191,7 @@ pub(crate) fn written(text: &str) -> BTreeSet<String> {
     found
 }
 
-fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
+fn replace_all(text: &str, pairs: &[(&str, &str)]) -> String {
     pairs
         .iter()
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
@@ -200,11 +200,11 @@ fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
 /// Accepts an integer within the given bounds.
 pub(super) fn must_int(text: &str, min: Option<i64>, max: Option<i64>) -> Result<i64> {
     let Ok(number) = text.trim().parse::<i64>() else {
-        return refused(format!("{text:?} is not a whole number"));
+        return invalid_value(format!("{text:?} is not a whole number"));
     };
     match (min, max) {
-        (Some(min), _) if number < min => refused(format!("{number} is less than {min}")),
-        (_, Some(max)) if number > max => refused(format!("{number} is more than {max}")),
+        (Some(min), _) if number < min => invalid_value(format!("{number} is less than {min}")),
+        (_, Some(max)) if number > max => invalid_value(format!("{number} is more than {max}")),
         _ => Ok(number),
     }
 }
@@ -217,27 +217,27 @@ pub(super) fn must_match(text: &str, pattern: &str) -> Result {
     })?;
     match regex.is_match(text) {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} does not match {pattern:?}")),
+        false => invalid_value(format!("{text:?} does not match {pattern:?}")),
     }
 }
 
 pub(super) fn must_port(text: &str) -> Result {
     match text.parse::<u16>() {
         Ok(1..) => Ok(text.to_owned()),
-        _ => refused(format!("{text:?} is not a port (1 to 65535)")),
+        _ => invalid_value(format!("{text:?} is not a port (1 to 65535)")),
     }
 }
 
 pub(super) fn must_ip(text: &str) -> Result {
     match text.parse::<IpAddr>() {
         Ok(_) => Ok(text.to_owned()),
-        Err(_) => refused(format!("{text:?} is not an IP address")),
+        Err(_) => invalid_value(format!("{text:?} is not an IP address")),
     }
 }
 
 /// Accepts a network in CIDR notation (RFC 4632, 4291).
 pub(super) fn must_cidr(text: &str) -> Result {
-    let good = text.split_once('/').is_some_and(|(address, bits)| {
+    let is_valid = text.split_once('/').is_some_and(|(address, bits)| {
         let bits_max = match address.parse::<IpAddr>() {
             Ok(IpAddr::V4(_)) => 32,
             Ok(IpAddr::V6(_)) => 128,
@@ -246,9 +246,9 @@ pub(super) fn must_cidr(text: &str) -> Result {
         let digits = bits.chars().all(|char| char.is_ascii_digit());
         digits && bits.parse::<u8>().is_ok_and(|bits| bits <= bits_max)
     });
-    match good {
+    match is_valid {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is not a network like 10.0.0.0/8")),
+        false => invalid_value(format!("{text:?} is not a network like 10.0.0.0/8")),
     }
 }
 
@@ -265,14 +265,14 @@ pub(super) fn must_host(text: &str) -> Result {
     let name = text.len() <= 253 && text.split('.').all(label);
     match name || text.parse::<IpAddr>().is_ok() {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is not a host name or IP address")),
+        false => invalid_value(format!("{text:?} is not a host name or IP address")),
     }
 }
 
 /// Accepts `host:port`. An IPv6 address must be in brackets.
 pub(super) fn must_hostport(text: &str) -> Result {
     let parts = text.rsplit_once(':');
-    let good = parts.is_some_and(|(host, port)| {
+    let is_valid = parts.is_some_and(|(host, port)| {
         let inner = host
             .strip_prefix('[')
             .and_then(|host| host.strip_suffix(']'));
@@ -282,9 +282,9 @@ pub(super) fn must_hostport(text: &str) -> Result {
         };
         host && must_port(port).is_ok()
     });
-    match good {
+    match is_valid {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is not a valid host:port")),
+        false => invalid_value(format!("{text:?} is not a valid host:port")),
     }
 }
 
@@ -292,7 +292,7 @@ pub(super) fn must_hostport(text: &str) -> Result {
 pub(super) fn must_word(text: &str) -> Result {
     match is_plain(text, "") {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is not one plain word")),
+        false => invalid_value(format!("{text:?} is not one plain word")),
     }
 }
 

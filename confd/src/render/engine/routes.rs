@@ -97,12 +97,18 @@ impl AuthSupport {
     }
 
     /// Adds `auth` to a route. Without a user that the proxy can check, the route keeps its place but leads nowhere.
-    fn protect(&self, shown: &mut TemplateRoute, route: &Route, auth: &Auth, reader: &mut Reader) {
+    fn protect(
+        &self,
+        template_route: &mut TemplateRoute,
+        route: &Route,
+        auth: &Auth,
+        reader: &mut Reader,
+    ) {
         if self.kinds.is_empty() {
             reader.note(format!("route {route} is closed: it needs a password, and the template declares no hash kinds"));
-        } else if let Some(why) = auth.locked_out(&self.kinds) {
+        } else if let Some(reason) = auth.locked_out(&self.kinds) {
             reader.note(format!(
-                "route {route}: this proxy {why}; use {}",
+                "route {route}: this proxy {reason}; use {}",
                 self.kinds.join(" or ")
             ));
         }
@@ -113,12 +119,12 @@ impl AuthSupport {
             .collect();
         let mut file = None;
         if users.is_empty() {
-            shown.instances.clear();
+            template_route.instances.clear();
             // A template may look up the instances by this name.
-            shown.fields["service"] = route.upstream().into();
+            template_route.fields["service"] = route.upstream().into();
         } else {
             // Routes and upstreams may be in separate files. A route without the password must not find this upstream.
-            shown.fields["upstream"] = format!("auth_{}", route.upstream()).into();
+            template_route.fields["upstream"] = format!("auth_{}", route.upstream()).into();
             if let Some(folder) = &self.folder {
                 file = Some(format!(
                     "{folder}/{}.htpasswd",
@@ -130,7 +136,7 @@ impl AuthSupport {
         let users = users
             .iter()
             .map(|(name, hash)| json!({"name": name, "hash": hash}));
-        shown.fields["auth"] =
+        template_route.fields["auth"] =
             json!({"users": users.collect::<Value>(), "htpasswd": htpasswd, "file": file});
     }
 }
@@ -165,7 +171,7 @@ pub(super) fn routes(
         reader.password_files(folder);
     }
     let found = reader.services(root, None);
-    reader.routed(root, &found);
+    reader.record_routes(root, &found);
     let claims = found.iter().map(|one| Claim {
         since: one.created,
         record: &one.record,
@@ -178,17 +184,17 @@ pub(super) fn routes(
         ));
     }
     let folder = |service: &str| format!("{}/{service}/", root.trim_end_matches('/'));
-    let of_variables = fixed.iter().map(|route| {
+    let fixed_routes = fixed.iter().map(|route| {
         let folder = folder(&route.service);
         let instances = found.iter().filter(|one| one.key.starts_with(&folder));
-        let place = json!({"path": route.path, "exact": false});
+        let location = json!({"path": route.path, "exact": false});
         TemplateRoute {
             fields: fields(
                 &route.host,
                 &route.path,
                 &route.service,
                 &route.service,
-                &[place],
+                &[location],
             ),
             instances: instances.cloned().collect(),
         }
@@ -213,7 +219,7 @@ pub(super) fn routes(
     let claimed = own.chain(inherited).filter_map(|(host, served)| {
         let route = served.route;
         // `/api` with `strip` matches the same paths as `/api/`, and nginx refuses a file that has a location twice.
-        let places = places(route)
+        let places = locations(route)
             .into_iter()
             .filter(|(path, exact)| taken.insert((host, path.clone(), *exact)));
         let places: Vec<Value> = places
@@ -242,16 +248,16 @@ pub(super) fn routes(
         fields["body_max"] = route.body_bytes_max.into();
         let own = served.instances.iter();
         let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
-        let mut shown = TemplateRoute {
+        let mut template_route = TemplateRoute {
             fields,
             instances: own.map(|one| (*one).clone()).collect(),
         };
         if let Some(auth) = &route.options.auth {
-            support.protect(&mut shown, route, auth, reader);
+            support.protect(&mut template_route, route, auth, reader);
         }
-        Some(shown)
+        Some(template_route)
     });
-    of_variables.chain(claimed).collect()
+    fixed_routes.chain(claimed).collect()
 }
 
 fn fields(
@@ -259,11 +265,11 @@ fn fields(
     path: &str,
     service: &str,
     upstream: &str,
-    places: &[Value],
+    locations: &[Value],
 ) -> Map<String, Value> {
     let any_host = host == ANY_HOST;
     let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
-        "places": places, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
+        "places": locations, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
         "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0});
     match value {
         Value::Object(fields) => fields,
@@ -274,7 +280,7 @@ fn fields(
 
 /// The `(path, exact)` pairs that a proxy must match. A stripped prefix must end at a slash, so `strip` needs both the
 /// exact path and everything below it.
-fn places(route: &Route) -> Vec<(String, bool)> {
+fn locations(route: &Route) -> Vec<(String, bool)> {
     match route.strip {
         false => vec![(route.path.clone(), route.exact)],
         true => vec![
@@ -293,16 +299,16 @@ fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a Served<'a>)> {
     for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {
         let host = own[0].route.host.as_str();
         let mut before: Vec<&Route> = own.iter().map(|served| served.route).collect();
-        for wider in patterns
+        for wildcard in patterns
             .iter()
-            .filter(|wider| wider.route.host != host && covers(&wider.route.host, host))
+            .filter(|wildcard| wildcard.route.host != host && covers(&wildcard.route.host, host))
         {
             if !before
                 .iter()
-                .any(|route| !route.exact && route.matches(host, &wider.route.path))
+                .any(|route| !route.exact && route.matches(host, &wildcard.route.path))
             {
-                before.push(wider.route);
-                found.push((host, *wider));
+                before.push(wildcard.route);
+                found.push((host, *wildcard));
             }
         }
     }

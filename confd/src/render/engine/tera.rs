@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use tera::{Context, ErrorKind, Value};
 
-use super::frame::{self, Frame, Slot};
+use super::frame::{self, Frame, FrameGuard};
 use super::lines::Trimmed;
 use super::{
-    CompileOptions, Engine, Globals, Place, Rendered, Sources, Template, TemplateError, filters,
+    CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError, filters,
     functions,
 };
 use crate::render::tree::Reader;
@@ -34,7 +34,7 @@ impl Engine for Tera {
         options: &CompileOptions,
     ) -> Result<Box<dyn Template>, TemplateError> {
         let mut used = Vec::new();
-        gather(name, name, sources, options, 0, &mut used)?;
+        collect_sources(name, name, sources, options, 0, &mut used)?;
         let mut tera = tera::Tera::new();
         tera.autoescape_on(Vec::<&'static str>::new());
         functions::register(&mut tera);
@@ -57,50 +57,51 @@ impl Engine for Tera {
 
 /// Collects a template and everything it includes or extends. Parents come after their children; Tera accepts any
 /// order.
-fn gather(
+fn collect_sources(
     name: &str,
-    asked_by: &str,
+    included_by: &str,
     sources: &Sources,
     options: &CompileOptions,
     depth: usize,
     used: &mut Vec<(String, Trimmed)>,
 ) -> Result<(), TemplateError> {
-    if used.iter().any(|(have, _)| have == name) {
+    if used.iter().any(|(used_name, _)| used_name == name) {
         return Ok(());
     }
     if depth > INCLUDE_DEPTH_MAX {
-        return Err(TemplateError::of_file(
-            asked_by,
+        return Err(TemplateError::in_file(
+            included_by,
             format!("includes are nested more than {INCLUDE_DEPTH_MAX} levels deep"),
         ));
     }
     let Some(source) = sources.get(name) else {
-        let error = TemplateError::of_file(asked_by, format!("template {name:?} does not exist"));
+        let error =
+            TemplateError::in_file(included_by, format!("template {name:?} does not exist"));
         return Err(
             match syntax::spelling::nearest(name, sources.keys().map(String::as_str)) {
-                Some(near) => error.with_hint(format!("did you mean {near:?}?")),
+                Some(candidate) => error.with_hint(format!("did you mean {candidate:?}?")),
                 None => error.with_hint("templates are looked up below the template directory"),
             },
         );
     };
     // Strip a byte-order mark: programs that read the rendered file may not expect one.
     let source = syntax::textfile::decode(source.clone())
-        .map_err(|why| TemplateError::of_file(name, why.to_string()))?;
+        .map_err(|reason| TemplateError::in_file(name, reason.to_string()))?;
     let trimmed = if options.trim_blocks {
         Trimmed::new(&source)
     } else {
-        Trimmed::untouched(&source)
+        Trimmed::unchanged(&source)
     };
-    let inner = named_templates(&trimmed.text);
+    let inner = referenced_templates(&trimmed.text);
     used.push((name.to_owned(), trimmed));
     for inner in inner {
-        gather(&inner, name, sources, options, depth + 1, used)?;
+        collect_sources(&inner, name, sources, options, depth + 1, used)?;
     }
     Ok(())
 }
 
 /// Names after `{% include` and `{% extends`. Tera allows only literal names there.
-fn named_templates(text: &str) -> Vec<String> {
+fn referenced_templates(text: &str) -> Vec<String> {
     let mut names = Vec::new();
     for tag in text.split("{%").skip(1) {
         let tag = tag.trim_start_matches('-').trim_start();
@@ -127,7 +128,7 @@ impl Template for Compiled {
         let mut context = Context::new();
         let vars = Value::try_from_serializable(&globals.vars).unwrap_or_else(|_| Value::none());
         context.insert_value("vars", vars);
-        let slot = Slot::fill(reader, globals.clone());
+        let slot = FrameGuard::enter(reader, globals.clone());
         let result = self.tera.render(&self.name, &context);
         let seen = slot.empty();
         let result = result
@@ -153,12 +154,12 @@ pub(super) fn with_frame<T>(
 fn fault(name: &str, sources: &[(String, Trimmed)], error: &tera::Error) -> TemplateError {
     match error.kind() {
         ErrorKind::SyntaxError(report) | ErrorKind::RenderingError(report) => {
-            let (message, hint) = reworded(report.message());
-            let place = placed(sources, report.filename(), |source| {
-                Some(report.span().range.start).map(|at| source.place(at))
+            let (message, hint) = split_hint(report.message());
+            let location = format_location(sources, report.filename(), |source| {
+                Some(report.span().range.start).map(|at| source.original_position(at))
             });
             TemplateError {
-                place,
+                location,
                 message,
                 hint,
             }
@@ -168,13 +169,13 @@ fn fault(name: &str, sources: &[(String, Trimmed)], error: &tera::Error) -> Temp
 }
 
 /// Finds the position in the original source.
-fn placed(
+fn format_location(
     sources: &[(String, Trimmed)],
     file: &str,
     find: impl FnOnce(&Trimmed) -> Option<(usize, usize)>,
-) -> Place {
+) -> Location {
     let source = sources.iter().find(|(name, _)| name == file);
-    Place::new(file, source.and_then(|(_, source)| find(source)))
+    Location::new(file, source.and_then(|(_, source)| find(source)))
 }
 
 /// Parses an error about an unknown name. Tera detects these when it links the templates, and returns only formatted
@@ -189,16 +190,18 @@ fn unknown_name(name: &str, sources: &[(String, Trimmed)], text: &str) -> Templa
         .next()
         .unwrap_or("cannot be compiled")
         .trim_start_matches("error: ");
-    let place = lines.find_map(|line| {
+    let location = lines.find_map(|line| {
         let (rest, column) = line.strip_prefix("--> ")?.rsplit_once(':')?;
         let (file, line) = rest.rsplit_once(':')?;
         let (line, column) = (line.parse().ok()?, column.parse().ok()?);
-        Some(placed(sources, file, |source| {
-            source.offset(line, column).map(|at| source.place(at))
+        Some(format_location(sources, file, |source| {
+            source
+                .offset(line, column)
+                .map(|at| source.original_position(at))
         }))
     });
-    let (message, hint) = reworded(message);
-    let meant = message.split('`').nth(1).and_then(|unknown| {
+    let (message, hint) = split_hint(message);
+    let suggestion = message.split('`').nth(1).and_then(|unknown| {
         let known: &[&str] = match message.as_str() {
             text if text.contains("function") => functions::NAMES,
             text if text.contains("filter") => filters::NAMES,
@@ -206,16 +209,18 @@ fn unknown_name(name: &str, sources: &[(String, Trimmed)], text: &str) -> Templa
         };
         syntax::spelling::nearest(unknown, known.iter().copied())
     });
-    let hint = meant.map(|near| format!("did you mean `{near}`?")).or(hint);
+    let hint = suggestion
+        .map(|candidate| format!("did you mean `{candidate}`?"))
+        .or(hint);
     TemplateError {
-        place: place.unwrap_or_else(|| Place::new(name, None)),
+        location: location.unwrap_or_else(|| Location::new(name, None)),
         message,
         hint,
     }
 }
 
 /// Splits a Tera message into a message and a hint. The message loses its initial capital and its final full stop.
-fn reworded(message: &str) -> (String, Option<String>) {
+fn split_hint(message: &str) -> (String, Option<String>) {
     let (head, hint) = match message.split_once(functions::HINT_MARK) {
         Some((head, hint)) => (head, Some(hint.to_owned())),
         None => match message.split_once(". Available ") {

@@ -279,7 +279,7 @@ fn included_files_belong_to_the_template_and_have_their_own_places() {
         .render(reader, &Globals::default())
         .result
         .unwrap_err();
-    assert_eq!(error.place.to_string(), "part.tera:2:6");
+    assert_eq!(error.location.to_string(), "part.tera:2:6");
 }
 
 fn record(name: &str, instance: &str, address: &str, state: &str) -> (String, String) {

@@ -23,10 +23,10 @@ pub(super) fn base(path: &str) -> &str {
 
 /// Go's `path.Dir`: all but the last element, cleaned.
 pub(super) fn dir(path: &str) -> String {
-    let above = path.rfind('/').map_or("", |slash| &path[..=slash]);
-    let rooted = above.starts_with('/');
+    let parent = path.rfind('/').map_or("", |slash| &path[..=slash]);
+    let rooted = parent.starts_with('/');
     let mut names: Vec<&str> = Vec::new();
-    for name in above.split('/') {
+    for name in parent.split('/') {
         match name {
             "" | "." => {}
             ".." if names.last().is_some_and(|last| *last != "..") => {
@@ -72,7 +72,7 @@ pub(super) fn regex(pattern: &str) -> Result<Regex, String> {
 }
 
 /// Repeats a string. A count below one gives an empty string.
-pub(super) fn repeated(text: &str, count: i64) -> Result<String, String> {
+pub(super) fn repeat(text: &str, count: i64) -> Result<String, String> {
     let count = usize::try_from(count).unwrap_or(0);
     match text.len().saturating_mul(count) > TEXT_BYTES_MAX {
         true => Err(format!(
@@ -83,7 +83,7 @@ pub(super) fn repeated(text: &str, count: i64) -> Result<String, String> {
 }
 
 /// Removes all whitespace.
-pub(super) fn without_space(text: &str) -> String {
+pub(super) fn remove_whitespace(text: &str) -> String {
     text.chars().filter(|char| !char.is_whitespace()).collect()
 }
 
@@ -93,11 +93,11 @@ pub(super) fn sha256(text: &str) -> String {
 }
 
 /// Converts to lowerCamelCase.
-pub(super) fn camel(text: &str) -> String {
+pub(super) fn camel_case(text: &str) -> String {
     let words = words(text);
     let mut words = words.iter();
     let first = words.next().cloned().unwrap_or_default();
-    words.fold(first, |name, word| name + &capital(word))
+    words.fold(first, |name, word| name + &capitalize(word))
 }
 
 /// Splits a name into lowercase words at `_`, `-`, spaces and case changes. `HTTPServer` becomes `http` and `server`.
@@ -106,10 +106,11 @@ pub(super) fn words(text: &str) -> Vec<String> {
     let mut before = None;
     let mut chars = text.chars().peekable();
     while let Some(char) = chars.next() {
-        let goes_on = chars.peek().is_some_and(|next| next.is_lowercase());
-        let begins = char.is_uppercase() && (goes_on || !before.is_some_and(char::is_uppercase));
+        let next_is_lowercase = chars.peek().is_some_and(|next| next.is_lowercase());
+        let starts_word =
+            char.is_uppercase() && (next_is_lowercase || !before.is_some_and(char::is_uppercase));
         let separates = matches!(char, '_' | '-' | ' ');
-        if begins || separates {
+        if starts_word || separates {
             words.push(String::new());
         }
         if let (false, Some(word)) = (separates, words.last_mut()) {
@@ -121,7 +122,7 @@ pub(super) fn words(text: &str) -> Vec<String> {
     words
 }
 
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     match chars.next() {
         Some(first) => first.to_uppercase().chain(chars).collect(),

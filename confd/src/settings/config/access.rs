@@ -10,7 +10,7 @@ use http_client::TlsFiles;
 use store_client::access::login;
 use store_transport::dial::Target;
 
-use super::{Args, BackendKind, Config, ConfigError, File, or, redis_address};
+use super::{Args, BackendKind, Config, ConfigError, File, flag_or_file, redis_address};
 use crate::backends::redis::Certificates;
 use crate::backends::{Consul, Login, Redis, Vault, ZooKeeper};
 use crate::decide::resource::Layer;
@@ -152,15 +152,19 @@ pub(super) fn fault(backend: &str, message: impl Into<String>, hint: &str) -> Co
 }
 
 /// Rejects an unknown or unsupported backend.
-pub(super) fn refuse_unknown(name: &str) -> Result<(), ConfigError> {
+pub(super) fn reject_unknown(name: &str) -> Result<(), ConfigError> {
     if BACKENDS.contains(&name) {
         return Ok(());
     }
     let known = || format!("known: {}", BACKENDS.join(", "));
     Err(match UNSUPPORTED.iter().find(|(other, _)| *other == name) {
-        Some((_, instead)) => fault(name, "is not supported", instead),
+        Some((_, alternative)) => fault(name, "is not supported", alternative),
         None => match syntax::spelling::nearest(name, BACKENDS.iter().copied()) {
-            Some(near) => fault(name, "is not known", &format!("did you mean {near:?}?")),
+            Some(suggestion) => fault(
+                name,
+                "is not known",
+                &format!("did you mean {suggestion:?}?"),
+            ),
             None => fault(name, "is not known", &known()),
         },
     })
@@ -168,7 +172,7 @@ pub(super) fn refuse_unknown(name: &str) -> Result<(), ConfigError> {
 
 impl Access {
     /// Rejects flags that do not apply to this backend and that are errors even when running as `confd`.
-    pub(super) fn refuse_unfit(&self, backend: &str) -> Result<(), ConfigError> {
+    pub(super) fn reject_inapplicable(&self, backend: &str) -> Result<(), ConfigError> {
         if self.mock_data.is_some() {
             return Err(fault(
                 backend,
@@ -176,8 +180,8 @@ impl Access {
                 "use confd test to render fixtures, or --backend file --file FILE to read keys from JSON or YAML",
             ));
         }
-        let may_hide = ["consul", "vault", "file"];
-        if self.accept_partial && !may_hide.contains(&backend) {
+        let filtering_backends = ["consul", "vault", "file"];
+        if self.accept_partial && !filtering_backends.contains(&backend) {
             return Err(fault(
                 backend,
                 "--accept-partial does not apply",
@@ -188,8 +192,8 @@ impl Access {
     }
 
     /// Rejects flags that belong to another backend.
-    pub(super) fn refuse_foreign(&self, backend: &str) -> Result<(), ConfigError> {
-        let of_vault = [
+    pub(super) fn reject_other_backend_flags(&self, backend: &str) -> Result<(), ConfigError> {
+        let vault_flags = [
             ("--auth-type", &self.auth_type),
             ("--app-id", &self.app_id),
             ("--user-id", &self.user_id),
@@ -197,8 +201,8 @@ impl Access {
             ("--secret-id", &self.secret_id),
             ("--path", &self.path),
         ];
-        let of_one = of_vault.map(|(flag, value)| (flag, value, &["vault"][..]));
-        let of_some = [
+        let exclusive_flags = vault_flags.map(|(flag, value)| (flag, value, &["vault"][..]));
+        let shared_flags = [
             ("--auth-token", &self.auth_token, &["vault", "consul"][..]),
             ("--separator", &self.separator, &["redis"][..]),
             (
@@ -210,9 +214,9 @@ impl Access {
             ("--srv-record", &self.srv_record, WITH_SERVERS),
             ("--table", &self.table, &["dynamodb"][..]),
         ];
-        let given = of_one
+        let given = exclusive_flags
             .iter()
-            .chain(&of_some)
+            .chain(&shared_flags)
             .find(|(_, value, backends)| value.is_some() && !backends.contains(&backend));
         match given {
             Some((flag, _, backends)) => Err(fault(
@@ -246,15 +250,15 @@ impl Config {
                     fault(name, "is not defined in confd.toml", &hint)
                 });
             }
-            Layer::Own(settings) => settings,
+            Layer::Inline(settings) => settings,
         };
-        Args::default().backend(&own(settings)?)
+        Args::default().backend(&inline_settings(settings)?)
     }
 
     /// One warning for each setting of a resource's inline backend that has no effect.
-    pub fn notes_on(&self, layer: &Layer) -> Vec<String> {
+    pub fn inline_warnings(&self, layer: &Layer) -> Vec<String> {
         match layer {
-            Layer::Own(settings) => own(settings)
+            Layer::Inline(settings) => inline_settings(settings)
                 .and_then(|file| file.notes())
                 .unwrap_or_default(),
             Layer::Named(_) => Vec::new(),
@@ -263,10 +267,12 @@ impl Config {
 }
 
 /// Parses the inline backend settings of a resource.
-fn own(settings: &serde_json::Map<String, serde_json::Value>) -> Result<File, ConfigError> {
+fn inline_settings(
+    settings: &serde_json::Map<String, serde_json::Value>,
+) -> Result<File, ConfigError> {
     let table = toml::Table::try_from(settings)
         .map_err(|error| fault("of the resource", error.to_string(), ""))?;
-    File::of_backend("backend of the resource".to_owned(), table)
+    File::for_backend("backend of the resource".to_owned(), table)
 }
 
 impl Args {
@@ -275,7 +281,7 @@ impl Args {
             Some(nodes) => Some(nodes),
             None => file.list("nodes")?,
         };
-        let nodes = or(&self.endpoints, listed).unwrap_or_default();
+        let nodes = flag_or_file(&self.endpoints, listed).unwrap_or_default();
         let nodes: Vec<String> = nodes
             .split(',')
             .map(|node| node.trim().to_owned())
@@ -289,7 +295,7 @@ impl Args {
 
     /// Whether the backend is `etcd`, by name or as the original's default.
     pub(super) fn is_etcd(&self, file: &File) -> Result<bool, ConfigError> {
-        let backend = or(&self.backend, file.text("backend")?);
+        let backend = flag_or_file(&self.backend, file.text("backend")?);
         Ok(backend.is_none_or(|backend| backend == "etcd"))
     }
 
@@ -320,12 +326,12 @@ impl Args {
         if !self.as_original {
             return Vec::new();
         }
-        let backend = or(&self.backend, file.text("backend").ok().flatten());
+        let backend = flag_or_file(&self.backend, file.text("backend").ok().flatten());
         let backend = backend.as_deref().unwrap_or("store");
-        let foreign = self.access.refuse_foreign(backend).err();
+        let foreign = self.access.reject_other_backend_flags(backend).err();
         // For Redis, the original takes the password from `-client-key`, so a key alone is valid.
-        let alone = self.pair(file).err().filter(|_| backend != "redis");
-        let errors = foreign.into_iter().chain(alone);
+        let unpaired = self.pair(file).err().filter(|_| backend != "redis");
+        let errors = foreign.into_iter().chain(unpaired);
         errors
             .map(|error| format!("{error}; it has no effect"))
             .collect()
@@ -358,7 +364,7 @@ impl Args {
         }
     }
 
-    fn trust(&self, file: &File) -> Result<TlsFiles, ConfigError> {
+    fn tls_files(&self, file: &File) -> Result<TlsFiles, ConfigError> {
         Ok(TlsFiles {
             authorities: self.file_of(&self.cacert, file, "client_cakeys")?,
             identity: self.identity(file)?,
@@ -367,17 +373,18 @@ impl Args {
 
     /// The user and password, from two settings or from `NAME:PASSWORD`.
     pub(super) fn user(&self, file: &File) -> Result<Option<(String, String)>, ConfigError> {
-        let user = or(&self.user, file.text("username")?).filter(|user| !user.is_empty());
+        let user = flag_or_file(&self.user, file.text("username")?).filter(|user| !user.is_empty());
         // `--user NAME:PASSWORD` wins over the file, like every flag.
         let password = match &self.user {
             Some(user) if user.contains(':') => self.password.clone(),
-            _ => or(&self.password, file.text("password")?),
+            _ => flag_or_file(&self.password, file.text("password")?),
         };
         Ok(user.map(|user| login(&user, password.as_deref()).unwrap_or((user, String::new()))))
     }
 
     fn targets(&self, file: &File, backend: &str, port: u16) -> Result<Vec<Target>, ConfigError> {
-        let scheme = or(&self.scheme, file.text("scheme")?).unwrap_or_else(|| "http".to_owned());
+        let scheme =
+            flag_or_file(&self.scheme, file.text("scheme")?).unwrap_or_else(|| "http".to_owned());
         let nodes = self.nodes(file, &format!("127.0.0.1:{port}"))?;
         let targets = nodes
             .iter()
@@ -390,10 +397,11 @@ impl Args {
         })
     }
 
-    fn poll(&self, file: &File) -> Result<Duration, ConfigError> {
-        let Some(text) = or(&self.access.poll_interval, file.time("poll_interval")?) else {
+    fn poll_interval(&self, file: &File) -> Result<Duration, ConfigError> {
+        let Some(text) = flag_or_file(&self.access.poll_interval, file.duration("poll_interval")?)
+        else {
             // A short `--interval` asks for files to follow that quickly, so poll at least as often.
-            let interval = or(&self.interval, file.time("interval")?);
+            let interval = flag_or_file(&self.interval, file.duration("interval")?);
             let interval = interval.and_then(|text| syntax::duration::setting(&text));
             let interval = interval.filter(|time| !time.is_zero());
             return Ok(interval.map_or(POLL_DEFAULT, |time| time.min(POLL_DEFAULT)));
@@ -413,10 +421,10 @@ impl Args {
     }
 
     pub(super) fn consul(&self, file: &File) -> Result<Consul, ConfigError> {
-        let token = or(&self.access.auth_token, file.text("auth_token")?);
+        let token = flag_or_file(&self.access.auth_token, file.text("auth_token")?);
         Ok(Consul {
             servers: self.targets(file, "consul", 8500)?,
-            trust: self.trust(file)?,
+            tls: self.tls_files(file)?,
             token: token.or_else(|| std::env::var("CONSUL_HTTP_TOKEN").ok()),
             user: self.user(file)?,
             accept_partial: self.accepts_partial(file)?,
@@ -424,7 +432,7 @@ impl Args {
     }
 
     pub(super) fn zookeeper(&self, file: &File) -> Result<ZooKeeper, ConfigError> {
-        if self.trust(file)? != TlsFiles::default() {
+        if self.tls_files(file)? != TlsFiles::default() {
             return Err(fault(
                 "zookeeper",
                 "TLS is not supported",
@@ -443,14 +451,14 @@ impl Args {
         Ok(ZooKeeper {
             servers: nodes.join(","),
             user: self.user(file)?,
-            poll: self.poll(file)?,
+            poll_interval: self.poll_interval(file)?,
         })
     }
 
     pub(super) fn redis(&self, file: &File) -> Result<Redis, ConfigError> {
         let key = self.file_of(&self.key, file, "client_key")?;
         let cert = self.file_of(&self.cert, file, "client_cert")?;
-        let password = or(&self.password, file.text("password")?);
+        let password = flag_or_file(&self.password, file.text("password")?);
         let user = self.user(file)?;
         // The original takes the password from `-client-key`.
         let (password, identity) = match (key, cert) {
@@ -463,11 +471,8 @@ impl Args {
             .map(|(_, own)| own.clone())
             .filter(|own| !own.is_empty())
             .or(password);
-        let authorities = self.file_of(&self.cacert, file, "client_cakeys")?;
-        let certificates = Certificates {
-            authorities,
-            own: identity,
-        };
+        let ca = self.file_of(&self.cacert, file, "client_cakeys")?;
+        let certificates = Certificates { ca, identity };
         let client = |node: &String| {
             let info = redis_address::server(node)?;
             let mut settings = info.redis_settings().clone();
@@ -485,22 +490,24 @@ impl Args {
         Ok(Redis {
             servers: nodes.iter().map(client).collect::<Result<_, _>>()?,
             certificates,
-            separator: or(&self.access.separator, file.text("separator")?).unwrap_or_default(),
-            poll: self.poll(file)?,
+            separator: flag_or_file(&self.access.separator, file.text("separator")?)
+                .unwrap_or_default(),
+            poll_interval: self.poll_interval(file)?,
         })
     }
 
     pub(super) fn vault(&self, file: &File) -> Result<Vault, ConfigError> {
         Ok(Vault {
             servers: self.targets(file, "vault", 8200)?,
-            trust: self.trust(file)?,
+            tls: self.tls_files(file)?,
             login: self.login(file)?,
-            mount: or(&self.access.path, file.text("path")?).filter(|path| !path.is_empty()),
+            mount: flag_or_file(&self.access.path, file.text("path")?)
+                .filter(|path| !path.is_empty()),
             // The variable that Vault's own clients read.
             namespace: std::env::var("VAULT_NAMESPACE")
                 .ok()
                 .filter(|name| !name.is_empty()),
-            poll: self.poll(file)?,
+            poll_interval: self.poll_interval(file)?,
             accept_partial: self.accepts_partial(file)?,
         })
     }
@@ -508,7 +515,9 @@ impl Args {
     fn login(&self, file: &File) -> Result<Login, ConfigError> {
         let access = &self.access;
         let given = |flag: &Option<String>, key: &str| {
-            Ok::<_, ConfigError>(or(flag, file.text(key)?).filter(|text| !text.is_empty()))
+            Ok::<_, ConfigError>(
+                flag_or_file(flag, file.text(key)?).filter(|text| !text.is_empty()),
+            )
         };
         let needed = |flag: &Option<String>, key: &str| {
             given(flag, key)?.ok_or_else(|| {

@@ -13,7 +13,7 @@ fn configured(line: &str, toml: &str) -> Result<BackendKind, ConfigError> {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("confd.toml"), toml).unwrap();
     let words = line.split_whitespace().map(std::ffi::OsString::from);
-    let words = crate::settings::dialect::translate(words).words;
+    let words = crate::settings::dialect::translate(words).args;
     let words = std::iter::once("confd".into()).chain(words);
     let program = <Program as clap::Parser>::try_parse_from(words).unwrap();
     let args = Args {
@@ -74,7 +74,7 @@ fn consul_and_zookeeper_take_their_nodes() {
         panic!()
     };
     assert_eq!(zookeeper.servers, "a:2181,b:2181");
-    assert_eq!(zookeeper.poll, Duration::from_secs(3));
+    assert_eq!(zookeeper.poll_interval, Duration::from_secs(3));
 }
 
 #[test]

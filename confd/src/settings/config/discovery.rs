@@ -5,7 +5,7 @@ use std::sync::Arc;
 use store_discovery::srv::SrvEndpoint;
 
 use super::access::WITH_SERVERS;
-use super::{Args, ConfigError, File, or};
+use super::{Args, ConfigError, File, flag_or_file};
 use crate::backends::Discovered;
 
 impl Args {
@@ -15,12 +15,14 @@ impl Args {
         file: &File,
         backend: &str,
     ) -> Result<Option<Discovered>, ConfigError> {
-        let said = |given: &Option<String>, key| {
-            Ok::<_, ConfigError>(or(given, file.text(key)?).filter(|text| !text.is_empty()))
+        let setting = |given: &Option<String>, key| {
+            Ok::<_, ConfigError>(
+                flag_or_file(given, file.text(key)?).filter(|text| !text.is_empty()),
+            )
         };
-        let record = said(&self.access.srv_record, "srv_record")?;
-        let domain = said(&self.access.srv_domain, "srv_domain")?;
-        let scheme = or(&self.scheme, file.text("scheme")?);
+        let record = setting(&self.access.srv_record, "srv_record")?;
+        let domain = setting(&self.access.srv_domain, "srv_domain")?;
+        let scheme = flag_or_file(&self.scheme, file.text("scheme")?);
         let is_tls = scheme.as_deref() == Some("https");
         let is_store = matches!(backend, "store" | "etcd" | "etcdv3");
         let Some(own) = WITH_SERVERS.iter().find(|name| **name == backend) else {
@@ -62,7 +64,7 @@ impl Args {
             kind: if is_store { "etcd" } else { own },
             records,
             server: self.access.srv_server,
-            make: Arc::new(make),
+            factory: Arc::new(make),
         }))
     }
 }

@@ -14,10 +14,10 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The configuration file is invalid.
-    #[error("configuration {place}: {message}")]
+    #[error("configuration {location}: {message}")]
     File {
         /// File and line.
-        place: String,
+        location: String,
         message: String,
         hint: Option<String>,
     },

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{ConfigError, File, or};
+use super::{ConfigError, File, flag_or_file};
 use crate::decide::child::Settings;
 use crate::decide::reload;
 
@@ -37,9 +37,11 @@ impl Exec {
             value,
             problem,
         };
-        let command = or(&self.exec, file.text("exec")?).filter(|text| !text.trim().is_empty());
-        let signal = or(&self.exec_signal, file.text("exec_signal")?);
-        let kill_timeout = or(&self.exec_kill_timeout, file.time("exec_kill_timeout")?);
+        let command =
+            flag_or_file(&self.exec, file.text("exec")?).filter(|text| !text.trim().is_empty());
+        let signal = flag_or_file(&self.exec_signal, file.text("exec_signal")?);
+        let kill_timeout =
+            flag_or_file(&self.exec_kill_timeout, file.duration("exec_kill_timeout")?);
         let env_file = self.exec_env.clone();
         let env_file = env_file.or(file.text("exec_env")?.map(PathBuf::from));
         let Some(command) = command else {
@@ -56,7 +58,7 @@ impl Exec {
                 Err(bad(flag, value, "requires --exec"))
             });
         };
-        let change = match signal.as_deref() {
+        let reload_signal = match signal.as_deref() {
             // Restart, because a running process cannot receive a new environment.
             None if env_file.is_some() => None,
             None => Some("HUP"),
@@ -78,8 +80,8 @@ impl Exec {
         };
         Ok(Some(Settings {
             command,
-            change,
-            end: "TERM",
+            reload_signal,
+            stop_signal: "TERM",
             kill_timeout,
             env_file,
             only: None,
@@ -113,23 +115,23 @@ mod tests {
         assert_eq!(settings(&[]).unwrap(), None);
         let some = settings(&["nginx"]).unwrap().unwrap();
         assert_eq!(
-            (some.change, some.kill_timeout),
+            (some.reload_signal, some.kill_timeout),
             (Some("HUP"), KILL_TIMEOUT_DEFAULT)
         );
         let some = settings(&["x", "SIGUSR1", "3s"]).unwrap().unwrap();
         assert_eq!(
-            (some.change, some.kill_timeout.as_secs()),
+            (some.reload_signal, some.kill_timeout.as_secs()),
             (Some("USR1"), 3)
         );
         let some = settings(&["x", "restart", "5"]).unwrap().unwrap();
-        assert_eq!((some.change, some.kill_timeout.as_secs()), (None, 5));
+        assert_eq!((some.reload_signal, some.kill_timeout.as_secs()), (None, 5));
         let some = settings(&["x", "", "", "/env"]).unwrap().unwrap();
         assert_eq!(
-            (some.change, some.env_file),
+            (some.reload_signal, some.env_file),
             (None, Some(PathBuf::from("/env")))
         );
         let some = settings(&["x", "HUP", "", "/env"]).unwrap().unwrap();
-        assert_eq!(some.change, Some("HUP"));
+        assert_eq!(some.reload_signal, Some("HUP"));
         for words in [
             ["", "HUP", "", ""],
             ["", "", "3s", ""],

@@ -71,8 +71,8 @@ pub(super) const BACKEND_KEYS: &[&str] = &[
 ];
 
 fn is_yaml(path: &Path) -> bool {
-    let ending = path.extension().and_then(|ending| ending.to_str());
-    matches!(ending, Some("yaml" | "yml"))
+    let extension = path.extension().and_then(|extension| extension.to_str());
+    matches!(extension, Some("yaml" | "yml"))
 }
 
 /// Picks `confd.toml` or `confd.yaml`. Fails if both exist.
@@ -81,7 +81,7 @@ pub(super) fn default_path(confdir: &Path) -> Result<PathBuf, ConfigError> {
     let yaml = ["confd.yaml", "confd.yml"].map(|name| confdir.join(name));
     match yaml.into_iter().find(|path| path.exists()) {
         Some(yaml) if toml.exists() => Err(ConfigError::File {
-            place: yaml.display().to_string(),
+            location: yaml.display().to_string(),
             message: "conflicts with confd.toml in the same directory".to_owned(),
             hint: Some("keep one of them".to_owned()),
         }),
@@ -96,7 +96,7 @@ fn toml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
             text.get(..span.start).unwrap_or("").matches('\n').count() + 1
         });
         ConfigError::File {
-            place: format!("{name}:{line}"),
+            location: format!("{name}:{line}"),
             message: format!("not TOML: {}", error.message()),
             hint: syntax::textfile::lookalike(text, line),
         }
@@ -107,12 +107,12 @@ fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
     // An empty document parses as `None`.
     let table: Option<toml::Table> = serde_yaml::from_str(text).map_err(|error| {
         let line = error.location().map_or(usize::MAX, |at| at.line());
-        let place = match error.location() {
+        let location = match error.location() {
             Some(at) => format!("{name}:{}:{}", at.line(), at.column()),
             None => name.to_owned(),
         };
         ConfigError::File {
-            place,
+            location,
             message: format!("not YAML as expected: {error}"),
             hint: syntax::textfile::lookalike(text, line),
         }
@@ -121,7 +121,7 @@ fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
 }
 
 /// Whether the file accepts this key, even if the key has no effect.
-pub(crate) fn takes(key: &str) -> bool {
+pub(crate) fn accepts_key(key: &str) -> bool {
     let table = toml::Table::from_iter([(key.to_owned(), toml::Value::from(""))]);
     File::from_table(
         String::new(),
@@ -143,7 +143,7 @@ pub(super) struct File {
 
 /// Normalizes a key for comparison. confd ignores case; `-` and `_` are dropped too, because confd and its fork differ
 /// in them.
-fn bare(name: &str) -> String {
+fn normalize_key(name: &str) -> String {
     name.replace(['-', '_'], "").to_lowercase()
 }
 
@@ -201,7 +201,7 @@ impl File {
     }
 
     /// Wraps the table of one backend. `name` identifies it in messages.
-    pub(super) fn of_backend(name: String, table: toml::Table) -> Result<Self, ConfigError> {
+    pub(super) fn for_backend(name: String, table: toml::Table) -> Result<Self, ConfigError> {
         Self::from_table(name, table, BACKEND_KEYS, false)
     }
 
@@ -217,8 +217,8 @@ impl File {
             let toml::Value::Table(table) = table else {
                 return Err(self.fault("backends", "must contain only tables"));
             };
-            let place = format!("{} [backends.{name}]", self.name);
-            found.push((name.clone(), Self::of_backend(place, table.clone())?));
+            let location = format!("{} [backends.{name}]", self.name);
+            found.push((name.clone(), Self::for_backend(location, table.clone())?));
         }
         Ok(found)
     }
@@ -238,13 +238,17 @@ impl File {
             table: own,
             notes: Vec::new(),
         };
-        let meant = |key: &str| known.iter().find(|known| bare(known) == bare(key));
+        let canonical = |key: &str| {
+            known
+                .iter()
+                .find(|known| normalize_key(known) == normalize_key(key))
+        };
         for (key, value) in others {
             let ours = match dialect::setting(&key) {
-                _ if meant(&key).is_some() => meant(&key),
-                Some(Setting::Ours(name)) => meant(name),
-                Some(Setting::Without(why)) => {
-                    let note = format!("{}: {key} has no effect: {why}", file.name);
+                _ if canonical(&key).is_some() => canonical(&key),
+                Some(Setting::Mapped(name)) => canonical(name),
+                Some(Setting::Ignored(reason)) => {
+                    let note = format!("{}: {key} has no effect: {reason}", file.name);
                     file.notes.push(note);
                     continue;
                 }
@@ -254,10 +258,14 @@ impl File {
                 if !lenient {
                     return Err(file.unknown(&key, known));
                 }
-                let near = spelling::nearest(&key, known.iter().copied());
-                let near =
-                    near.map_or_else(String::new, |near| format!("; did you mean {near:?}?"));
-                let note = format!("{}: {key} is not known and has no effect{near}", file.name);
+                let suggestion = spelling::nearest(&key, known.iter().copied());
+                let suggestion = suggestion.map_or_else(String::new, |suggestion| {
+                    format!("; did you mean {suggestion:?}?")
+                });
+                let note = format!(
+                    "{}: {key} is not known and has no effect{suggestion}",
+                    file.name
+                );
                 file.notes.push(note);
                 continue;
             };
@@ -269,10 +277,10 @@ impl File {
 
     fn unknown(&self, key: &str, known: &[&str]) -> ConfigError {
         ConfigError::File {
-            place: self.name.clone(),
+            location: self.name.clone(),
             message: format!("unknown key {key:?}"),
             hint: Some(match spelling::nearest(key, known.iter().copied()) {
-                Some(near) => format!("did you mean {near:?}?"),
+                Some(suggestion) => format!("did you mean {suggestion:?}?"),
                 None => format!("known: {}", known.join(", ")),
             }),
         }
@@ -287,7 +295,7 @@ impl File {
 
     fn fault(&self, key: &str, problem: &str) -> ConfigError {
         ConfigError::File {
-            place: self.name.clone(),
+            location: self.name.clone(),
             message: format!("{key} {problem}"),
             hint: None,
         }
@@ -302,10 +310,10 @@ impl File {
     }
 
     pub(super) fn flag(&self, key: &str) -> Result<bool, ConfigError> {
-        Ok(self.switch(key)?.unwrap_or(false))
+        Ok(self.boolean(key)?.unwrap_or(false))
     }
 
-    pub(super) fn switch(&self, key: &str) -> Result<Option<bool>, ConfigError> {
+    pub(super) fn boolean(&self, key: &str) -> Result<Option<bool>, ConfigError> {
         match self.table.get(key) {
             None => Ok(None),
             Some(toml::Value::Boolean(flag)) => Ok(Some(*flag)),
@@ -313,7 +321,7 @@ impl File {
         }
     }
 
-    pub(super) fn time(&self, key: &str) -> Result<Option<String>, ConfigError> {
+    pub(super) fn duration(&self, key: &str) -> Result<Option<String>, ConfigError> {
         match self.table.get(key) {
             Some(toml::Value::Integer(seconds)) => Ok(Some(seconds.to_string())),
             _ => self.text(key),

@@ -26,7 +26,7 @@ pub struct FrontArgs {
 
 impl FrontArgs {
     /// Validates the flags. Returns `None` without `--proxy`.
-    pub(super) fn wish(&self, onetime: bool) -> Result<Option<ProxyOptions>, ConfigError> {
+    pub(super) fn proxy_options(&self, onetime: bool) -> Result<Option<ProxyOptions>, ConfigError> {
         let bad = |option, value: &str, problem| {
             Err(ConfigError::Value {
                 option,
@@ -39,7 +39,7 @@ impl FrontArgs {
         for (at, text) in given.split(',').map(str::trim).enumerate() {
             match (listen.get_mut(at), address(text)) {
                 _ if text.is_empty() => {}
-                (Some(place), Some(address)) => *place = Some(address),
+                (Some(slot), Some(address)) => *slot = Some(address),
                 _ => {
                     return bad(
                         "--proxy-listen",
@@ -92,7 +92,7 @@ mod tests {
                 proxy_listen: Some(listen.to_owned()),
                 proxy_certs: None,
             };
-            args.wish(onetime)
+            args.proxy_options(onetime)
         };
         assert_eq!(wish("", "", false).unwrap(), None);
         let any = wish("any", ":8080", false).unwrap().unwrap();

@@ -7,10 +7,10 @@ use super::access::fault;
 
 /// Parses `host:port`, `host:port/database`, the path of a Unix socket, or a URL.
 pub(super) fn server(node: &str) -> Result<redis::ConnectionInfo, ConfigError> {
-    let bad = |why: String| {
+    let bad = |reason: String| {
         fault(
             "redis",
-            format!("{node:?} {why}"),
+            format!("{node:?} {reason}"),
             "write it like 127.0.0.1:6379, 127.0.0.1:6379/2, /run/redis.sock or rediss://host:6380/0",
         )
     };

@@ -48,8 +48,8 @@ impl Config {
     /// The path of the configuration file: `--config-file`, or the default next to `conf.d/`. The file need not exist.
     pub fn settings_file(&self) -> Option<PathBuf> {
         let args = &self.origin.as_ref()?.0;
-        let beside = || default_path(&args.confdir_or_default()).ok();
-        args.config_file.clone().or_else(beside)
+        let sibling = || default_path(&args.confdir_or_default()).ok();
+        args.config_file.clone().or_else(sibling)
     }
 
     /// Whether the backend is `etcd`, by name or as the original's default.

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Args, ConfigError, File, or, time};
+use super::{Args, ConfigError, File, duration, flag_or_file};
 
 impl Args {
     pub(super) fn listen(&self, file: &File) -> Result<Option<SocketAddr>, ConfigError> {
-        let given = or(&self.listen, self.access.metrics_addr.clone());
-        let Some(text) = or(&given, file.text("listen")?).filter(|text| !text.is_empty()) else {
+        let given = flag_or_file(&self.listen, self.access.metrics_addr.clone());
+        let Some(text) = flag_or_file(&given, file.text("listen")?).filter(|text| !text.is_empty())
+        else {
             return Ok(None);
         };
         // As in Go, `:port` listens on all interfaces.
@@ -24,15 +25,15 @@ impl Args {
     }
 
     pub(super) fn stale_max(&self, file: &File) -> Result<Option<Duration>, ConfigError> {
-        let given = or(&self.stale_max, file.time("stale_max")?);
+        let given = flag_or_file(&self.stale_max, file.duration("stale_max")?);
         let given = given.filter(|text| !text.is_empty());
         given
-            .map(|given| time("--stale-max", Some(given), Duration::ZERO))
+            .map(|given| duration("--stale-max", Some(given), Duration::ZERO))
             .transpose()
     }
 
     pub(super) fn log_json(&self, file: &File) -> Result<Option<bool>, ConfigError> {
-        match or(&self.log_format, file.text("log_format")?).as_deref() {
+        match flag_or_file(&self.log_format, file.text("log_format")?).as_deref() {
             None | Some("") => Ok(None),
             Some("text") => Ok(Some(false)),
             Some("json") => Ok(Some(true)),

@@ -38,22 +38,22 @@ impl Certificates {
 }
 
 /// Reads the certificates in `folder` and writes the bundles below `home`. Fails if listing or writing fails.
-pub(crate) fn gather(folder: &Path, home: &Path) -> io::Result<Certificates> {
+pub(crate) fn load(folder: &Path, home: &Path) -> io::Result<Certificates> {
     let mut found = Certificates::default();
     let mut texts = BTreeMap::new();
     for path in files(folder, 0)? {
         match pair(&path) {
             Ok(Some((names, text))) => drop(texts.insert(text, names)),
             Ok(None) => {}
-            Err(why) => found.faults.push(format!("{}: {why}", path.display())),
+            Err(reason) => found.faults.push(format!("{}: {reason}", path.display())),
         }
     }
     let hash = |text: &[u8]| {
         let hash = ContentHash::of(text).to_string();
         hash.get(..12).unwrap_or(&hash).to_owned()
     };
-    let whole: Vec<u8> = texts.keys().flat_map(|text| text.bytes()).collect();
-    found.folder = home.join(format!("certificates-{}", hash(&whole)));
+    let combined: Vec<u8> = texts.keys().flat_map(|text| text.bytes()).collect();
+    found.folder = home.join(format!("certificates-{}", hash(&combined)));
     std::fs::DirBuilder::new()
         .mode(0o700)
         .recursive(true)
@@ -83,10 +83,10 @@ fn files(folder: &Path, depth: usize) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
-        let ending = path.extension().and_then(|ending| ending.to_str());
+        let extension = path.extension().and_then(|extension| extension.to_str());
         if path.is_dir() && depth < DEPTH_MAX {
             found.extend(files(&path, depth + 1)?);
-        } else if matches!(ending, Some("pem" | "crt" | "cer")) {
+        } else if matches!(extension, Some("pem" | "crt" | "cer")) {
             found.push(path);
         }
     }
@@ -113,7 +113,7 @@ fn pair(path: &Path) -> Result<Option<(Vec<String>, String)>, String> {
     }
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let beside = match &*stem {
+    let sibling = match &*stem {
         "fullchain" => vec!["privkey.pem".to_owned()],
         // certbot's `cert.pem` and `chain.pem` repeat `fullchain.pem`.
         "cert" | "chain" if path.with_file_name("fullchain.pem").exists() => return Ok(None),
@@ -123,14 +123,14 @@ fn pair(path: &Path) -> Result<Option<(Vec<String>, String)>, String> {
             format!("{name}.key"),
         ],
     };
-    let mut keys = beside
+    let mut keys = sibling
         .iter()
         .filter_map(|name| read(&path.with_file_name(name)).ok());
     match keys.find(|key| has_key(key)) {
         Some(key) => Ok(Some((names, format!("{}\n{key}", text.trim_end())))),
         None => Err(format!(
             "no private key in this file or in {}",
-            beside.join(", ")
+            sibling.join(", ")
         )),
     }
 }
@@ -167,7 +167,7 @@ mod tests {
         std::fs::copy(&other.certificate, live.join("cert.pem")).unwrap();
         std::fs::rename(&other.certificate, live.join("fullchain.pem")).unwrap();
         std::fs::rename(&other.key, live.join("privkey.pem")).unwrap();
-        let found = gather(folder.path(), home.path()).unwrap();
+        let found = load(folder.path(), home.path()).unwrap();
         let names: Vec<&str> = found.all.values().flatten().map(String::as_str).collect();
         assert_eq!(names.len(), 3, "{found:?}");
         // The authority itself has no key there.
@@ -177,11 +177,11 @@ mod tests {
             assert_eq!(mode & 0o777, 0o600);
         }
         // Unchanged certificates keep their folder; a renewal gets a new one.
-        assert_eq!(gather(folder.path(), home.path()).unwrap(), found);
+        assert_eq!(load(folder.path(), home.path()).unwrap(), found);
         authority.issue("shop", holder(&["shop.test"]));
         assert!(shop.certificate.exists());
-        let renewed = gather(folder.path(), home.path()).unwrap();
+        let renewed = load(folder.path(), home.path()).unwrap();
         assert_ne!(renewed.folder, found.folder);
-        assert!(gather(&folder.path().join("none"), home.path()).is_err());
+        assert!(load(&folder.path().join("none"), home.path()).is_err());
     }
 }

@@ -230,7 +230,7 @@ impl Renderer {
 
     fn load(&mut self, desk: &mut Desk<'_>) {
         let loaded = resources::edition(self.edition).iter().map(|(name, unit)| {
-            let loaded = Ok(confd::decide::agent::Loaded::from(unit));
+            let loaded = Ok(confd::decide::agent::LoadedResource::from(unit));
             ((*name).to_owned(), loaded)
         });
         let input = Input::Resources(loaded.collect());
@@ -281,11 +281,11 @@ impl Renderer {
     fn order(&mut self, desk: &mut Desk<'_>, effect: Effect) {
         match effect {
             Effect::Save { manifest } => self.save(Some(&manifest)),
-            Effect::Keep { name, kept, .. } => {
+            Effect::SaveCopy { name, retained, .. } => {
                 if let Some(content) = self.disk.content(&resources::dest(&name)) {
                     self.generations.insert(ContentHash::of(&content), content);
                 }
-                self.retain(&kept);
+                self.retain(&retained);
             }
             Effect::Discard { name } => {
                 let job = self.up.as_mut().and_then(|life| life.jobs.get_mut(&name));
@@ -334,7 +334,7 @@ impl Renderer {
                 let job = self.up.as_mut().and_then(|life| life.jobs.get_mut(&name));
                 let Some(job) = job else { return Ok(()) };
                 let done = match files::stage(&self.disk, &job.unit.resource, &text) {
-                    Ok(Staging::Same) => Ok(true),
+                    Ok(Staging::Unchanged) => Ok(true),
                     Ok(Staging::Staged(staged)) => {
                         job.staged = Some(staged);
                         Ok(false)
@@ -383,7 +383,7 @@ impl Renderer {
             // Nothing is ordered so; the others were carried out when they were ordered.
             Effect::Compare { .. }
             | Effect::Save { .. }
-            | Effect::Keep { .. }
+            | Effect::SaveCopy { .. }
             | Effect::Discard { .. }
             | Effect::Start => return Ok(()),
         };
@@ -443,7 +443,7 @@ impl Renderer {
             return Ok(Err(reason("nothing is staged")));
         };
         let dest = resources::dest(name);
-        let found = self.disk.content(&dest).map(|content| {
+        let original = self.disk.content(&dest).map(|content| {
             let hash = ContentHash::of(&content);
             self.generations.insert(hash, content);
             hash
@@ -464,7 +464,7 @@ impl Renderer {
             }
         }
         Ok(replaced
-            .map(|notes| Replaced { notes, found })
+            .map(|notes| Replaced { notes, original })
             .map_err(Reason::from))
     }
 
@@ -479,7 +479,7 @@ impl Renderer {
         };
         let resource = &resources::edition(self.edition)[name].resource;
         match files::stage(&self.disk, resource, &content)? {
-            Staging::Same => Ok(true),
+            Staging::Unchanged => Ok(true),
             Staging::Staged(staged) => {
                 self.save(manifest);
                 Ok(files::replace(&self.disk, &staged).map(|_| false)?)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use store_client::mirror::Snapshot;
 
 use super::{Job, Jobs};
-use crate::daemon::run::preview::show_difference;
+use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::{copies, services, staging, versions};
 use crate::decide::agent::{Done, Fault, Output, Replaced};
 use crate::decide::plan::Manifest;
@@ -31,7 +31,7 @@ impl Jobs {
             staged: Vec::new(),
         };
         self.jobs.insert(name.clone(), job);
-        if compiled.resource.gone {
+        if compiled.resource.deleted {
             return self.run_inline(name, pass, || (rendered(Ok(Arc::default())), Vec::new()));
         }
         let (globals, times) = (self.globals.clone(), self.times.clone());
@@ -42,7 +42,7 @@ impl Jobs {
             let done = versions::render(&*disk, &times, versions, &snapshot, &globals);
             (done, Vec::new())
         };
-        if self.quick.contains(&name) {
+        if self.renders_inline.contains(&name) {
             self.run_inline(name, pass, render);
         } else {
             self.spawn_blocking(name, pass, render);
@@ -56,7 +56,7 @@ impl Jobs {
         let (compiled, keys) = (job.compiled.clone(), job.snapshot.clone());
         let disk = self.storage.disk.clone();
         self.spawn_blocking(name, pass, move || {
-            let differs = show_difference(&*disk, &compiled, keys.as_ref(), &text);
+            let differs = print_diff(&*disk, &compiled, keys.as_ref(), &text);
             (Done::Compared(differs), Vec::new())
         });
     }
@@ -115,9 +115,9 @@ impl Jobs {
             let replaced = if resource.is_removed() {
                 files::remove(disk, &resource.dest).map(|()| Replaced::default())
             } else {
-                let keep = || copies::keep_original(disk, &storage.generations, &resource);
-                let found = keeps_original.then(keep).flatten();
-                staging::replace(disk, &resource, &staged).map(|notes| Replaced { notes, found })
+                let keep = || copies::save_original(disk, &storage.generations, &resource);
+                let original = keeps_original.then(keep).flatten();
+                staging::replace(disk, &resource, &staged).map(|notes| Replaced { notes, original })
             };
             (Done::Replaced(replaced.map_err(Fault::from)), Vec::new())
         });
@@ -131,7 +131,10 @@ impl Jobs {
             let reload = services::notify_exec(exec, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);
         }
-        let compares = resource.reload.as_ref().is_some_and(Driver::compares);
+        let compares = resource
+            .reload
+            .as_ref()
+            .is_some_and(Driver::needs_running_config);
         let running = running.filter(|_| compares);
         // Reads one small file inline. Without the copy, the driver does a full reload.
         let running = running.and_then(|hash| self.storage.generations.content(hash).ok());
@@ -167,12 +170,12 @@ impl Jobs {
     }
 
     /// Runs inline: it copies one small file, and no step waits for it.
-    pub(super) fn keep_copy(&self, name: &str, content: ContentHash, kept: &BTreeSet<ContentHash>) {
+    pub(super) fn save_copy(&self, name: &str, content: ContentHash, kept: &BTreeSet<ContentHash>) {
         if let Some(resource) = self.resource(name)
             && self.keeps_copies(&resource)
         {
             let generations = &self.storage.generations;
-            copies::keep(&*self.storage.disk, generations, &resource, content);
+            copies::save(&*self.storage.disk, generations, &resource, content);
             generations.retain(kept);
         }
     }
@@ -235,7 +238,7 @@ fn rendered(result: Result<Arc<[u8]>, Fault>) -> Done {
 /// Applies the guard to the deletion of a file. Returns whether the file is already gone.
 fn stage_removal(disk: &dyn Disk, resource: &Resource, is_guarded: bool) -> Result<bool, Fault> {
     if is_guarded {
-        copies::guarded(disk, resource, resource, b"")?;
+        copies::check_guard(disk, resource, resource, b"")?;
     }
-    Ok(files::is_gone(disk, &resource.dest)?)
+    Ok(files::is_missing(disk, &resource.dest)?)
 }

@@ -73,7 +73,7 @@ impl Reconciler {
     }
 
     /// Handles a failed reload or verification: rolls back if that is allowed and a good generation exists.
-    pub(super) fn rejected(
+    pub(super) fn on_rejected(
         &mut self,
         now: Duration,
         bad: ContentHash,
@@ -140,7 +140,7 @@ impl Reconciler {
     }
 
     /// Continues once the old content is on disk; `same` means that it already was.
-    pub(super) fn restored(
+    pub(super) fn on_restored(
         &mut self,
         now: Duration,
         rollback: Rollback,

@@ -7,7 +7,7 @@ use store_client::backoff::Backoff;
 
 use crate::decide::agent::Options;
 use crate::decide::plan::Failures;
-use crate::decide::quiet::{Quiet, Splay};
+use crate::decide::quiet::{QuietPeriod, Splay};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 
@@ -20,7 +20,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 pub(in crate::decide::agent) struct Schedule {
     /// A pass has been due since this time, regardless of the quiet period.
     urgent_since: Option<Duration>,
-    quiet: Quiet,
+    quiet: QuietPeriod,
     /// Path and revision of the change that started the quiet period.
     first_change: Option<(String, i64)>,
     /// Random delay added to the quiet period, drawn again for each pass.
@@ -39,7 +39,7 @@ impl Schedule {
     pub(super) fn new(now: Duration, resource: &Resource, seed: u64, failures: Failures) -> Self {
         Self {
             urgent_since: Some(now),
-            quiet: Quiet::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
+            quiet: QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
             first_change: None,
             splay: Splay::new(seed, resource.splay),
             seed,
@@ -55,7 +55,7 @@ impl Schedule {
     pub(super) fn reconfigure(&mut self, now: Duration, resource: &Resource) {
         let was_debouncing = self.is_debouncing();
         self.splay = Splay::new(self.seed, resource.splay);
-        self.quiet = Quiet::new(resource.quiet_first, resource.quiet_min, resource.quiet_max);
+        self.quiet = QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max);
         if was_debouncing {
             self.debounce(now);
         }
@@ -87,7 +87,7 @@ impl Schedule {
     /// Clears all deadlines, because one pass serves them all.
     pub(super) fn pass_started(&mut self, now: Duration) {
         self.quiet.fire(now);
-        self.splay.draw();
+        self.splay.randomize();
         self.first_change = None;
         self.urgent_since = None;
         self.retry_at = None;
@@ -110,7 +110,7 @@ impl Schedule {
 
     /// Starts or extends the quiet period.
     pub(super) fn debounce(&mut self, now: Duration) {
-        self.quiet.note(now);
+        self.quiet.record_change(now);
     }
 
     pub(in crate::decide::agent) fn is_debouncing(&self) -> bool {
@@ -118,7 +118,7 @@ impl Schedule {
     }
 
     fn quiet_end(&self) -> Option<Duration> {
-        self.quiet.due().map(|due| due + self.splay.wait())
+        self.quiet.due().map(|due| due + self.splay.delay())
     }
 
     /// Records the content that this pass tries to apply. Different content resets the backoff.

@@ -77,7 +77,7 @@ impl Reconciler {
             revision,
             stale: status.stale.clone(),
             load_fault: self.versions.fault.clone(),
-            because: status.trigger.clone(),
+            trigger: status.trigger.clone(),
             attempts: schedule.failures().failed,
             due: self.due(),
             succeeded: status.last_success.map(|(at, _)| at),

@@ -6,19 +6,19 @@ use std::time::Duration;
 use store_client::mirror::Snapshot;
 
 use super::Reconciler;
-use crate::decide::agent::{Fault, Loaded};
+use crate::decide::agent::{Fault, LoadedResource};
 use crate::decide::plan::Manifest;
 use crate::render::tree::Scope;
 
 #[derive(Debug)]
 pub(super) struct Versions {
-    pub(super) active: Loaded,
+    pub(super) active: LoadedResource,
     /// Key scope of `active`, cached.
     pub(super) scope: Scope,
     /// Reload group of `active`, cached.
     pub(super) group: Option<String>,
     /// A newer version that has not rendered yet.
-    pub(super) pending: Option<Loaded>,
+    pub(super) pending: Option<LoadedResource>,
     /// The reason why the newest version failed to load or render.
     pub(super) fault: Option<Fault>,
     /// The newest version's backends have not been read yet, so no pass can start.
@@ -28,7 +28,7 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    pub(super) fn new(active: Loaded) -> Self {
+    pub(super) fn new(active: LoadedResource) -> Self {
         Self {
             scope: active.resource.scope(),
             group: active.resource.group(),
@@ -42,7 +42,7 @@ impl Versions {
 }
 
 impl Reconciler {
-    pub(in crate::decide::agent) fn loaded(&mut self, now: Duration, loaded: Loaded) {
+    pub(in crate::decide::agent) fn on_loaded(&mut self, now: Duration, loaded: LoadedResource) {
         let versions = &mut self.versions;
         versions.removed = false;
         versions.fault = None;
@@ -79,7 +79,12 @@ impl Reconciler {
     }
 
     /// Activates the version that was just rendered.
-    pub(super) fn activate(&mut self, now: Duration, loaded: Loaded, manifest: &mut Manifest) {
+    pub(super) fn activate(
+        &mut self,
+        now: Duration,
+        loaded: LoadedResource,
+        manifest: &mut Manifest,
+    ) {
         let versions = &mut self.versions;
         if versions.pending.as_ref().map(|new| new.version) == Some(loaded.version) {
             versions.pending = None;
@@ -92,7 +97,7 @@ impl Reconciler {
         manifest.clear_bad(&resource.dest);
         let scope = resource.scope();
         // Keys outside the old scope may have changed during the render. A deleted `for_each` item reads no keys.
-        if scope != versions.scope && !resource.gone {
+        if scope != versions.scope && !resource.deleted {
             self.schedule.make_urgent(now);
         }
         self.schedule.reconfigure(now, resource);

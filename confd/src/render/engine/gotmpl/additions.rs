@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use confd_gotemplate::{Failure, List, Type, Value, quote, shown};
+use confd_gotemplate::{Failure, List, Type, Value, print_value, quote};
 use regex::Regex;
 
 use super::super::frame::with_frame;
 use super::super::routes::{AuthSupport, TemplateRoute, routes};
 use super::super::text::{self, TEXT_BYTES_MAX};
-use super::arguments::{Arguments, Function, function, outside, string, variadic};
+use super::arguments::{Arguments, Function, function, no_frame_error, string, variadic};
 use super::functions::map;
 use super::json;
 
@@ -23,7 +23,7 @@ const NUMBER_AND_STRING: &[Type] = &[Type::Int, Type::String];
 /// `include` is missing here because the engine implements it.
 pub(super) const FUNCTIONS: &[Function] = &[
     function("hostname", NONE, |_| {
-        with_frame(|frame| string(frame.globals.hostname.as_str())).ok_or_else(outside)
+        with_frame(|frame| string(frame.globals.hostname.as_str())).ok_or_else(no_frame_error)
     }),
     function("configHash", NONE, |_| {
         Ok(string(crate::render::hash::HASH_PLACEHOLDER))
@@ -50,22 +50,24 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Bool(!args.value(0).is_true()))
     }),
     function("toJson", ANY, |args| {
-        json::written(args.value(0), false).map(string)
+        json::encode(args.value(0), false).map(string)
     }),
     function("toPrettyJson", ANY, |args| {
-        json::written(args.value(0), true).map(string)
+        json::encode(args.value(0), true).map(string)
     }),
-    function("fromJson", STRING, |args| json::parsed(args.bytes(0)?)),
+    function("fromJson", STRING, |args| json::parse_json(args.bytes(0)?)),
     function("indent", NUMBER_AND_STRING, |args| {
-        indented(args.int(0)?, &args.text(1)?).map(string)
+        indent(args.int(0)?, &args.text(1)?).map(string)
     }),
     function("nindent", NUMBER_AND_STRING, |args| {
-        let text = indented(args.int(0)?, &args.text(1)?)?;
+        let text = indent(args.int(0)?, &args.text(1)?)?;
         Ok(string(format!("\n{text}")))
     }),
-    function("quote", ANY, |args| Ok(quote(&shown(args.value(0))).into())),
+    function("quote", ANY, |args| {
+        Ok(quote(&print_value(args.value(0))).into())
+    }),
     function("squote", ANY, |args| {
-        let text = args.shown(0);
+        let text = args.display(0);
         Ok(string(format!("'{}'", text.replace('\'', "''"))))
     }),
     function("regexMatch", STRINGS, |args| {
@@ -90,7 +92,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     function("repeat", NUMBER_AND_STRING, repeat),
     function("nospace", STRING, |args| {
-        Ok(string(text::without_space(&args.text(0)?)))
+        Ok(string(text::remove_whitespace(&args.text(0)?)))
     }),
     function("snakecase", STRING, |args| {
         Ok(string(text::words(&args.text(0)?).join("_")))
@@ -99,7 +101,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(string(text::words(&args.text(0)?).join("-")))
     }),
     function("camelcase", STRING, |args| {
-        Ok(string(text::camel(&args.text(0)?)))
+        Ok(string(text::camel_case(&args.text(0)?)))
     }),
     variadic("dict", ANY, map),
     variadic("list", ANY, |args| Ok(Value::list(args.all()))),
@@ -109,7 +111,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Bool(map.iter().any(|(name, _)| **name == *key)))
     }),
     function("keys", ANY, |args| {
-        Ok(Value::texts(args.map(0)?.into_iter().map(|(key, _)| key)))
+        Ok(Value::strings(args.map(0)?.into_iter().map(|(key, _)| key)))
     }),
     function("values", ANY, |args| {
         let values = args.map(0)?.into_iter().map(|(_, value)| value.clone());
@@ -136,8 +138,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let (kinds, folder) = (args.text_or_none(1)?, args.text_or_none(2)?);
         let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref()).map_err(Failure::new)?;
         let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false, &auth));
-        let found = found.ok_or_else(outside)?;
-        Ok(json::value_of(
+        let found = found.ok_or_else(no_frame_error)?;
+        Ok(json::from_json(
             found.iter().map(TemplateRoute::to_json).collect(),
         ))
     }),
@@ -149,7 +151,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// The first IPv4 or IPv6 address of an interface, or an empty string.
 fn interface(args: &Arguments<'_>, wanted: fn(&IpAddr) -> bool) -> Result {
     let name = &args.text(0)?;
-    let found = with_frame(|frame| frame.outside().interface(name)).ok_or_else(outside)?;
+    let found = with_frame(|frame| frame.host().interface(name)).ok_or_else(no_frame_error)?;
     let found = found.iter().find(|ip| wanted(ip));
     Ok(string(found.map(ToString::to_string).unwrap_or_default()))
 }
@@ -160,13 +162,13 @@ fn regex(pattern: &str) -> Result<Regex> {
 
 fn repeat(args: &Arguments<'_>) -> Result {
     let text = args.text(1)?;
-    text::repeated(&text, args.int(0)?)
+    text::repeat(&text, args.int(0)?)
         .map(string)
         .map_err(Failure::new)
 }
 
 /// Indents every line.
-fn indented(spaces: i64, text: &str) -> Result<String> {
+fn indent(spaces: i64, text: &str) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use confd_gotemplate::{Failure, List, Type, Value, shown};
+use confd_gotemplate::{Failure, List, Type, Value, print_value};
 
 use crate::render::octets;
 
@@ -43,14 +43,14 @@ pub(super) const fn variadic(
     }
 }
 
-pub(super) fn hinted(message: impl Into<String>, hint: impl Into<String>) -> Failure {
+pub(super) fn error_with_hint(message: impl Into<String>, hint: impl Into<String>) -> Failure {
     Failure {
         hint: Some(hint.into()),
         ..Failure::new(message)
     }
 }
 
-pub(super) fn outside() -> Failure {
+pub(super) fn no_frame_error() -> Failure {
     Failure::new("called outside of a render")
 }
 
@@ -88,7 +88,7 @@ impl<'a> Arguments<'a> {
     pub(super) fn bytes(&self, at: usize) -> Result<&'a [u8], Failure> {
         match self.value(at) {
             Value::String(text) => Ok(text),
-            other => Err(wrong("string", other)),
+            other => Err(type_error("string", other)),
         }
     }
 
@@ -98,21 +98,21 @@ impl<'a> Arguments<'a> {
     }
 
     /// An argument of any type, formatted as by `print`.
-    pub(super) fn shown(&self, at: usize) -> String {
-        octets::text(&shown(self.value(at))).into_owned()
+    pub(super) fn display(&self, at: usize) -> String {
+        octets::text(&print_value(self.value(at))).into_owned()
     }
 
     pub(super) fn int(&self, at: usize) -> Result<i64, Failure> {
         match self.value(at) {
             Value::Int(number) => Ok(*number),
-            other => Err(wrong("int", other)),
+            other => Err(type_error("int", other)),
         }
     }
 
     pub(super) fn bool(&self, at: usize) -> Result<bool, Failure> {
         match self.value(at) {
             Value::Bool(flag) => Ok(*flag),
-            other => Err(wrong("bool", other)),
+            other => Err(type_error("bool", other)),
         }
     }
 
@@ -121,7 +121,7 @@ impl<'a> Arguments<'a> {
         match self.value(at) {
             Value::List(list) => Ok(list.clone()),
             Value::Nil => Ok(List::nil(&Type::Any)),
-            other => Err(wrong("list", other)),
+            other => Err(type_error("list", other)),
         }
     }
 
@@ -141,12 +141,12 @@ impl<'a> Arguments<'a> {
                     .collect())
             }
             Value::Nil => Ok(Vec::new()),
-            other => Err(wrong("map", other)),
+            other => Err(type_error("map", other)),
         }
     }
 }
 
-fn wrong(wanted: &str, got: &Value) -> Failure {
+fn type_error(wanted: &str, got: &Value) -> Failure {
     Failure::new(match got.type_of() {
         None => format!("invalid value; expected {wanted}"),
         Some(got) => format!("wrong type for value; expected {wanted}; got {got}"),
@@ -159,7 +159,7 @@ pub(super) fn string(text: impl AsRef<str>) -> Value {
 }
 
 /// Converts to a Go `[]string`.
-pub(super) fn texts<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Value {
+pub(super) fn strings<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Value {
     let texts = texts.into_iter().map(string);
     Value::List(List::new(&Type::String, texts.collect::<Arc<[Value]>>()))
 }

@@ -6,12 +6,16 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use confd_gotemplate::{Failure, Layout, List, Map, Struct, Type, Value, Width, quote, shown};
+use confd_gotemplate::{
+    Failure, Layout, List, Map, Struct, Type, Value, Width, print_value, quote,
+};
 
 use super::super::frame::with_frame;
-use super::super::outside::{SrvRecord, sorted_services, srv_name};
+use super::super::host::{SrvRecord, sorted_services, srv_name};
 use super::super::text;
-use super::arguments::{Arguments, Function, function, hinted, outside, string, texts, variadic};
+use super::arguments::{
+    Arguments, Function, error_with_hint, function, no_frame_error, string, strings, variadic,
+};
 use super::{json, time};
 use crate::render::tree::{Pair, ReadError, Reader};
 
@@ -54,7 +58,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("getvs", STRING, |args| {
         let pattern = &args.text(0)?;
         let values = read(|reader| reader.getvs(pattern))?;
-        Ok(Value::texts(values))
+        Ok(Value::strings(values))
     }),
     function("ls", STRING, |args| {
         let path = &args.text(0)?;
@@ -62,7 +66,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             true => Ok(reader.leaves()),
             false => Ok(reader.ls(path)),
         });
-        names.map(texts)
+        names.map(strings)
     }),
     function("lsdir", STRING, |args| {
         let path = &args.text(0)?;
@@ -70,7 +74,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             true => Ok(Vec::new()),
             false => Ok(reader.lsdir(path)),
         });
-        names.map(texts)
+        names.map(strings)
     }),
     function("cget", STRING, |args| {
         let key = &args.text(0)?;
@@ -91,28 +95,28 @@ pub(super) const FUNCTIONS: &[Function] = &[
         // Sorted by the encrypted values, as in the original.
         let values = read(|reader| reader.getvs(pattern))?;
         let values: Result<Vec<String>> = values.iter().map(|value| decrypt(value)).collect();
-        values.map(texts)
+        values.map(strings)
     }),
     function("base", STRING, |args| {
         Ok(string(text::base(&args.text(0)?)))
     }),
     function("dir", STRING, |args| Ok(string(text::dir(&args.text(0)?)))),
     function("split", STRINGS, |args| {
-        Ok(texts(text::split(&args.text(0)?, &args.text(1)?)))
+        Ok(strings(text::split(&args.text(0)?, &args.text(1)?)))
     }),
     function("join", &[Type::Any, Type::String], |args| {
         let list = args.list(0)?;
-        let texts: Vec<Vec<u8>> = list.items().iter().map(shown).collect();
+        let texts: Vec<Vec<u8>> = list.items().iter().map(print_value).collect();
         Ok(texts.join(args.bytes(1)?).into())
     }),
     function("toUpper", STRING, |args| {
-        Ok(string(mapped(&args.text(0)?, |char| {
-            single(char, char.to_uppercase())
+        Ok(string(map_chars(&args.text(0)?, |char| {
+            single_char(char, char.to_uppercase())
         })))
     }),
     function("toLower", STRING, |args| {
-        Ok(string(mapped(&args.text(0)?, |char| {
-            single(char, char.to_lowercase())
+        Ok(string(map_chars(&args.text(0)?, |char| {
+            single_char(char, char.to_lowercase())
         })))
     }),
     function("contains", STRINGS, |args| {
@@ -128,14 +132,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(text.strip_suffix(args.bytes(1)?).unwrap_or(text).into())
     }),
     function("json", STRING, |args| {
-        parsed(
+        parse_json(
             args.bytes(0)?,
             Value::Map(Map::nil(&Type::Any)),
             "map[string]interface {}",
         )
     }),
     function("jsonArray", STRING, |args| {
-        parsed(
+        parse_json(
             args.bytes(0)?,
             Value::List(List::nil(&Type::Any)),
             "[]interface {}",
@@ -145,14 +149,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("getenv", STRINGS, getenv),
     function("datetime", NONE, |_| {
         with_frame(|frame| {
-            frame.reader.time();
+            frame.reader.record_time();
             time::value(frame.globals.now.clone())
         })
-        .ok_or_else(outside)
+        .ok_or_else(no_frame_error)
     }),
     function("parseBool", STRING, |args| {
         let flag = text::parse_bool(&args.text(0)?).map(Value::Bool);
-        flag.ok_or_else(|| unparsed("ParseBool", args))
+        flag.ok_or_else(|| parse_error("ParseBool", args))
     }),
     function("base64Encode", STRING, |args| {
         Ok(string(BASE64.encode(args.bytes(0)?)))
@@ -160,7 +164,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("base64Decode", STRING, base64_decode),
     function("fileExists", STRING, |args| {
         let path = &args.text(0)?;
-        with_frame(|frame| Value::Bool(frame.outside().file_exists(path))).ok_or_else(outside)
+        with_frame(|frame| Value::Bool(frame.host().file_exists(path))).ok_or_else(no_frame_error)
     }),
     function("lookupIP", STRING, |args| lookup(args, |_| true)),
     function("lookupIPV4", STRING, |args| {
@@ -201,12 +205,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("mul", INTS, |args| {
         Ok(Value::Int(args.int(0)?.wrapping_mul(args.int(1)?)))
     }),
-    function("div", INTS, |args| divided(args, i64::wrapping_div)),
-    function("mod", INTS, |args| divided(args, i64::wrapping_rem)),
+    function("div", INTS, |args| checked_divide(args, i64::wrapping_div)),
+    function("mod", INTS, |args| checked_divide(args, i64::wrapping_rem)),
     function("seq", INTS, seq),
     function("atoi", STRING, |args| {
         let number = args.text(0)?.parse().map(Value::Int);
-        number.map_err(|_| unparsed("Atoi", args))
+        number.map_err(|_| parse_error("Atoi", args))
     }),
 ];
 
@@ -215,7 +219,7 @@ fn is_root(path: &str) -> bool {
     path.starts_with('/') && path.trim_matches('/').is_empty()
 }
 
-fn unparsed(function: &str, args: &Arguments<'_>) -> Failure {
+fn parse_error(function: &str, args: &Arguments<'_>) -> Failure {
     let text = quote(args.bytes(0).unwrap_or_default());
     Failure::new(format!(
         "strconv.{function}: parsing {text}: invalid syntax"
@@ -223,11 +227,11 @@ fn unparsed(function: &str, args: &Arguments<'_>) -> Failure {
 }
 
 /// Maps character by character. As in Go, one character never expands to several.
-fn mapped(text: &str, map: impl Fn(char) -> char) -> String {
+fn map_chars(text: &str, map: impl Fn(char) -> char) -> String {
     text.chars().map(map).collect()
 }
 
-fn single(char: char, mut mapped: impl Iterator<Item = char>) -> char {
+fn single_char(char: char, mut mapped: impl Iterator<Item = char>) -> char {
     match (mapped.next(), mapped.next()) {
         (Some(one), None) => one,
         _ => char,
@@ -236,19 +240,19 @@ fn single(char: char, mut mapped: impl Iterator<Item = char>) -> char {
 
 fn read<T>(call: impl FnOnce(&mut Reader) -> std::result::Result<T, ReadError>) -> Result<T> {
     with_frame(|frame| call(&mut frame.reader))
-        .ok_or_else(outside)?
+        .ok_or_else(no_frame_error)?
         .map_err(|error| read_error(&error))
 }
 
 /// Uses the original's wording, which users know and can search for.
 fn read_error(error: &ReadError) -> Failure {
     match error {
-        ReadError::Absent { key } => hinted(
+        ReadError::NotFound { key } => error_with_hint(
             format!("key does not exist: {key}"),
             "use getv \"/key\" \"default\" if the key is optional",
         ),
         ReadError::Binary { .. } => Failure::new(error.to_string()),
-        ReadError::Pattern(_) => hinted(
+        ReadError::Pattern(_) => error_with_hint(
             format!("syntax error in pattern: {error}"),
             "patterns support * ? [a-z] [^a-z], and \\ to escape them",
         ),
@@ -281,10 +285,10 @@ fn getv(args: &Arguments<'_>) -> Result {
 /// Decrypts a value with the PGP keyring.
 fn decrypt(sealed: &[u8]) -> Result<String> {
     let sealed = String::from_utf8_lossy(sealed);
-    let opened = with_frame(|frame| frame.outside().open(&sealed));
-    opened.ok_or_else(outside)?.map_err(|why| {
-        hinted(
-            why,
+    let opened = with_frame(|frame| frame.host().open(&sealed));
+    opened.ok_or_else(no_frame_error)?.map_err(|reason| {
+        error_with_hint(
+            reason,
             "pass the file with the secret keys as --secret-keyring",
         )
     })
@@ -304,8 +308,8 @@ fn replace(args: &Arguments<'_>) -> Result {
 }
 
 /// Parses JSON of the same kind as `empty`. `null` yields `empty`, like Go's typed nil.
-fn parsed(text: &[u8], empty: Value, go_type: &str) -> Result {
-    let value = json::parsed(text)?;
+fn parse_json(text: &[u8], empty: Value, go_type: &str) -> Result {
+    let value = json::parse_json(text)?;
     let kind = json::kind(&value);
     match (&value, &empty) {
         (Value::Nil, _) => Ok(empty),
@@ -318,7 +322,10 @@ fn parsed(text: &[u8], empty: Value, go_type: &str) -> Result {
 
 pub(super) fn map(args: &Arguments<'_>) -> Result {
     if !args.all().len().is_multiple_of(2) {
-        return Err(hinted("invalid map call", "each key needs a value"));
+        return Err(error_with_hint(
+            "invalid map call",
+            "each key needs a value",
+        ));
     }
     let mut map = BTreeMap::new();
     for pair in args.all().chunks_exact(2) {
@@ -338,7 +345,7 @@ fn getenv(args: &Arguments<'_>) -> Result {
         // As in confd, an empty variable counts as unset.
         string(value.filter(|value| !value.is_empty()).unwrap_or(default))
     })
-    .ok_or_else(outside)
+    .ok_or_else(no_frame_error)
 }
 
 fn base64_decode(args: &Arguments<'_>) -> Result {
@@ -353,8 +360,8 @@ fn base64_decode(args: &Arguments<'_>) -> Result {
 /// Looks up SRV records and returns them as Go's `[]*net.SRV`.
 fn services(args: &Arguments<'_>) -> Result {
     let record = srv_name(&args.text(0)?, &args.text(1)?, &args.text(2)?);
-    let found = with_frame(|frame| sorted_services(frame.outside().services(&record)))
-        .ok_or_else(outside)?;
+    let found = with_frame(|frame| sorted_services(frame.host().services(&record)))
+        .ok_or_else(no_frame_error)?;
     let number = |number: u16| Value::Sized(Width::Uint16, number.into());
     let value = |one: SrvRecord| {
         let fields = [
@@ -372,11 +379,11 @@ fn services(args: &Arguments<'_>) -> Result {
 /// The addresses of a host as sorted strings; empty if the lookup fails.
 fn lookup(args: &Arguments<'_>, keep: fn(&String) -> bool) -> Result {
     let host = &args.text(0)?;
-    let found = with_frame(|frame| frame.outside().addresses(host)).ok_or_else(outside)?;
+    let found = with_frame(|frame| frame.host().addresses(host)).ok_or_else(no_frame_error)?;
     let mut found: Vec<String> = found.iter().map(ToString::to_string).filter(keep).collect();
     found.sort();
     found.dedup();
-    Ok(texts(found))
+    Ok(strings(found))
 }
 
 fn sorted_by_length(args: &Arguments<'_>, text: fn(&Value) -> Option<&Value>) -> Result {
@@ -393,10 +400,10 @@ fn sorted_by_length(args: &Arguments<'_>, text: fn(&Value) -> Option<&Value>) ->
     Ok(Value::List(List::new(list.element(), items)))
 }
 
-fn divided(args: &Arguments<'_>, divide: fn(i64, i64) -> i64) -> Result {
+fn checked_divide(args: &Arguments<'_>, divide: fn(i64, i64) -> i64) -> Result {
     match args.int(1)? {
         0 => Err(Failure::new("runtime error: integer divide by zero")),
-        by => Ok(Value::Int(divide(args.int(0)?, by))),
+        divisor => Ok(Value::Int(divide(args.int(0)?, divisor))),
     }
 }
 

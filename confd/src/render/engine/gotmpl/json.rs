@@ -7,29 +7,29 @@ use std::collections::BTreeMap;
 use confd_gotemplate::{Failure, Text, Value};
 
 /// 2^53. Whole floats below this are exact integers and are written without a decimal point.
-const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
-pub(super) fn parsed(text: &[u8]) -> Result<Value, Failure> {
+pub(super) fn parse_json(text: &[u8]) -> Result<Value, Failure> {
     let text = String::from_utf8_lossy(text);
     let value: serde_json::Value = serde_json::from_str(&text)
         .map_err(|error| Failure::new(format!("the value is not JSON: {error}")))?;
-    Ok(value_of(value))
+    Ok(from_json(value))
 }
 
 /// Converts a JSON value to a template value.
-pub(super) fn value_of(value: serde_json::Value) -> Value {
+pub(super) fn from_json(value: serde_json::Value) -> Value {
     match value {
         serde_json::Value::Null => Value::Nil,
         serde_json::Value::Bool(flag) => Value::Bool(flag),
         serde_json::Value::Number(number) => Value::Float(number.as_f64().unwrap_or(f64::NAN)),
         serde_json::Value::String(text) => text.into(),
         serde_json::Value::Array(list) => {
-            Value::list(list.into_iter().map(value_of).collect::<Vec<_>>())
+            Value::list(list.into_iter().map(from_json).collect::<Vec<_>>())
         }
         serde_json::Value::Object(map) => {
             let map: BTreeMap<Text, Value> = map
                 .into_iter()
-                .map(|(key, value)| (key.into_bytes().into(), value_of(value)))
+                .map(|(key, value)| (key.into_bytes().into(), from_json(value)))
                 .collect();
             Value::map(map)
         }
@@ -49,8 +49,8 @@ pub(super) fn kind(value: &Value) -> &'static str {
 }
 
 /// Encodes a value as JSON, either compact or indented by two spaces.
-pub(super) fn written(value: &Value, pretty: bool) -> Result<String, Failure> {
-    let value = json_of(value)?;
+pub(super) fn encode(value: &Value, pretty: bool) -> Result<String, Failure> {
+    let value = to_json(value)?;
     let text = if pretty {
         serde_json::to_string_pretty(&value)
     } else {
@@ -72,7 +72,7 @@ pub(super) fn written(value: &Value, pretty: bool) -> Result<String, Failure> {
         }))
 }
 
-fn json_of(value: &Value) -> Result<serde_json::Value, Failure> {
+fn to_json(value: &Value) -> Result<serde_json::Value, Failure> {
     Ok(match value {
         Value::Nil => serde_json::Value::Null,
         Value::Bool(flag) => (*flag).into(),
@@ -81,7 +81,7 @@ fn json_of(value: &Value) -> Result<serde_json::Value, Failure> {
             clippy::cast_possible_truncation,
             reason = "whole numbers of this size are exact"
         )]
-        Value::Float(number) if number.fract() == 0.0 && number.abs() < WHOLE_MAX => {
+        Value::Float(number) if number.fract() == 0.0 && number.abs() < EXACT_INTEGER_MAX => {
             (*number as i64).into()
         }
         Value::Float(number) if !number.is_finite() => {
@@ -90,7 +90,7 @@ fn json_of(value: &Value) -> Result<serde_json::Value, Failure> {
         Value::Float(number) => (*number).into(),
         Value::String(text) => String::from_utf8_lossy(text).into(),
         Value::List(list) => {
-            serde_json::Value::Array(list.items().iter().map(json_of).collect::<Result<_, _>>()?)
+            serde_json::Value::Array(list.items().iter().map(to_json).collect::<Result<_, _>>()?)
         }
         Value::Map(map) => {
             let entries = map.entries().iter();
@@ -107,7 +107,7 @@ fn json_of(value: &Value) -> Result<serde_json::Value, Failure> {
 fn object<'a>(
     entries: impl Iterator<Item = (Cow<'a, str>, &'a Value)>,
 ) -> Result<serde_json::Value, Failure> {
-    let entries = entries.map(|(key, value)| Ok((key.into_owned(), json_of(value)?)));
+    let entries = entries.map(|(key, value)| Ok((key.into_owned(), to_json(value)?)));
     let entries: Result<_, Failure> = entries.collect();
     entries.map(serde_json::Value::Object)
 }

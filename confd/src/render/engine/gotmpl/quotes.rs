@@ -14,9 +14,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("nginxQuote", ANY, |args| quoted(args, quote::nginx)),
     function("haproxyArg", ANY, |args| quoted(args, quote::haproxy)),
     function("shellQuote", ANY, |args| quoted(args, quote::shell)),
-    function("yamlQuote", ANY, |args| quoted(args, quote::double)),
-    function("jsonQuote", ANY, |args| quoted(args, quote::double)),
-    function("tomlQuote", ANY, |args| quoted(args, quote::double)),
+    function("yamlQuote", ANY, |args| quoted(args, quote::double_quoted)),
+    function("jsonQuote", ANY, |args| quoted(args, quote::double_quoted)),
+    function("tomlQuote", ANY, |args| quoted(args, quote::double_quoted)),
     function("mustPort", ANY, |args| quoted(args, quote::must_port)),
     function("mustIP", ANY, |args| quoted(args, quote::must_ip)),
     function("mustCIDR", ANY, |args| quoted(args, quote::must_cidr)),
@@ -26,10 +26,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     function("mustWord", ANY, |args| quoted(args, quote::must_word)),
     function("mustMatch", &[Type::String, Type::Any], |args| {
-        let text = args.shown(1);
+        let text = args.display(1);
         quote::must_match(&text, &args.text(0)?)
             .map(string)
-            .map_err(refused)
+            .map_err(invalid_value)
     }),
     variadic("mustInt", &[Type::Any, Type::Int], |args| {
         if args.all().len() > 3 {
@@ -38,20 +38,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
             ));
         }
         let bound = |at| args.get(at).map(|_| args.int(at)).transpose();
-        let text = args.shown(0);
-        let number = quote::must_int(&text, bound(1)?, bound(2)?).map_err(refused)?;
+        let text = args.display(0);
+        let number = quote::must_int(&text, bound(1)?, bound(2)?).map_err(invalid_value)?;
         Ok(Value::Int(number))
     }),
 ];
 
 fn quoted(args: &Arguments<'_>, quote: Quote) -> Result {
-    let text = args.shown(0);
-    quote(&text).map(string).map_err(refused)
+    let text = args.display(0);
+    quote(&text).map(string).map_err(invalid_value)
 }
 
-fn refused(refusal: InvalidValue) -> Failure {
+fn invalid_value(invalid: InvalidValue) -> Failure {
     Failure {
-        message: refusal.message,
-        hint: refusal.hint.map(str::to_owned),
+        message: invalid.message,
+        hint: invalid.hint.map(str::to_owned),
     }
 }

@@ -46,29 +46,33 @@ impl Object for Time {
 
     fn method(&self, name: &str) -> Option<Function> {
         let time = self.0.clone();
-        let with = |parameters, call: fn(&ZonedDateTime, &[Value]) -> Result| {
+        let method = |parameters, call: fn(&ZonedDateTime, &[Value]) -> Result| {
             let time = time.clone();
             Some(Function::new(parameters, move |args| call(&time, args)))
         };
         match name {
-            "Format" => with(&[Type::String], |time, args| {
-                let layout = args[0].as_str().ok_or_else(|| wrong("string"))?;
+            "Format" => method(&[Type::String], |time, args| {
+                let layout = args[0].as_str().ok_or_else(|| type_error("string"))?;
                 Ok(format(time, layout).into())
             }),
-            "Add" => with(&[Type::Any], |time, args| {
+            "Add" => method(&[Type::Any], |time, args| {
                 let duration = SignedDuration::from_nanos(int(&args[0])?);
                 time.checked_add(duration)
                     .map(value)
                     .map_err(|error| failure(&error))
             }),
-            "AddDate" => with(&[Type::Int, Type::Int, Type::Int], |time, args| {
+            "AddDate" => method(&[Type::Int, Type::Int, Type::Int], |time, args| {
                 let date = add_date(time, int(&args[0])?, int(&args[1])?, int(&args[2])?);
                 date.map(value).map_err(|error| failure(&error))
             }),
-            "After" => with(OTHER, |time, args| Ok((*time > other(args)?).into())),
-            "Before" => with(OTHER, |time, args| Ok((*time < other(args)?).into())),
-            "Equal" => with(OTHER, |time, args| {
-                Ok((time.timestamp() == other(args)?.timestamp()).into())
+            "After" => method(TIME_PARAMETER, |time, args| {
+                Ok((*time > time_argument(args)?).into())
+            }),
+            "Before" => method(TIME_PARAMETER, |time, args| {
+                Ok((*time < time_argument(args)?).into())
+            }),
+            "Equal" => method(TIME_PARAMETER, |time, args| {
+                Ok((time.timestamp() == time_argument(args)?.timestamp()).into())
             }),
             _ => {
                 let value = member(&time, name)?;
@@ -85,30 +89,30 @@ impl Object for Time {
 type Result<T = Value> = std::result::Result<T, Failure>;
 
 /// The parameter list of methods that take another time.
-const OTHER: &[Type] = &[Type::Object("time.Time")];
+const TIME_PARAMETER: &[Type] = &[Type::Object("time.Time")];
 
 fn failure(error: &jiff::Error) -> Failure {
     Failure::new(error.to_string())
 }
 
-fn wrong(wanted: &str) -> Failure {
+fn type_error(wanted: &str) -> Failure {
     Failure::new(format!("wrong type for value; expected {wanted}"))
 }
 
 fn int(value: &Value) -> Result<i64> {
     match value {
         Value::Int(number) | Value::Sized(_, number) => Ok(*number),
-        _ => Err(wrong("int")),
+        _ => Err(type_error("int")),
     }
 }
 
 /// Extracts a time argument through its `UnixNano` method, because objects cannot be downcast.
-fn other(args: &[Value]) -> Result<ZonedDateTime> {
+fn time_argument(args: &[Value]) -> Result<ZonedDateTime> {
     let Value::Object(object) = &args[0] else {
-        return Err(wrong("time.Time"));
+        return Err(type_error("time.Time"));
     };
     let nanoseconds = object.method("UnixNano").map(|method| method.call(&[]));
-    let nanoseconds = int(&nanoseconds.ok_or_else(|| wrong("time.Time"))??)?;
+    let nanoseconds = int(&nanoseconds.ok_or_else(|| type_error("time.Time"))??)?;
     let timestamp =
         Timestamp::from_nanosecond(nanoseconds.into()).map_err(|error| failure(&error))?;
     Ok(timestamp.to_zoned_datetime(TimeZone::UTC))
@@ -128,7 +132,7 @@ fn member(time: &ZonedDateTime, name: &str) -> Option<Value> {
         "UnixMicro" => number(timestamp.as_microsecond()),
         "UnixNano" => number(i64::try_from(timestamp.as_nanosecond()).unwrap_or(i64::MAX)),
         "Year" => Value::Int(time.year().into()),
-        "Month" => named("time.Month", &MONTHS, i64::from(time.month()), 1),
+        "Month" => named_number("time.Month", &MONTHS, i64::from(time.month()), 1),
         "Day" => Value::Int(time.day().into()),
         "Hour" => Value::Int(time.hour().into()),
         "Minute" => Value::Int(time.minute().into()),
@@ -136,7 +140,7 @@ fn member(time: &ZonedDateTime, name: &str) -> Option<Value> {
         "Nanosecond" => Value::Int(time.subsec_nanosecond().into()),
         "Weekday" => {
             let day = time.weekday().to_sunday_zero_offset();
-            named("time.Weekday", &DAYS, day.into(), 0)
+            named_number("time.Weekday", &DAYS, day.into(), 0)
         }
         "YearDay" => Value::Int(time.day_of_year().into()),
         "IsZero" => Value::Bool(false),
@@ -150,7 +154,7 @@ fn member(time: &ZonedDateTime, name: &str) -> Option<Value> {
 
 /// A number that prints as its name: a month, a day of the week.
 #[derive(Debug, Clone, Copy)]
-struct Named {
+struct NamedNumber {
     type_name: &'static str,
     names: &'static [&'static str],
     number: i64,
@@ -158,13 +162,13 @@ struct Named {
     first: i64,
 }
 
-fn named(
+fn named_number(
     type_name: &'static str,
     names: &'static [&'static str],
     number: i64,
     first: i64,
 ) -> Value {
-    Value::Object(Arc::new(Named {
+    Value::Object(Arc::new(NamedNumber {
         type_name,
         names,
         number,
@@ -172,7 +176,7 @@ fn named(
     }))
 }
 
-impl Object for Named {
+impl Object for NamedNumber {
     fn type_name(&self) -> &'static str {
         self.type_name
     }
@@ -244,10 +248,10 @@ fn text(time: &ZonedDateTime) -> String {
 }
 
 /// Formats one component of a time.
-type Show = fn(&ZonedDateTime) -> String;
+type FormatFn = fn(&ZonedDateTime) -> String;
 
 /// The layout elements. Each comes before any element that is a prefix of it. [`fraction`] handles fractional seconds.
-const PARTS: &[(&str, Show)] = &[
+const LAYOUT_ELEMENTS: &[(&str, FormatFn)] = &[
     ("January", |time| month(time).to_owned()),
     ("Jan", |time| month(time)[..3].to_owned()),
     ("Monday", |time| weekday(time).to_owned()),
@@ -271,8 +275,8 @@ const PARTS: &[(&str, Show)] = &[
     ("3", |time| hour(time).to_string()),
     ("4", |time| time.minute().to_string()),
     ("5", |time| time.second().to_string()),
-    ("PM", |time| half(time).to_owned()),
-    ("pm", |time| half(time).to_lowercase()),
+    ("PM", |time| meridiem(time).to_owned()),
+    ("pm", |time| meridiem(time).to_lowercase()),
     ("-070000", |time| offset(time, 3, "")),
     ("-07:00:00", |time| offset(time, 3, ":")),
     ("-0700", |time| offset(time, 2, "")),
@@ -290,20 +294,20 @@ fn format(time: &ZonedDateTime, layout: &str) -> String {
     let mut out = String::with_capacity(layout.len() + 8);
     let mut rest = layout;
     while let Some(first) = rest.chars().next() {
-        let part = PARTS.iter().find(|(name, _)| {
-            let behind = rest.strip_prefix(name);
+        let part = LAYOUT_ELEMENTS.iter().find(|(name, _)| {
+            let suffix = rest.strip_prefix(name);
             // The `Jan` in `Janus` is not a month.
             let is_short = matches!(*name, "Jan" | "Mon");
-            behind.is_some_and(|behind| {
-                !is_short || !behind.starts_with(|letter: char| letter.is_ascii_lowercase())
+            suffix.is_some_and(|suffix| {
+                !is_short || !suffix.starts_with(|letter: char| letter.is_ascii_lowercase())
             })
         });
         if let Some((name, show)) = part {
             out.push_str(&show(time));
             rest = &rest[name.len()..];
-        } else if let Some((text, behind)) = fraction(time, rest) {
+        } else if let Some((text, suffix)) = fraction(time, rest) {
             out.push_str(&text);
-            rest = behind;
+            rest = suffix;
         } else {
             out.push(first);
             rest = &rest[first.len_utf8()..];
@@ -321,11 +325,11 @@ fn fraction<'a>(time: &ZonedDateTime, rest: &'a str) -> Option<(String, &'a str)
         .chars()
         .next()
         .filter(|digit| "09".contains(*digit))?;
-    let behind = digits.trim_start_matches(digit);
-    if behind.starts_with(|next: char| next.is_ascii_digit()) {
+    let suffix = digits.trim_start_matches(digit);
+    if suffix.starts_with(|next: char| next.is_ascii_digit()) {
         return None;
     }
-    let wanted = digits.len() - behind.len();
+    let wanted = digits.len() - suffix.len();
     let mut text = format!("{:09}", time.subsec_nanosecond());
     text.truncate(wanted);
     if digit == '9' {
@@ -335,7 +339,7 @@ fn fraction<'a>(time: &ZonedDateTime, rest: &'a str) -> Option<(String, &'a str)
         true => text,
         false => format!("{point}{text}"),
     };
-    Some((text, behind))
+    Some((text, suffix))
 }
 
 fn hour(time: &ZonedDateTime) -> i8 {
@@ -345,12 +349,12 @@ fn hour(time: &ZonedDateTime) -> i8 {
     }
 }
 
-fn half(time: &ZonedDateTime) -> &'static str {
+fn meridiem(time: &ZonedDateTime) -> &'static str {
     if time.hour() < 12 { "AM" } else { "PM" }
 }
 
 /// Formats the UTC offset with the first `parts` of hours, minutes and seconds.
-fn offset(time: &ZonedDateTime, parts: usize, between: &str) -> String {
+fn offset(time: &ZonedDateTime, parts: usize, separator: &str) -> String {
     let seconds = time.offset().seconds();
     let sign = if seconds < 0 { '-' } else { '+' };
     let seconds = seconds.unsigned_abs();
@@ -359,13 +363,13 @@ fn offset(time: &ZonedDateTime, parts: usize, between: &str) -> String {
         .iter()
         .map(|part| format!("{part:02}"))
         .collect();
-    format!("{sign}{}", texts.join(between))
+    format!("{sign}{}", texts.join(separator))
 }
 
-fn zulu(time: &ZonedDateTime, parts: usize, between: &str) -> String {
+fn zulu(time: &ZonedDateTime, parts: usize, separator: &str) -> String {
     match time.offset().seconds() {
         0 => "Z".to_owned(),
-        _ => offset(time, parts, between),
+        _ => offset(time, parts, separator),
     }
 }
 

@@ -123,7 +123,7 @@ impl Disk for MemoryDisk {
         Ok(content.clone())
     }
 
-    fn make_dirs(&self, _: &Path) -> io::Result<()> {
+    fn create_dir_all(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 

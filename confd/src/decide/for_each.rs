@@ -21,7 +21,7 @@ pub struct Item {
     pub name: String,
     pub dest: PathBuf,
     /// The name was deleted, or its file has moved.
-    pub gone: bool,
+    pub deleted: bool,
     /// The guard applies to this deletion, because too many names were deleted at once.
     pub guarded: bool,
 }
@@ -39,8 +39,8 @@ fn substitute(text: &str, name: &str) -> String {
 /// Names are inserted into paths and commands, so only letters, digits and `. _ - : @ +` are allowed, and no leading
 /// `.` or `-`.
 fn is_valid_name(name: &str) -> bool {
-    let fit = |letter: char| letter.is_alphanumeric() || "._-:@+".contains(letter);
-    !name.is_empty() && !name.starts_with(['.', '-']) && name.chars().all(fit)
+    let is_allowed = |letter: char| letter.is_alphanumeric() || "._-:@+".contains(letter);
+    !name.is_empty() && !name.starts_with(['.', '-']) && name.chars().all(is_allowed)
 }
 
 /// The prefix under which names are listed. A prefix that contains the placeholder is not used.
@@ -65,7 +65,7 @@ pub fn ranges(base: &Resource) -> Vec<KeyRange> {
                 .cloned(),
         );
     }
-    Scope::within(&base.space(), prefix(base), &keys).ranges()
+    Scope::in_space(&base.space(), prefix(base), &keys).ranges()
 }
 
 /// Lists the names; returns the valid ones and the invalid ones.
@@ -74,20 +74,25 @@ pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<Str
         return (BTreeSet::new(), Vec::new());
     };
     let path = format!("{}/", path.trim_end_matches('/'));
-    let scope = Scope::within(&base.space(), prefix(base), std::slice::from_ref(&path));
+    let scope = Scope::in_space(&base.space(), prefix(base), std::slice::from_ref(&path));
     let found = Reader::new(snapshot.clone(), scope).ls(&path);
-    let (fit, invalid): (Vec<_>, Vec<_>) = found.into_iter().partition(|name| is_valid_name(name));
-    (fit.into_iter().collect(), invalid)
+    let (valid, invalid): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|name| is_valid_name(name));
+    (valid.into_iter().collect(), invalid)
 }
 
 /// Returns the items by resource name: one per current name, and one per leftover file.
-pub fn wanted(base: &Resource, snapshot: &Snapshot, manifest: &Manifest) -> BTreeMap<String, Item> {
+pub fn desired_items(
+    base: &Resource,
+    snapshot: &Snapshot,
+    manifest: &Manifest,
+) -> BTreeMap<String, Item> {
     let mut wanted = BTreeMap::new();
     for name in names(base, snapshot).0 {
         let item = Item {
             dest: substitute(&base.dest.to_string_lossy(), &name).into(),
             name: name.clone(),
-            gone: false,
+            deleted: false,
             guarded: false,
         };
         wanted.insert(format!("{}/{name}", base.name), item);
@@ -110,7 +115,7 @@ pub fn wanted(base: &Resource, snapshot: &Snapshot, manifest: &Manifest) -> BTre
         let item = Item {
             name: name.to_owned(),
             dest: dest.to_owned(),
-            gone: true,
+            deleted: true,
             guarded: guarded && !moved,
         };
         wanted.insert(part, item);
@@ -133,25 +138,26 @@ fn loses_too_many(base: &Resource, dests: &BTreeSet<PathBuf>, manifest: &Manifes
     let owned = manifest
         .owned_by(&base.name)
         .filter(|(dest, _)| is_full(dest));
-    let (there, gone): (Vec<_>, Vec<_>) = owned.partition(|(dest, _)| dests.contains(*dest));
-    !guard.allows_removal(gone.len(), there.len() + gone.len())
+    let (existing, gone): (Vec<_>, Vec<_>) = owned.partition(|(dest, _)| dests.contains(*dest));
+    !guard.allows_removal(gone.len(), existing.len() + gone.len())
 }
 
 /// Returns the items recorded in the manifest, by resource name, whose files still match `dest`.
-pub fn made(base: &Resource, manifest: &Manifest) -> BTreeMap<String, Item> {
+pub fn recorded_items(base: &Resource, manifest: &Manifest) -> BTreeMap<String, Item> {
     let pattern = base.dest.to_string_lossy();
     let owned = manifest.owned_by(&base.name);
-    let here = owned.filter(|(dest, name)| *dest == Path::new(&substitute(&pattern, name)));
-    here.map(|(dest, name)| {
-        let item = Item {
-            name: name.to_owned(),
-            dest: dest.to_owned(),
-            gone: false,
-            guarded: false,
-        };
-        (format!("{}/{name}", base.name), item)
-    })
-    .collect()
+    let current = owned.filter(|(dest, name)| *dest == Path::new(&substitute(&pattern, name)));
+    current
+        .map(|(dest, name)| {
+            let item = Item {
+                name: name.to_owned(),
+                dest: dest.to_owned(),
+                deleted: false,
+                guarded: false,
+            };
+            (format!("{}/{name}", base.name), item)
+        })
+        .collect()
 }
 
 /// Expands the resource with a dummy name, for checks that run without keys.
@@ -160,7 +166,7 @@ pub fn sample(base: &Resource) -> Resource {
     let item = Item {
         name: ANY.to_owned(),
         dest: substitute(&base.dest.to_string_lossy(), ANY).into(),
-        gone: false,
+        deleted: false,
         guarded: false,
     };
     resource(base, &base.name, &item)
@@ -169,7 +175,7 @@ pub fn sample(base: &Resource) -> Resource {
 /// The resource for one name.
 pub fn resource(base: &Resource, part: &str, item: &Item) -> Resource {
     let fill = |text: &String| substitute(text, &item.name);
-    let mut made = Resource {
+    let mut expanded = Resource {
         name: part.to_owned(),
         dest: item.dest.clone(),
         keys: base.keys.iter().map(fill).collect(),
@@ -181,25 +187,26 @@ pub fn resource(base: &Resource, part: &str, item: &Item) -> Resource {
         verify_url: base.verify_url.as_ref().map(fill),
         verify_hash: base.verify_hash.as_ref().map(fill),
         for_each: None,
-        owner_of: Some(Owner {
+        expanded_from: Some(Owner {
             resource: base.name.clone(),
             name: item.name.clone(),
         }),
-        gone: item.gone,
+        deleted: item.deleted,
         ..base.clone()
     };
-    made.vars
+    expanded
+        .vars
         .insert("each".to_owned(), item.name.clone().into());
-    if item.gone {
+    if item.deleted {
         // A deleted item reads no keys. Its guard, if any, only rejects the loss of all servers.
-        made.keys.clear();
-        made.guard = item.guarded.then_some(Guard::ALL);
-        made.output_format = None;
+        expanded.keys.clear();
+        expanded.guard = item.guarded.then_some(Guard::ALL);
+        expanded.output_format = None;
     }
-    if made.is_removed() {
-        made.check_cmd = None;
+    if expanded.is_removed() {
+        expanded.check_cmd = None;
     }
-    made
+    expanded
 }
 
 #[cfg(test)]
@@ -234,15 +241,15 @@ mod tests {
             resource: resource.to_owned(),
             name: name.to_owned(),
         };
-        manifest.begin(dest, ContentHash::of(content.as_bytes()), 1);
+        manifest.begin_replace(dest, ContentHash::of(content.as_bytes()), 1);
         assert!(manifest.set_owner(dest, &owner) && !manifest.set_owner(dest, &owner));
     }
 
     fn shown(base: &Resource, keys: &[&str], manifest: &Manifest) -> Vec<String> {
-        wanted(base, &snapshot(keys), manifest)
+        desired_items(base, &snapshot(keys), manifest)
             .iter()
             .map(|(part, item)| {
-                let gone = if item.gone { " gone" } else { "" };
+                let gone = if item.deleted { " gone" } else { "" };
                 format!("{part}: {}{gone}", item.dest.display())
             })
             .collect()
@@ -280,7 +287,7 @@ mod tests {
             ]
         );
         assert_eq!(shown(&base("on_missing: keep"), &keys, &manifest), both);
-        let made: Vec<String> = made(&sites, &manifest).into_keys().collect();
+        let made: Vec<String> = recorded_items(&sites, &manifest).into_keys().collect();
         assert_eq!(made, ["sites/a", "sites/old"]);
     }
 
@@ -314,10 +321,10 @@ mod tests {
             let keys: Vec<String> = there.iter().map(|name| format!("/sites/{name}")).collect();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
             let sites = base(&format!("guard: {guard}"));
-            let wanted = wanted(&sites, &snapshot(&keys), &manifest);
+            let wanted = desired_items(&sites, &snapshot(&keys), &manifest);
             let judged = wanted
                 .iter()
-                .filter(|(part, item)| resource(&sites, part, item).guard.is_some() && item.gone)
+                .filter(|(part, item)| resource(&sites, part, item).guard.is_some() && item.deleted)
                 .filter(|(_, item)| item.name != "emptied");
             assert_eq!(judged.count(), guarded, "{guard} {there:?}");
         }
@@ -331,7 +338,7 @@ mod tests {
         let mut item = Item {
             name: "a".to_owned(),
             dest: "/etc/sites/a.conf".into(),
-            gone: false,
+            deleted: false,
             guarded: false,
         };
         let made = resource(&sites, "sites/a", &item);
@@ -340,10 +347,10 @@ mod tests {
         assert_eq!(made.reload_cmd.as_deref(), Some("reload a"));
         assert_eq!(made.vars["each"], "a");
         assert!(!made.is_removed());
-        item.gone = true;
+        item.deleted = true;
         let made = resource(&sites, "sites/a", &item);
         assert!(made.is_removed() && made.check_cmd.is_none() && made.keys.is_empty());
-        // What is read before any name is known: the names, and what all of them read.
+        // Before any name is known, only the names and the shared keys are read.
         let before = ranges(&sites);
         assert!(before.iter().any(|range| range.contains(b"/sites/a")));
         assert!(before.iter().any(|range| range.contains(b"/all")));

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use store_client::mirror::Snapshot;
 
-use super::{FAILED, PENDING};
+use super::{EXIT_PENDING, FAILED};
 use crate::daemon::run;
-use crate::daemon::run::preview::{coloured, has_colours, secrets};
+use crate::daemon::run::preview::{colourize, has_colours, secrets};
 use crate::decide::agent::Fault;
 use crate::deliver::disk::OsDisk;
 use crate::deliver::files;
 use crate::deliver::state::StateFile;
 use crate::render::engine::Globals;
-use crate::render::engine::Place;
+use crate::render::engine::Location;
 use crate::settings::confdir::CompiledResource;
 use crate::settings::config::Config;
 
@@ -33,7 +33,7 @@ pub(super) enum Outcome {
         message: String,
         hint: Option<String>,
         #[serde(skip)]
-        place: Option<Box<Place>>,
+        place: Option<Box<Location>>,
     },
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
         super::print(&(text.unwrap_or_default() + "\n"));
     } else {
         for (name, _, outcome) in &found {
-            show(config, name, outcome);
+            print_outcome(config, name, outcome);
         }
     }
     Ok(status(&found))
@@ -69,16 +69,17 @@ pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
 
 /// The exit code. A pending change takes precedence over an error.
 pub(super) fn status(found: &[FileOutcome]) -> u8 {
-    let any = |is: fn(&Outcome) -> bool| found.iter().any(|(_, _, outcome)| is(outcome));
+    let any =
+        |predicate: fn(&Outcome) -> bool| found.iter().any(|(_, _, outcome)| predicate(outcome));
     match () {
-        () if any(|outcome| matches!(outcome, Outcome::Changes { .. })) => PENDING,
+        () if any(|outcome| matches!(outcome, Outcome::Changes { .. })) => EXIT_PENDING,
         () if any(|outcome| matches!(outcome, Outcome::Fault { .. })) => FAILED,
         () => 0,
     }
 }
 
 pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
-    let compiled_resources = super::single(super::compiled_resources(config)?);
+    let compiled_resources = super::flatten_sets(super::compiled_resources(config)?);
     let snapshot = super::snapshot(config, &compiled_resources).await?;
     // The manifest records the files of deleted `for_each` names.
     let manifest = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
@@ -87,47 +88,47 @@ pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault>
         ));
         Default::default()
     });
-    let compiled_resources = super::expanded(compiled_resources, &snapshot, &manifest);
+    let compiled_resources = super::expand_for_each(compiled_resources, &snapshot, &manifest);
     let globals = run::globals(config);
     let found = compiled_resources.into_iter().map(|(name, compiled)| {
         let dest = compiled
             .as_ref()
             .ok()
             .map(|compiled| compiled.resource.dest.clone());
-        let outcome = compiled.and_then(|compiled| of(&compiled, &snapshot, &globals));
+        let outcome = compiled.and_then(|compiled| compare(&compiled, &snapshot, &globals));
         let fault = |Fault {
                          message,
                          hint,
-                         place,
+                         location,
                      }| Outcome::Fault {
             message,
             hint,
-            place,
+            place: location,
         };
         (name, dest, outcome.unwrap_or_else(fault))
     });
     Ok(found.collect())
 }
 
-fn of(
+fn compare(
     compiled: &CompiledResource,
     snapshot: &Snapshot,
     globals: &Globals,
 ) -> Result<Outcome, Fault> {
     let resource = &compiled.resource;
-    let text = match resource.gone {
+    let text = match resource.deleted {
         true => Default::default(),
         false => {
-            let output = super::rendered(compiled, snapshot, globals);
+            let output = super::render_redacted(compiled, snapshot, globals);
             if let Some(key) = output.waits_for {
                 return Ok(Outcome::Waits { key });
             }
             output.result?
         }
     };
-    let mut difference = files::difference(&OsDisk, resource, &text)?;
+    let mut difference = files::diff(&OsDisk, resource, &text)?;
     if resource.is_removed() {
-        difference = match files::is_gone(&OsDisk, &resource.dest)? {
+        difference = match files::is_missing(&OsDisk, &resource.dest)? {
             true => None,
             false => {
                 let lines = difference.unwrap_or_default();
@@ -137,14 +138,14 @@ fn of(
     }
     let hidden = secrets(compiled, snapshot);
     Ok(difference.map_or(Outcome::Same, |text| Outcome::Changes {
-        difference: hidden.hide_in_difference(&text),
+        difference: hidden.redact_diff(&text),
     }))
 }
 
-fn show(config: &Config, name: &str, outcome: &Outcome) {
+fn print_outcome(config: &Config, name: &str, outcome: &Outcome) {
     match outcome {
         Outcome::Same => {}
-        Outcome::Changes { difference } => super::print(&coloured(difference, has_colours())),
+        Outcome::Changes { difference } => super::print(&colourize(difference, has_colours())),
         Outcome::Waits { key } => {
             super::print_note(&format!(
                 "{name} waits: key {key} does not exist, the file stays as it is"
@@ -153,13 +154,13 @@ fn show(config: &Config, name: &str, outcome: &Outcome) {
         Outcome::Fault {
             message,
             hint,
-            place,
+            place: location,
         } => super::print_error(
             config,
             &Fault {
                 message: format!("{name}: {message}"),
                 hint: hint.clone(),
-                place: place.clone(),
+                location: location.clone(),
             },
         ),
     }
@@ -210,7 +211,7 @@ mod tests {
         };
         assert_eq!(name, "sites/old");
         assert!(difference.contains("-port 1\n") && difference.ends_with("site-old is removed\n"));
-        for (range, expected) in [(0..3, PENDING), (0..2, FAILED), (1..2, 0)] {
+        for (range, expected) in [(0..3, EXIT_PENDING), (0..2, FAILED), (1..2, 0)] {
             assert_eq!(status(&found[range]), expected);
         }
         assert!(dest.exists());

@@ -1,10 +1,10 @@
 //! Pure: The queries that templates can make about the host: files, DNS, interfaces and the keyring. A trait keeps the
-//! engines pure; `system/outside.rs` has the real implementation.
+//! engines pure; `system/host.rs` has the real implementation.
 
 use std::net::IpAddr;
 
 /// Queries about the host. Results may differ between renders and are not recorded in the read set.
-pub trait Outside: Send + Sync + std::fmt::Debug {
+pub trait Host: Send + Sync + std::fmt::Debug {
     /// Returns false only if the path certainly does not exist.
     fn file_exists(&self, path: &str) -> bool;
 
@@ -65,7 +65,7 @@ pub(super) fn sorted_services(mut services: Vec<SrvRecord>) -> Vec<SrvRecord> {
 #[derive(Debug, Clone, Copy)]
 pub struct EmptyHost;
 
-impl Outside for EmptyHost {
+impl Host for EmptyHost {
     fn file_exists(&self, _: &str) -> bool {
         false
     }

@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 
 use store_discovery::srv::{self, SrvEndpoint};
 
-use crate::render::engine::{Outside, SrvRecord};
+use crate::render::engine::{Host, SrvRecord};
 use crate::system::keyring;
 
 /// The real host.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Machine {
+pub(crate) struct OsHost {
     /// The file of secret keys, if there is one.
     pub(crate) keyring: Option<PathBuf>,
 }
 
-impl Outside for Machine {
+impl Host for OsHost {
     fn file_exists(&self, path: &str) -> bool {
         // As in confd, any error other than "not found" counts as existing.
         !matches!(std::fs::metadata(Path::new(path)), Err(error) if error.kind() == ErrorKind::NotFound)
@@ -35,13 +35,13 @@ impl Outside for Machine {
         let record = record.to_owned();
         // Use a separate thread and runtime: the caller may be on the agent's runtime and must not block on another of
         // its tasks.
-        let asking = std::thread::spawn(move || {
+        let lookup_thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build();
-            runtime.map_or_else(|_| Vec::new(), |runtime| runtime.block_on(look_up(&record)))
+            runtime.map_or_else(|_| Vec::new(), |runtime| runtime.block_on(lookup(&record)))
         });
-        asking.join().unwrap_or_default()
+        lookup_thread.join().unwrap_or_default()
     }
 
     fn open(&self, sealed: &str) -> Result<String, String> {
@@ -59,7 +59,7 @@ impl Outside for Machine {
 }
 
 /// Resolves SRV records with the system's name servers.
-async fn look_up(record: &str) -> Vec<SrvRecord> {
+async fn lookup(record: &str) -> Vec<SrvRecord> {
     let found = srv::find_by_name(record, false, None)
         .await
         .unwrap_or_default();
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn files_and_names_of_this_machine() {
-        let machine = Machine::default();
+        let machine = OsHost::default();
         let home = tempfile::tempdir().unwrap();
         let path = home.path().display().to_string();
         assert!(machine.file_exists(&path));

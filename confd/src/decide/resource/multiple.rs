@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{Resource, ResourceError, document, of_document, stem};
+use super::{Resource, ResourceError, document, from_document, stem};
 use crate::decide::defaults::Defaults;
 
 /// Most resources per file. Bounded because each one scans the whole text for line numbers.
@@ -31,7 +31,7 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
         return Ok(vec![Part {
             name: stem(file).to_owned(),
             source: text.to_owned(),
-            resource: of_document(file, text, document, defaults),
+            resource: from_document(file, text, document, defaults),
         }]);
     };
     if tables.is_empty() || tables.len() > RESOURCES_MAX {
@@ -40,7 +40,7 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
             tables.len()
         );
         return Err(ResourceError::new(file, problem)
-            .hinted("use for_each to create a file for each name below a path"));
+            .with_hint("use for_each to create a file for each name below a path"));
     }
     let texts = sections(text, tables.len());
     let mut parts: Vec<Part> = Vec::new();
@@ -49,9 +49,9 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
         let mut own = document.clone();
         own["template"] = table;
         let source = own.to_string();
-        let resource = of_document(file, &text, own, defaults);
+        let resource = from_document(file, &text, own, defaults);
         parts.push(Part {
-            resource: resource.map(|resource| named(resource, &name)),
+            resource: resource.map(|resource| with_name(resource, &name)),
             name,
             source,
         });
@@ -70,7 +70,7 @@ fn name(file: &str, table: &Value, at: usize, before: &[Part]) -> String {
         .unwrap_or_else(|| format!("{}/{}", stem(file), at + 1))
 }
 
-fn named(mut resource: Resource, name: &str) -> Resource {
+fn with_name(mut resource: Resource, name: &str) -> Resource {
     for part in &mut resource.files {
         let file = part.dest.file_name().unwrap_or_default().to_string_lossy();
         part.name = format!("{name}/{file}");
@@ -82,19 +82,22 @@ fn named(mut resource: Resource, name: &str) -> Resource {
 /// Returns the text of each resource with its line numbers preserved. If the sections cannot be found, as in YAML, each
 /// resource gets the whole text.
 fn sections(text: &str, count: usize) -> Vec<String> {
-    let begins = |line: &str| line.trim_start().starts_with("[[template]]");
-    if text.lines().filter(|line| begins(line)).count() != count {
+    let is_header = |line: &str| line.trim_start().starts_with("[[template]]");
+    if text.lines().filter(|line| is_header(line)).count() != count {
         return vec![text.to_owned(); count];
     }
     let mut sections = vec![String::new(); count];
-    let mut begun = 0;
+    let mut headers_seen = 0;
     for (at, line) in text.lines().enumerate() {
-        if begins(line) {
+        if is_header(line) {
             // Blank lines replace the earlier sections.
-            sections[begun] = "\n".repeat(at);
-            begun += 1;
+            sections[headers_seen] = "\n".repeat(at);
+            headers_seen += 1;
         }
-        if let Some(section) = begun.checked_sub(1).and_then(|at| sections.get_mut(at)) {
+        if let Some(section) = headers_seen
+            .checked_sub(1)
+            .and_then(|at| sections.get_mut(at))
+        {
             section.push_str(line);
             section.push('\n');
         }

@@ -9,28 +9,31 @@ use crate::backends::error::{Reason, SourceError};
 
 /// Returns the JSON body, or `None` if nothing is stored at the path.
 pub(super) fn parse_response(
-    answer: &Response,
+    response: &Response,
     name: &str,
     path: &str,
 ) -> Result<Option<Value>, SourceError> {
-    let json = serde_json::from_slice::<Value>(&answer.body).ok();
+    let json = serde_json::from_slice::<Value>(&response.body).ok();
     let fault = json
         .as_ref()
         .and_then(|json| json.pointer("/errors/0")?.as_str());
     let message = || {
-        let text = fault.map_or_else(|| answer.excerpt(), str::to_owned);
-        format!("Vault at {name}: {path}: status {}: {text}", answer.status)
+        let text = fault.map_or_else(|| response.excerpt(), str::to_owned);
+        format!(
+            "Vault at {name}: {path}: status {}: {text}",
+            response.status
+        )
     };
     let invalid = || {
         let hint = "is there another service or a proxy at this address?";
-        SourceError::hinted(message(), hint).because(Reason::Invalid)
+        SourceError::hinted(message(), hint).with_reason(Reason::Invalid)
     };
     let busy = |hint: Option<&str>| SourceError {
         hint: hint.map(str::to_owned),
-        wait: http_client::retry_after(&answer.headers),
-        ..SourceError::new(message()).because(Reason::Busy)
+        retry_after: http_client::retry_after(&response.headers),
+        ..SourceError::new(message()).with_reason(Reason::Busy)
     };
-    match answer.status {
+    match response.status {
         204 => Ok(None),
         // For a missing secret, Vault's 404 lists no errors; a deleted KV 2 secret comes with metadata. An error means
         // that the mount is missing.
@@ -40,7 +43,7 @@ pub(super) fn parse_response(
                 message(),
                 "no secrets engine is mounted there; the last known keys stay in use",
             )
-            .because(Reason::Refused)),
+            .with_reason(Reason::Refused)),
             _ => Err(invalid()),
         },
         // The path does not support this operation, so it stores nothing.
@@ -53,7 +56,7 @@ pub(super) fn parse_response(
             message(),
             "the token has expired, or its policy lacks read and list on this path",
         )
-        .because(Reason::Refused)),
+        .with_reason(Reason::Refused)),
         503 => Err(busy(Some(
             "if the server is sealed, run vault operator unseal",
         ))),
@@ -64,27 +67,27 @@ pub(super) fn parse_response(
 }
 
 /// Whether a `sys/capabilities-self` response allows listing.
-pub(super) fn may_list(answer: &Value) -> bool {
-    let named = answer
+pub(super) fn may_list(response: &Value) -> bool {
+    let capabilities = response
         .get("capabilities")
-        .or_else(|| answer.pointer("/data/capabilities"));
-    let named = named.and_then(Value::as_array).into_iter().flatten();
-    named
+        .or_else(|| response.pointer("/data/capabilities"));
+    let capabilities = capabilities.and_then(Value::as_array).into_iter().flatten();
+    capabilities
         .filter_map(Value::as_str)
-        .any(|named| matches!(named, "list" | "root"))
+        .any(|capabilities| matches!(capabilities, "list" | "root"))
 }
 
 /// The origin of the active server that a standby redirects to
 /// (<https://developer.hashicorp.com/vault/docs/concepts/ha>, "Client redirection"). A redirect from HTTPS to HTTP is
 /// not followed, because it would expose the token.
-pub(super) fn redirect(answer: &Response, is_secure: bool) -> Option<String> {
-    let place = answer
+pub(super) fn redirect(response: &Response, is_secure: bool) -> Option<String> {
+    let location = response
         .header("location")
-        .filter(|_| matches!(answer.status, 307 | 308))?;
-    let (scheme, rest) = place.split_once("://")?;
+        .filter(|_| matches!(response.status, 307 | 308))?;
+    let (scheme, rest) = location.split_once("://")?;
     let host = rest.split('/').next().filter(|host| !host.is_empty())?;
-    let is_fit = scheme == "https" || (scheme == "http" && !is_secure);
-    is_fit.then(|| format!("{scheme}://{host}"))
+    let is_allowed = scheme == "https" || (scheme == "http" && !is_secure);
+    is_allowed.then(|| format!("{scheme}://{host}"))
 }
 
 #[cfg(test)]
@@ -163,7 +166,7 @@ mod tests {
         assert!(
             parse_response(&limited, "v", "p")
                 .unwrap_err()
-                .wait
+                .retry_after
                 .is_some()
         );
     }

@@ -35,42 +35,42 @@ struct KvPair {
 }
 
 /// Parses the status and headers of a listing into `(index, is_filtered, has_keys)`.
-fn head(response: &Response, name: &str) -> Result<(u64, bool, bool), SourceError> {
+fn parse_head(response: &Response, name: &str) -> Result<(u64, bool, bool), SourceError> {
     let index = response.header("x-consul-index");
     let index = index.and_then(|index| index.parse::<u64>().ok());
-    let is_there = match (response.status, index) {
+    let exists = match (response.status, index) {
         (200, Some(_)) => true,
         (404, Some(_)) => false,
         // A response without an index is not from Consul, which sets one on every such endpoint
         // (https://developer.hashicorp.com/consul/api-docs/features/blocking).
         (200 | 404, None) => {
-            let what = format!(
+            let problem = format!(
                 "status {} without an X-Consul-Index header: {}",
                 response.status,
                 response.excerpt()
             );
-            return Err(invalid(name, &what));
+            return Err(invalid(name, &problem));
         }
-        _ => return Err(refused(response, name)),
+        _ => return Err(response_error(response, name)),
     };
     let filtered = response.header("x-consul-results-filtered-by-acls");
     Ok((
         index.unwrap_or_default().max(1),
         filtered == Some("true"),
-        is_there,
+        exists,
     ))
 }
 
-fn invalid(name: &str, why: &str) -> SourceError {
-    let trouble = SourceError::hinted(
-        format!("Consul at {name}: {why}"),
+fn invalid(name: &str, reason: &str) -> SourceError {
+    let error = SourceError::hinted(
+        format!("Consul at {name}: {reason}"),
         "is there another service or a proxy at this address?",
     );
-    trouble.because(Reason::Invalid)
+    error.with_reason(Reason::Invalid)
 }
 
 /// Converts an error response.
-fn refused(response: &Response, name: &str) -> SourceError {
+fn response_error(response: &Response, name: &str) -> SourceError {
     let message = format!(
         "Consul at {name}: status {}: {}",
         response.status,
@@ -81,26 +81,26 @@ fn refused(response: &Response, name: &str) -> SourceError {
             message,
             "set a token that may list these keys with --auth-token or CONSUL_HTTP_TOKEN",
         )
-        .because(Reason::Refused),
+        .with_reason(Reason::Refused),
         // A rate or connection limit, no leader, or a proxy without an upstream
         // (https://developer.hashicorp.com/consul/docs/agent/limits).
         429 | 500..=599 => SourceError {
-            wait: http_client::retry_after(&response.headers),
-            ..SourceError::new(message).because(Reason::Busy)
+            retry_after: http_client::retry_after(&response.headers),
+            ..SourceError::new(message).with_reason(Reason::Busy)
         },
-        _ => SourceError::new(message).because(Reason::Invalid),
+        _ => SourceError::new(message).with_reason(Reason::Invalid),
     }
 }
 
-pub(super) fn listing(response: &Response, name: &str) -> Result<Listing, SourceError> {
-    let (index, is_filtered, is_there) = head(response, name)?;
-    let shown: Vec<KvPair> = match is_there {
+pub(super) fn parse_listing(response: &Response, name: &str) -> Result<Listing, SourceError> {
+    let (index, is_filtered, exists) = parse_head(response, name)?;
+    let visible: Vec<KvPair> = match exists {
         true => serde_json::from_slice(&response.body)
             .map_err(|error| invalid(name, &format!("invalid response: {error}")))?,
         false => Vec::new(),
     };
     let mut keys = Keys::new();
-    for KvPair { key, value } in shown {
+    for KvPair { key, value } in visible {
         let value = STANDARD
             .decode(value.unwrap_or_default())
             .map_err(|error| invalid(name, &format!("the value of {key}: {error}")))?;
@@ -116,11 +116,11 @@ pub(super) fn listing(response: &Response, name: &str) -> Result<Listing, Source
 
 /// Returns the index of a keys-only listing and whether ACLs filtered it.
 pub(super) fn names(response: &Response, name: &str) -> Result<(u64, bool), SourceError> {
-    head(response, name).map(|(index, is_filtered, _)| (index, is_filtered))
+    parse_head(response, name).map(|(index, is_filtered, _)| (index, is_filtered))
 }
 
 /// The body of a transaction that probes read access to `key`.
-pub(super) fn right_to_read(key: &str) -> Value {
+pub(super) fn read_probe(key: &str) -> Value {
     json!([{"KV": {"Verb": "check-index", "Key": key, "Index": 1}}])
 }
 
@@ -131,11 +131,11 @@ pub(super) fn may_read(response: &Response, name: &str) -> Result<bool, SourceEr
         409 => {
             let body: Value = serde_json::from_slice(&response.body)
                 .map_err(|error| invalid(name, &format!("invalid response: {error}")))?;
-            let what = body.pointer("/Errors/0/What").and_then(Value::as_str);
-            Ok(what.is_some_and(|what| what.contains("index")))
+            let problem = body.pointer("/Errors/0/What").and_then(Value::as_str);
+            Ok(problem.is_some_and(|problem| problem.contains("index")))
         }
         401 | 403 => Ok(false),
-        _ => Err(refused(response, name)),
+        _ => Err(response_error(response, name)),
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn answers_are_keys_with_an_index() {
         let body = r#"[{"Key":"app/name","Value":"eA=="},{"Key":"app/folder/","Value":null}]"#;
-        let known = listing(&response(200, &[("x-consul-index", "7")], body), "c").unwrap();
+        let known = parse_listing(&response(200, &[("x-consul-index", "7")], body), "c").unwrap();
         assert_eq!((known.index, known.is_filtered), (7, false));
         let shown: Vec<_> = known
             .keys
@@ -176,7 +176,7 @@ mod tests {
                 (&b"/app/name"[..], &b"x"[..])
             ]
         );
-        let known = listing(&response(404, &[("x-consul-index", "0")], ""), "c").unwrap();
+        let known = parse_listing(&response(404, &[("x-consul-index", "0")], ""), "c").unwrap();
         assert!(known.keys.is_empty() && known.index == 1);
     }
 
@@ -201,11 +201,11 @@ mod tests {
                 Reason::Invalid,
             ),
         ] {
-            let trouble = listing(&response(status, headers, body), "c")
+            let trouble = parse_listing(&response(status, headers, body), "c")
                 .err()
                 .unwrap();
             assert_eq!(trouble.reason, reason, "{status} {body}");
-            assert_eq!(trouble.wait.is_some(), status == 429);
+            assert_eq!(trouble.retry_after.is_some(), status == 429);
         }
     }
 
@@ -216,7 +216,7 @@ mod tests {
             ("x-consul-results-filtered-by-acls", "true"),
         ];
         assert!(
-            listing(&response(404, &headers, ""), "c")
+            parse_listing(&response(404, &headers, ""), "c")
                 .unwrap()
                 .is_filtered
         );

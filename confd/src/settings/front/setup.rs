@@ -75,13 +75,13 @@ impl FrontError {
 /// Resolves the requested proxy, if any, and adds it to the configuration as the supervised service. Blocks briefly to
 /// check the program's version.
 pub fn with_front(config: Config) -> Result<Config, FrontError> {
-    let Some(wish) = &config.wish else {
+    let Some(options) = &config.proxy_options else {
         return Ok(config);
     };
     if config.child.is_some() {
         return Err(FrontError::Exec);
     }
-    let front = found(wish, config.state_dir.as_deref())?;
+    let front = resolve_front(options, config.state_dir.as_deref())?;
     Ok(Config {
         child: Some(front.service()),
         front: Some(front),
@@ -89,8 +89,8 @@ pub fn with_front(config: Config) -> Result<Config, FrontError> {
     })
 }
 
-fn found(wish: &ProxyOptions, state_dir: Option<&Path>) -> Result<Front, FrontError> {
-    let wanted = wish
+fn resolve_front(options: &ProxyOptions, state_dir: Option<&Path>) -> Result<Front, FrontError> {
+    let wanted = options
         .proxy
         .as_ref()
         .map_or(&Proxy::ALL[..], std::slice::from_ref);
@@ -111,19 +111,19 @@ fn found(wish: &ProxyOptions, state_dir: Option<&Path>) -> Result<Front, FrontEr
             ),
         tls: None,
         user: user(proxy),
-        why: None,
+        fallback_reason: None,
         program,
     };
     stop_leftover(&front);
-    (front.listen, front.why) = address(wish.listen, (PORT, FALLBACK_PORTS))?;
-    if let Some(folder) = &wish.certificates {
+    (front.listen, front.fallback_reason) = address(options.listen, (PORT, FALLBACK_PORTS))?;
+    if let Some(folder) = &options.certificates {
         std::fs::read_dir(folder).map_err(|source| FrontError::Certificates {
             folder: folder.clone(),
             source,
         })?;
-        let (tls, why) = address(wish.listen_tls, TLS)?;
+        let (tls, reason) = address(options.listen_tls, TLS)?;
         front.tls = Some((tls, folder.clone()));
-        front.why = front.why.or(why);
+        front.fallback_reason = front.fallback_reason.or(reason);
     }
     Ok(front)
 }
@@ -139,9 +139,9 @@ fn program(name: &str) -> Option<PathBuf> {
     })
 }
 
-fn succeeds(program: &Path, words: &[&str]) -> bool {
+fn succeeds(program: &Path, args: &[&str]) -> bool {
     let mut command = Command::new(program);
-    command.args(words);
+    command.args(args);
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
@@ -149,8 +149,8 @@ fn succeeds(program: &Path, words: &[&str]) -> bool {
 /// The user that haproxy switches to when started as root.
 fn user(proxy: Proxy) -> Option<&'static str> {
     let name = Account::Name("haproxy".to_owned());
-    let is_there = accounts::user(&name).is_ok() && accounts::group(&name).is_ok();
-    (proxy == Proxy::Haproxy && geteuid().is_root() && is_there).then_some("haproxy")
+    let exists = accounts::user(&name).is_ok() && accounts::group(&name).is_ok();
+    (proxy == Proxy::Haproxy && geteuid().is_root() && exists).then_some("haproxy")
 }
 
 /// Creates a folder that is specific to this confd instance. For root it is under `/run`, because unprivileged workers
@@ -175,7 +175,7 @@ fn folder(state_dir: Option<&Path>) -> Result<PathBuf, FrontError> {
     ];
     let mut last = None;
     for folder in all.into_iter().flatten() {
-        match made(&folder) {
+        match create_folder(&folder) {
             Ok(()) => return Ok(folder),
             Err(source) => last = Some(FrontError::Folder { folder, source }),
         }
@@ -186,7 +186,7 @@ fn folder(state_dir: Option<&Path>) -> Result<PathBuf, FrontError> {
     }))
 }
 
-fn made(folder: &Path) -> io::Result<()> {
+fn create_folder(folder: &Path) -> io::Result<()> {
     std::fs::create_dir_all(folder)?;
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755))?;
     // Creating a file is the only reliable test for write access.
@@ -201,11 +201,11 @@ fn tempfile_in(folder: &Path) -> io::Result<()> {
 
 /// Picks the listen address. Also returns the reason if it had to fall back from the default port.
 fn address(
-    wish: Option<SocketAddr>,
-    (port, mut further): (u16, std::ops::Range<u16>),
+    options: Option<SocketAddr>,
+    (port, mut fallback_ports): (u16, std::ops::Range<u16>),
 ) -> Result<(SocketAddr, Option<String>), FrontError> {
     let free = |address: SocketAddr| TcpListener::bind(address)?.local_addr();
-    if let Some(address) = wish {
+    if let Some(address) = options {
         return match free(address) {
             Ok(address) => Ok((address, None)),
             Err(source) => Err(FrontError::Listen { address, source }),
@@ -216,14 +216,14 @@ fn address(
         Ok(address) => return Ok((address, None)),
         Err(source) => source,
     };
-    let why = match source.kind() {
+    let reason = match source.kind() {
         ErrorKind::PermissionDenied => format!("port {port} needs root's rights"),
         ErrorKind::AddrInUse => format!("port {port} is taken"),
         _ => format!("port {port}: {source}"),
     };
-    let found = further.find_map(|port| free(on(port)).ok());
+    let found = fallback_ports.find_map(|port| free(on(port)).ok());
     match found {
-        Some(address) => Ok((address, Some(why))),
+        Some(address) => Ok((address, Some(reason))),
         None => Err(FrontError::Listen {
             address: on(port),
             source,
