@@ -84,7 +84,7 @@ pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
     }
     if arguments.get(1).is_some_and(|word| word == "registrator") {
         let rest = arguments.split_off(2);
-        arguments.extend(registrator::settings::upstream::spelled_out(rest));
+        arguments.extend(registrator::settings::upstream::expand_args(rest));
     }
     arguments
 }

@@ -94,7 +94,11 @@ impl Service {
                 options: self.options.clone(),
                 ..Route::parse(text).unwrap()
             };
-            if self.strip { route.stripped() } else { route }
+            if self.strip {
+                route.with_strip()
+            } else {
+                route
+            }
         });
         routes.collect()
     }
@@ -629,7 +633,7 @@ fn text_of_labels_becomes_no_syntax() {
                     format!("VIRTUAL_PATH=/{}", any()),
                 ];
                 let port = registrator::rules::container::Port::parse("80").unwrap();
-                let offered = [registrator::rules::routes::Offered { name: None, port }];
+                let offered = [registrator::rules::routes::RegisteredPort { name: None, port }];
                 let mut claims = registrator::rules::routes::Claims::new(&labels.into(), &env);
                 let routes = claims
                     .assign(&offered, None)

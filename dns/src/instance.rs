@@ -116,7 +116,7 @@ impl Instance {
             Some((name, id)) => (name.as_str(), id.as_str()),
             None => ("", ""),
         };
-        let (over, _) = overrides.of(&self.node, (name, id), &self.service);
+        let (over, _) = overrides.for_instance(&self.node, (name, id), &self.service);
         let state = over.state.map_or(self.state, |over| over.max(self.state));
         match state {
             State::Up => (state, over.weight.unwrap_or(self.weight)),

@@ -227,7 +227,7 @@ impl Table {
         if self.all_are_stale || self.overrides_end_ms.is_some_and(|end| end <= now_ms) {
             let raw_overrides = self.raw_overrides.iter();
             let raw_overrides = raw_overrides.map(|(key, value)| (key.as_str(), value.as_slice()));
-            let (overrides, next_ms) = Overrides::read(raw_overrides).at(now_ms);
+            let (overrides, next_ms) = Overrides::read(raw_overrides).active_at(now_ms);
             self.overrides = overrides;
             self.overrides_end_ms = next_ms.map(|next| now_ms.saturating_add(next));
             self.all_are_stale = true;

@@ -23,9 +23,9 @@ use tokio::time::Instant;
 
 use crate::decide::agent::{Input, RegistryRequest};
 use crate::system::clock::rand_seed;
-pub(crate) use announce::Announce;
+pub(crate) use announce::Announcer;
 pub(crate) use backend::Backend;
-use backend::{Opened, Session};
+use backend::{OpenedSession, Session};
 pub(crate) use error::RegistryError;
 pub(crate) use etcd::{Etcd, LockTable, Presence};
 pub(crate) use override_store::OverrideStore;
@@ -35,8 +35,8 @@ pub(crate) use upstreams::UpstreamIds;
 /// 5 s: a registry with a leader answers within milliseconds; etcd itself gives up after 7 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// 100 ms, 2 s: a restarting registry is back within seconds, and pending writes are waiting for it.
-const RETRY_FLOOR: Duration = Duration::from_millis(100);
-const RETRY_CEILING: Duration = Duration::from_secs(2);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Counts [`Input::Leased`]. A request carries the count that the agent had seen, so that a session can drop the
 /// requests made for an earlier one.
@@ -45,13 +45,13 @@ pub(crate) type Epoch = u64;
 /// Keeps sessions with a registry, one after the other.
 pub(crate) struct Registry {
     backend: Box<dyn Backend>,
-    announce: Announce,
+    announce: Announcer,
     expiry: SessionExpiry,
     inputs: UnboundedSender<Input>,
     requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
     /// How many [`Input::Leased`] were sent.
     epoch: Epoch,
-    /// The current session, kept for [`Registry::leave`].
+    /// The current session, kept for [`Registry::close`].
     last: Option<Arc<dyn Session>>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct SessionExpiry(Arc<Mutex<Option<Instant>>>);
 
 impl SessionExpiry {
     /// Time left; `None` without a session.
-    pub(crate) fn left(&self) -> Option<Duration> {
+    pub(crate) fn remaining(&self) -> Option<Duration> {
         let until = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         until.map(|until| until.saturating_duration_since(Instant::now()))
     }
@@ -70,9 +70,9 @@ impl SessionExpiry {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 
-    /// Records a renewal that is valid for `left`.
-    fn renewed(&self, left: Duration) {
-        self.set(Some(Instant::now() + left));
+    /// Records a renewal that is valid for `remaining`.
+    fn renewed(&self, remaining: Duration) {
+        self.set(Some(Instant::now() + remaining));
     }
 }
 
@@ -80,7 +80,7 @@ impl Registry {
     #[must_use]
     pub(crate) fn new(
         backend: Box<dyn Backend>,
-        announce: Announce,
+        announce: Announcer,
         expiry: SessionExpiry,
         inputs: UnboundedSender<Input>,
         requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
@@ -98,7 +98,7 @@ impl Registry {
 
     /// Runs sessions forever. Safe to cancel: the next session discovers the outcome of requests in flight.
     pub(crate) async fn run(&mut self) {
-        let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand_seed());
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
         loop {
             let error = match self.backend.open().await {
                 Ok(opened) => {
@@ -110,7 +110,7 @@ impl Registry {
             self.last = None;
             self.expiry.set(None);
             self.send(Input::StoreDown {
-                why: error.to_string(),
+                reason: error.to_string(),
                 standby: error.is_standby(),
             });
             tokio::time::sleep(backoff.delay().max(error.retry_after())).await;
@@ -119,29 +119,29 @@ impl Registry {
 
     /// Ends the current session, if any. With `revoke`, all keys are deleted immediately. Otherwise they stay until
     /// their TTL expires, and the next agent can adopt them without waiting.
-    pub(crate) async fn leave(&self, revoke: bool) -> Result<(), RegistryError> {
+    pub(crate) async fn close(&self, revoke: bool) -> Result<(), RegistryError> {
         match &self.last {
-            Some(session) => session.leave(revoke).await,
+            Some(session) => session.close(revoke).await,
             None => Ok(()),
         }
     }
 
     /// Runs one session and returns why it ended.
-    async fn session(&mut self, opened: Opened) -> RegistryError {
+    async fn session(&mut self, opened: OpenedSession) -> RegistryError {
         let session = opened.session;
         self.last = Some(Arc::clone(&session));
         self.send(opened.overrides);
-        self.announce.begin(&opened.held);
-        let began = self.send_leased(opened.held);
+        self.announce.reset(&opened.leased);
+        let started = self.send_leased(opened.leased);
         let (expiry, inputs) = (self.expiry.clone(), self.inputs.clone());
-        let mut hold = session.hold(&expiry, &inputs);
+        let mut hold = session.keep_alive(&expiry, &inputs);
         let mut tasks = JoinSet::new();
         let mut announcements = JoinSet::new();
         loop {
             tokio::select! {
                 // Safe to cancel: `recv` and `join_next` lose no item.
                 Some((epoch, request)) = self.requests.recv() => {
-                    if epoch < began {
+                    if epoch < started {
                         continue;
                     }
                     let session = Arc::clone(&session);
@@ -157,13 +157,13 @@ impl Registry {
                                 self.send_leased(input);
                             }
                             Ok(input) => self.send(input),
-                            Err(why) => return why,
+                            Err(reason) => return reason,
                         },
                     }
                 }
                 Some(done) = tasks.join_next() => match done {
                     Ok(Ok(input)) => {
-                        self.announce.heard(&input);
+                        self.announce.observe_revision(&input);
                         self.send(input);
                     }
                     Ok(Err(error)) => return error,
@@ -171,7 +171,7 @@ impl Registry {
                 },
                 Some(done) = announcements.join_next() => match done {
                     Ok(Ok(())) => {}
-                    Ok(Err(RegistryError::Rejected(why))) => self.announce.refused(&why),
+                    Ok(Err(RegistryError::Rejected(reason))) => self.announce.disable(&reason),
                     Ok(Err(error)) => return error,
                     Err(error) => return RegistryError::Failed(error.to_string()),
                 },
@@ -180,7 +180,7 @@ impl Registry {
                     announcements.spawn(Arc::clone(&session).announce(value));
                 }
                 // Safe to cancel: it is polled to its end, or dropped with the session.
-                why = &mut hold => return why,
+                reason = &mut hold => return reason,
             }
         }
     }

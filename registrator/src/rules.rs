@@ -4,12 +4,12 @@
 pub mod address;
 pub mod check;
 pub mod container;
+pub mod custom_layout;
 pub mod desired;
 pub mod explain;
 pub mod gate;
 pub mod go_tags;
 pub mod labels;
-pub mod own_layout;
 pub(crate) mod projects;
 pub mod routes;
 pub mod scheme;

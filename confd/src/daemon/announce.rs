@@ -126,7 +126,7 @@ impl Summarizer {
         });
         StatusValue {
             value: agent.to_json(),
-            stable_part: agent.essence().to_json(),
+            stable_part: agent.without_volatile_fields().to_json(),
         }
     }
 }

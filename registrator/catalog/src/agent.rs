@@ -142,7 +142,7 @@ pub struct FrontEnd {
 impl FrontEnd {
     /// Extracts from a status value the front ends that serve the records under `registry`.
     #[must_use]
-    pub fn all_in(value: &[u8], registry: &str) -> Vec<Self> {
+    pub fn from_status(value: &[u8], registry: &str) -> Vec<Self> {
         let Some(Agent::Confd(confd)) = Agent::from_json(value) else {
             return Vec::new();
         };
@@ -186,7 +186,7 @@ impl Agent {
     /// Clears confd's revisions and pass times. Values that still differ afterwards have a change that should be
     /// published promptly.
     #[must_use]
-    pub fn essence(mut self) -> Self {
+    pub fn without_volatile_fields(mut self) -> Self {
         if let Self::Confd(confd) = &mut self {
             confd.revision = 0;
             for resource in &mut confd.resources {
@@ -207,8 +207,8 @@ pub fn registrator_key(node_id: &str) -> String {
 /// Status key of a confd. It includes the folder because a host may run several.
 #[must_use]
 pub fn confd_key(node: &str, confdir: &str) -> String {
-    let place = label(confdir, LABEL_BYTES_MAX);
-    format!("{CONFD_PREFIX}{node}/{place}")
+    let location = label(confdir, LABEL_BYTES_MAX);
+    format!("{CONFD_PREFIX}{node}/{location}")
 }
 
 /// The first line of a message, truncated to fit a status value.
@@ -284,7 +284,7 @@ mod tests {
         after.revision = 8;
         after.resources[0].revision = 8;
         after.resources[0].succeeded = Some("2026-11-20T04:48:45.000Z".into());
-        let essence = |confd: &Confd| Agent::Confd(confd.clone()).essence();
+        let essence = |confd: &Confd| Agent::Confd(confd.clone()).without_volatile_fields();
         assert_eq!(essence(&before), essence(&after));
         after.resources[0].state = "current".into();
         assert_ne!(essence(&before), essence(&after));

@@ -73,10 +73,10 @@ impl Layout {
     /// Parses a `--layout` value: `native`, `registrator`, `grpc` or `traefik` with an optional `=<prefix>`, or
     /// `skydns=<domain>`. `prefix` is the default for native and registrator.
     pub fn parse(text: &str, prefix: &str) -> Result<Self, LayoutError> {
-        let unfit = |why| LayoutError::Segment {
-            what: "layout",
+        let invalid = |reason| LayoutError::Segment {
+            kind: "layout",
             text: text.chars().take(80).collect(),
-            why,
+            reason,
         };
         let (name, given) = match text.split_once('=') {
             Some((name, given)) => (name, Some(given)),
@@ -89,7 +89,7 @@ impl Layout {
             if named || matches!(kind, Kind::Native | Kind::Registrator) {
                 Ok(Self::new(kind, prefix))
             } else {
-                Err(unfit("needs a prefix after the equals sign"))
+                Err(invalid("needs a prefix after the equals sign"))
             }
         };
         match name.trim() {
@@ -98,7 +98,7 @@ impl Layout {
             "grpc" => below(Kind::Grpc, grpc::PREFIX_DEFAULT),
             "traefik" => below(Kind::Traefik, traefik::PREFIX_DEFAULT),
             "skydns" => skydns::layout(given.unwrap_or_default()),
-            _ => Err(unfit(
+            _ => Err(invalid(
                 "is unknown; use native, registrator, skydns=<domain>, grpc or traefik",
             )),
         }
@@ -176,10 +176,10 @@ impl Layout {
 
     /// Describes the parts of the record that the layout must omit. Only Consul's layout reports any.
     #[must_use]
-    pub fn left_out(&self, record: &Record) -> Vec<String> {
+    pub fn omissions(&self, record: &Record) -> Vec<String> {
         match self.kind {
-            Kind::Consul => consul::left_out(record),
-            Kind::Traefik => traefik::left_out(record),
+            Kind::Consul => consul::omissions(record),
+            Kind::Traefik => traefik::omissions(record),
             _ => Vec::new(),
         }
     }
@@ -187,9 +187,9 @@ impl Layout {
     /// Parses an entry of this layout. For SkyDNS and gRPC the id is the instance name; for Traefik it is the server
     /// index. Fails if the entry does not belong to this layout.
     pub fn read(&self, key: &str, value: &[u8]) -> Result<ParsedInstance, LayoutError> {
-        let foreign = |what| LayoutError::Foreign {
+        let foreign = |problem| LayoutError::Foreign {
             key: key.to_owned(),
-            what,
+            problem,
         };
         if self.kind == Kind::Consul {
             return consul::read(key, value).ok_or_else(|| foreign("not a Consul service"));
@@ -198,14 +198,14 @@ impl Layout {
             .strip_prefix(self.prefix.as_str())
             .and_then(|rest| rest.strip_prefix('/'))
             .ok_or_else(|| foreign("the key lies outside the prefix"))?;
-        let of_consumer = match self.kind {
+        let parsed = match self.kind {
             Kind::Native | Kind::Registrator | Kind::Consul => None,
             Kind::SkyDns => Some(skydns::read(path, value)),
             Kind::Grpc => Some(grpc::read(path, value)),
             Kind::Traefik => Some(traefik::read(path, value)),
             Kind::ZooKeeper => Some(zookeeper::read(path, value)),
         };
-        if let Some(found) = of_consumer {
+        if let Some(found) = parsed {
             return found.ok_or_else(|| foreign("not an entry of this layout"));
         }
         let (name, id) = path
@@ -246,16 +246,16 @@ impl Layout {
 
 /// Converts a service name to a DNS label. Never truncates, because two long names could then collide.
 fn service_label(name: &str) -> Result<String, LayoutError> {
-    let unfit = |why| LayoutError::Segment {
-        what: "service name",
+    let invalid = |reason| LayoutError::Segment {
+        kind: "service name",
         text: name.chars().take(80).collect(),
-        why,
+        reason,
     };
     if name.len() > LABEL_BYTES_MAX {
-        return Err(unfit("is longer than 63 bytes, the limit of a DNS label"));
+        return Err(invalid("is longer than 63 bytes, the limit of a DNS label"));
     }
     match label(name, LABEL_BYTES_MAX) {
-        name if name.is_empty() => Err(unfit("has no letter or digit")),
+        name if name.is_empty() => Err(invalid("has no letter or digit")),
         name => Ok(name),
     }
 }
@@ -264,9 +264,9 @@ fn service_label(name: &str) -> Result<String, LayoutError> {
 fn check_address(address: IpAddr) -> Result<(), LayoutError> {
     if address.is_unspecified() || address.is_multicast() {
         return Err(LayoutError::Segment {
-            what: "address",
+            kind: "address",
             text: address.to_string(),
-            why: "is not one a client can connect to",
+            reason: "is not one a client can connect to",
         });
     }
     Ok(())
@@ -294,8 +294,8 @@ pub fn registrator_id(host: &str, container: &str, port: u16, proto: Proto) -> S
     }
 }
 
-fn check_segment(what: &'static str, text: &str, slashes: bool) -> Result<(), LayoutError> {
-    let why = if text.is_empty() {
+fn check_segment(kind: &'static str, text: &str, slashes: bool) -> Result<(), LayoutError> {
+    let reason = if text.is_empty() {
         "is empty"
     } else if text.len() > NAME_BYTES_MAX {
         "is longer than 253 bytes"
@@ -311,9 +311,9 @@ fn check_segment(what: &'static str, text: &str, slashes: bool) -> Result<(), La
         return Ok(());
     };
     Err(LayoutError::Segment {
-        what,
+        kind,
         text: text.chars().take(80).collect(),
-        why,
+        reason,
     })
 }
 
@@ -323,20 +323,20 @@ pub enum LayoutError {
     /// A value is not valid as part of a key.
     Segment {
         /// The kind of value, such as "service name".
-        what: &'static str,
+        kind: &'static str,
         /// Its text, cut to 80 characters.
         text: String,
-        why: &'static str,
+        reason: &'static str,
     },
     /// The entry does not belong to this layout.
-    Foreign { key: String, what: &'static str },
+    Foreign { key: String, problem: &'static str },
 }
 
 impl fmt::Display for LayoutError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Segment { what, text, why } => write!(f, "{what} {text:?} {why}"),
-            Self::Foreign { key, what } => write!(f, "read entry {key:?}: {what}"),
+            Self::Segment { kind, text, reason } => write!(f, "{kind} {text:?} {reason}"),
+            Self::Foreign { key, problem: kind } => write!(f, "read entry {key:?}: {kind}"),
         }
     }
 }

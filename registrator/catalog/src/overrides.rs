@@ -39,7 +39,7 @@ impl Target {
 
     /// Parses a key; `None` if it is not an override key.
     #[must_use]
-    pub fn of_key(key: &str) -> Option<Self> {
+    pub fn from_key(key: &str) -> Option<Self> {
         let (kind, rest) = key.strip_prefix(PREFIX)?.split_once('/')?;
         match kind {
             "container" => {
@@ -102,7 +102,7 @@ impl Overrides {
     #[must_use]
     pub fn read<'a>(entries: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
         let read = |(key, value): (&str, &[u8])| {
-            let target = Target::of_key(key)?;
+            let target = Target::from_key(key)?;
             Some((target, serde_json::from_slice(value).ok()?))
         };
         Self(entries.into_iter().filter_map(read).collect())
@@ -110,14 +110,17 @@ impl Overrides {
 
     /// Drops overrides that have expired at `now_ms` (Unix time). Also returns the milliseconds until the next expiry.
     #[must_use]
-    pub fn at(mut self, now_ms: u64) -> (Self, Option<u64>) {
+    pub fn active_at(mut self, now_ms: u64) -> (Self, Option<u64>) {
         let now_nanos = i64::try_from(now_ms)
             .unwrap_or(i64::MAX)
             .saturating_mul(1_000_000);
         let mut next: Option<u64> = None;
-        self.0.retain(|_, over| {
+        self.0.retain(|_, override_value| {
             // An invalid time never expires: draining too long is safer than not draining.
-            let until = over.until.as_deref().and_then(timestamp::parse_nanos);
+            let until = override_value
+                .until
+                .as_deref()
+                .and_then(timestamp::parse_nanos);
             let Some(until) = until else {
                 return true;
             };
@@ -134,7 +137,7 @@ impl Overrides {
     /// Combines the overrides for one instance: the most specific weight and the most severe state. Also returns the
     /// target that set the state.
     #[must_use]
-    pub fn of(
+    pub fn for_instance(
         &self,
         node: &str,
         (container, id): (&str, &str),
@@ -149,20 +152,23 @@ impl Overrides {
             },
         ];
         let mut sum = Override::default();
-        let mut by = None;
+        let mut source = None;
         for target in &narrow_last {
             let Some((target, one)) = self.0.get_key_value(target) else {
                 continue;
             };
             sum.weight = one.weight.or(sum.weight);
-            let of_another = one.container.as_ref().is_some_and(|of| of != id);
-            if one.state > sum.state && !of_another {
+            let is_other_container = one
+                .container
+                .as_ref()
+                .is_some_and(|container_id| container_id != id);
+            if one.state > sum.state && !is_other_container {
                 sum.state = one.state;
                 sum.reason.clone_from(&one.reason);
-                by = Some(target);
+                source = Some(target);
             }
         }
-        (sum, by)
+        (sum, source)
     }
 
     /// Each target with its override, in order.
@@ -186,7 +192,7 @@ mod tests {
             Target::Service("a/b".into()),
             Target::Node("n.x".into()),
         ] {
-            assert_eq!(Target::of_key(&target.key()), Some(target));
+            assert_eq!(Target::from_key(&target.key()), Some(target));
         }
         for key in [
             "/muster/overrides/",
@@ -194,7 +200,7 @@ mod tests {
             "/services/a/b",
             "/muster/overrides/container/x",
         ] {
-            assert_eq!(Target::of_key(key), None, "{key}");
+            assert_eq!(Target::from_key(key), None, "{key}");
         }
     }
 
@@ -220,7 +226,7 @@ mod tests {
             (10_000, 3, Some(10_000)),
             (20_000, 2, None),
         ] {
-            let (left, ends) = Overrides::read(said).at(now_ms);
+            let (left, ends) = Overrides::read(said).active_at(now_ms);
             assert_eq!((left.iter().count(), ends), (count, next), "{now_ms}");
         }
     }
@@ -240,7 +246,7 @@ mod tests {
             ("/muster/overrides/container/n/b", b"no json"),
         ]);
         let of = |container, service| {
-            let (sum, by) = overrides.of("n", (container, "id"), service);
+            let (sum, by) = overrides.for_instance("n", (container, "id"), service);
             (sum.state, sum.weight, by.map(ToString::to_string))
         };
         let node = Some("node n".to_owned());
@@ -258,7 +264,7 @@ mod tests {
         );
         assert_eq!(of("b", "other"), (Some(State::Draining), None, node));
         let none = (Override::default(), None);
-        assert_eq!(overrides.of("m", ("a", "id"), "none"), none);
+        assert_eq!(overrides.for_instance("m", ("a", "id"), "none"), none);
     }
 
     #[test]
@@ -266,7 +272,7 @@ mod tests {
         let said = br#"{"state":"draining","weight":7,"container":"first"}"#;
         let overrides = Overrides::read([("/muster/overrides/container/n/a", &said[..])]);
         for (id, state) in [("first", Some(State::Draining)), ("second", None)] {
-            let (sum, _) = overrides.of("n", ("a", id), "web");
+            let (sum, _) = overrides.for_instance("n", ("a", id), "web");
             assert_eq!((sum.state, sum.weight), (state, Some(7)), "{id}");
         }
     }

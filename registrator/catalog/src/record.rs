@@ -59,7 +59,7 @@ pub struct Record {
     /// The container behind it; absent for static services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<Container>,
-    /// Time of the last change, RFC 3339 with milliseconds. Must be the last field, see [`same_apart_from_time`].
+    /// Time of the last change, RFC 3339 with milliseconds. Must be the last field, see [`eq_ignoring_time`].
     pub updated_at: String,
 }
 
@@ -189,18 +189,18 @@ impl Record {
 }
 
 /// `,"updated_at":"<timestamp>"}` with a timestamp of [`timestamp::WIDTH`].
-const TAIL_HEAD: &[u8] = b",\"updated_at\":\"";
-const TAIL_BYTES: usize = TAIL_HEAD.len() + timestamp::WIDTH + 2;
+const TAIL_PREFIX: &[u8] = b",\"updated_at\":\"";
+const TAIL_BYTES: usize = TAIL_PREFIX.len() + timestamp::WIDTH + 2;
 
 /// Whether two values are equal, ignoring a record's `updated_at`. Values of other layouts are compared as bytes.
 #[must_use]
-pub fn same_apart_from_time(a: &[u8], b: &[u8]) -> bool {
+pub fn eq_ignoring_time(a: &[u8], b: &[u8]) -> bool {
     a == b || matches!((without_time(a), without_time(b)), (Some(a), Some(b)) if a == b)
 }
 
 fn without_time(value: &[u8]) -> Option<&[u8]> {
     let (head, tail) = value.split_at_checked(value.len().checked_sub(TAIL_BYTES)?)?;
-    (tail.starts_with(TAIL_HEAD) && tail.ends_with(b"\"}")).then_some(head)
+    (tail.starts_with(TAIL_PREFIX) && tail.ends_with(b"\"}")).then_some(head)
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -55,7 +55,7 @@ fn routes_are_there_when_there_are_some() {
     let mut record = example();
     record.routes = vec![
         Route::parse("a.test").unwrap(),
-        Route::parse("a.test/x").unwrap().stripped(),
+        Route::parse("a.test/x").unwrap().with_strip(),
     ];
     let json = record.to_json();
     let routes = r#""meta":{"region":"us2"},"routes":[{"host":"a.test","path":"/"},{"host":"a.test","path":"/x","strip":true}],"container""#;
@@ -71,15 +71,15 @@ fn only_the_time_of_the_change_does_not_count() {
     let mut other = later.clone();
     other.weight = 50;
     let json = |record: &Record| record.to_json().into_bytes();
-    assert!(same_apart_from_time(&json(&base), &json(&later)));
-    assert!(!same_apart_from_time(&json(&base), &json(&other)));
+    assert!(eq_ignoring_time(&json(&base), &json(&later)));
+    assert!(!eq_ignoring_time(&json(&base), &json(&other)));
     for (a, b, same) in [
         ("10.0.0.5:80", "10.0.0.5:80", true),
         ("10.0.0.5:80", "10.0.0.5:81", false),
         ("", "", true),
         ("", "x", false),
     ] {
-        assert_eq!(same_apart_from_time(a.as_bytes(), b.as_bytes()), same);
+        assert_eq!(eq_ignoring_time(a.as_bytes(), b.as_bytes()), same);
     }
 }
 
@@ -174,7 +174,7 @@ proptest! {
     fn written_and_read_again(record in any_record()) {
         let json = record.to_json();
         prop_assert_eq!(&Record::from_json(json.as_bytes()).unwrap(), &record);
-        prop_assert!(same_apart_from_time(json.as_bytes(), json.as_bytes()));
+        prop_assert!(eq_ignoring_time(json.as_bytes(), json.as_bytes()));
     }
 
     #[test]
@@ -185,6 +185,6 @@ proptest! {
         let _ = Record::from_json(&json);
         json.truncate(at);
         prop_assert!(Record::from_json(&json).is_err());
-        let _ = same_apart_from_time(&json, b"x");
+        let _ = eq_ignoring_time(&json, b"x");
     }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use auth::{Auth, HASH_KINDS};
 pub use options::{Headers, Options, Tls, add_header};
-pub use table::{Claim, Refused, Served, Table};
+pub use table::{Claim, RejectedClaim, ServedRoute, Table};
 
 /// Matches every host that no other route matches.
 pub const ANY_HOST: &str = "_";
@@ -78,8 +78,8 @@ pub enum RouteError {
     Path(String),
     #[error("has a timeout of {0} s; the allowed range is 1 to {TIMEOUT_SECONDS_MAX}")]
     Timeout(u32),
-    #[error("cannot set the header {name:?}: {why}")]
-    Header { name: String, why: &'static str },
+    #[error("cannot set the header {name:?}: {reason}")]
+    Header { name: String, reason: &'static str },
 }
 
 impl Route {
@@ -126,7 +126,7 @@ impl Route {
 
     /// Enables `strip`, unless the route is exact or its path is `/`.
     #[must_use]
-    pub fn stripped(mut self) -> Self {
+    pub fn with_strip(mut self) -> Self {
         self.strip = self.path != "/" && !self.exact;
         if self.strip {
             self.path.truncate(self.path.trim_end_matches('/').len());
@@ -160,10 +160,10 @@ impl Route {
     }
 
     /// Why the route gets no requests regardless of other records. `siblings` are all routes of its record.
-    pub(crate) fn refusal(&self, siblings: &[Self]) -> Option<String> {
+    pub(crate) fn rejection_reason(&self, siblings: &[Self]) -> Option<String> {
         let own = |route: &Self| match route.check() {
-            Err(why) => Some(why.to_string()),
-            Ok(()) => route.owned_by.as_deref().map(table::taken_by),
+            Err(reason) => Some(reason.to_string()),
+            Ok(()) => route.owned_by.as_deref().map(table::conflict_reason),
         };
         let exposes = |other: &&Self| {
             other.options.auth.is_some()
@@ -187,7 +187,7 @@ impl Route {
 
     /// Describes the authentication and priority, as a suffix for the route's name.
     #[must_use]
-    pub fn remarks(&self) -> String {
+    pub fn notes(&self) -> String {
         let auth = match &self.options.auth {
             None => "",
             Some(auth) if auth.is_closed() => " (closed)",
@@ -201,7 +201,7 @@ impl Route {
 
     /// The route's identity. A proxy can send its requests to only one service.
     #[must_use]
-    pub fn place(&self) -> (&str, &str, bool) {
+    pub fn match_key(&self) -> (&str, &str, bool) {
         (&self.host, &self.path, self.exact)
     }
 
@@ -316,7 +316,7 @@ fn canonical_host(text: &str) -> Result<String, RouteError> {
 }
 
 fn check_path(path: &str) -> Result<(), RouteError> {
-    let refused = |why: &str| Err(RouteError::Path(why.to_owned()));
+    let refused = |reason: &str| Err(RouteError::Path(reason.to_owned()));
     if !path.starts_with('/') {
         return refused("it does not begin with a slash");
     }
@@ -328,7 +328,7 @@ fn check_path(path: &str) -> Result<(), RouteError> {
     }
     let allowed = |char: &char| char.is_ascii_alphanumeric() || PATH_PUNCTUATION.contains(*char);
     match path.chars().find(|char| !allowed(char)) {
-        Some(odd) => refused(&format!("it contains {odd:?}")),
+        Some(unexpected) => refused(&format!("it contains {unexpected:?}")),
         None => Ok(()),
     }
 }

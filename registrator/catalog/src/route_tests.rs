@@ -106,7 +106,7 @@ proptest! {
             prop_assert_eq!(route.check(), Ok(()));
             let upstream = route.upstream();
             prop_assert!(upstream.chars().all(|char| matches!(char, 'a'..='z' | '0'..='9' | '.' | '-' | '_')), "{}", upstream);
-            let stripped = route.stripped();
+            let stripped = route.with_strip();
             prop_assert_eq!(stripped.check(), Ok(()));
         }
     }
@@ -115,7 +115,7 @@ proptest! {
     fn groups_of_servers_have_names_of_their_own(one in "[ab_]{1,3}(/[ab5f_X/~-]{0,5})?", other in "[ab_]{1,3}(/[ab5f_X/~-]{0,5})?") {
         if let (Ok(one), Ok(other)) = (Route::parse(&one), Route::parse(&other)) {
             let same = one.upstream() == other.upstream();
-            prop_assert_eq!(same, one.place() == other.place(), "{} {}", one, other);
+            prop_assert_eq!(same, one.match_key() == other.match_key(), "{} {}", one, other);
         }
     }
 }

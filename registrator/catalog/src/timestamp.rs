@@ -14,13 +14,13 @@ const MILLIS_MAX: u64 = 253_402_300_799_999;
 pub fn format_millis(millis: u64) -> String {
     let millis = millis.min(MILLIS_MAX);
     let (year, month, day) = civil_from_days(millis / MILLIS_PER_DAY);
-    let of_day = millis % MILLIS_PER_DAY;
+    let millis_of_day = millis % MILLIS_PER_DAY;
     format!(
         "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z",
-        of_day / 3_600_000,
-        of_day / 60_000 % 60,
-        of_day / 1_000 % 60,
-        of_day % 1_000
+        millis_of_day / 3_600_000,
+        millis_of_day / 60_000 % 60,
+        millis_of_day / 1_000 % 60,
+        millis_of_day % 1_000
     )
 }
 
@@ -40,7 +40,7 @@ pub fn parse_nanos(text: &str) -> Option<i64> {
     let separators = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
     if separators
         .iter()
-        .any(|&(at, want)| bytes.get(at) != Some(&want))
+        .any(|&(at, expected)| bytes.get(at) != Some(&expected))
     {
         return None;
     }
@@ -59,9 +59,9 @@ pub fn parse_nanos(text: &str) -> Option<i64> {
     let mut nanos: u64 = 0;
     if rest.first() == Some(&b'.') {
         let digits = rest[1..].iter().take_while(|b| b.is_ascii_digit()).count();
-        for place in 0..9 {
-            let digit = if place < digits {
-                rest[1 + place] - b'0'
+        for position in 0..9 {
+            let digit = if position < digits {
+                rest[1 + position] - b'0'
             } else {
                 0
             };

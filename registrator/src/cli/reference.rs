@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use crate::daemon::api::ROUTES;
 use crate::daemon::metrics::metrics;
 use crate::decide::status::Status;
-use crate::rules::scheme::{OF_CHECK, OF_CONTAINER, OF_PORT, PREFIX};
+use crate::rules::scheme::{CHECK_LABELS, CONTAINER_LABELS, PORT_LABELS, PREFIX};
 use crate::rules::template::{COMPOSE, SWARM};
 use crate::settings::config::FILE_KEYS;
 use crate::settings::config::verbs::VERBS;
-use crate::settings::upstream::{SWITCHES, VALUES};
+use crate::settings::upstream::{BOOL_FLAGS, VALUE_FLAGS};
 
 /// Labels and variables of gliderlabs registrator. Any other `SERVICE_*` name becomes an attribute of the record. The
 /// `CHECK_*` ones are used with Consul.
-const OF_UPSTREAM: [(&str, &str); 26] = [
+const UPSTREAM_ENTRIES: [(&str, &str); 26] = [
     ("NAME", "web"),
     ("ID", "web-1"),
     ("TAGS", "a,b"),
@@ -50,8 +50,8 @@ const SERVICE: &str = r#"{"name":"db","address":"10.0.0.9","port":5432,"proto":"
 #[must_use]
 pub fn entries() -> Vec<(&'static str, String)> {
     let verbs = VERBS.map(|(verb, ..)| ("command", format!("muster registrator {verb}")));
-    let values = VALUES.map(|(flag, _)| ("flag", format!("muster registrator -{flag}=1")));
-    let switches = SWITCHES.map(|(flag, _)| ("flag", format!("muster registrator -{flag}")));
+    let values = VALUE_FLAGS.map(|(flag, _)| ("flag", format!("muster registrator -{flag}=1")));
+    let switches = BOOL_FLAGS.map(|(flag, _)| ("flag", format!("muster registrator -{flag}")));
     let registry = [(
         "command",
         "muster registrator etcd://127.0.0.1:2379/services".to_owned(),
@@ -60,7 +60,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
     let keys = FILE_KEYS.map(|key| ("key", format!("registrator.yaml {}", setting(key))));
     let service = [("key", format!("services.yaml {SERVICE}"))];
     let labels = labels().into_iter().map(|label| ("label", label));
-    let metrics = names_of_metrics()
+    let metrics = metric_names()
         .into_iter()
         .map(|name| ("metric", format!("registrator {name}")));
     verbs
@@ -79,9 +79,9 @@ pub fn entries() -> Vec<(&'static str, String)> {
 /// Every label that is read, with a value.
 fn labels() -> Vec<String> {
     let own = |key: &str| format!("{PREFIX}{key}={}", value(key));
-    let of_container = OF_CONTAINER.iter().map(|key| own(key));
-    let of_all = OF_PORT.iter().map(|key| own(key));
-    let of_port = OF_PORT
+    let container_labels = CONTAINER_LABELS.iter().map(|key| own(key));
+    let common_labels = PORT_LABELS.iter().map(|key| own(key));
+    let port_labels = PORT_LABELS
         .iter()
         .map(|key| format!("{PREFIX}ports.web.{key}={}", value(key)));
     let meta = [own("meta.key"), own("ports.web.meta.key")];
@@ -97,15 +97,15 @@ fn labels() -> Vec<String> {
         ("response-header.x-name", "a"),
     ];
     let routes = routes.map(|(key, value)| format!("{PREFIX}route.{key}={value}"));
-    let checks = OF_CHECK.iter().map(|key| own(&format!("check.{key}")));
-    let upstream = OF_UPSTREAM
+    let checks = CHECK_LABELS.iter().map(|key| own(&format!("check.{key}")));
+    let upstream = UPSTREAM_ENTRIES
         .iter()
         .map(|(key, value)| format!("SERVICE_{key}={value}"));
     let engines = COMPOSE.iter().chain(&SWARM);
     let engines = engines.map(|(_, label)| format!("{label}=x"));
-    of_container
-        .chain(of_all)
-        .chain(of_port)
+    container_labels
+        .chain(common_labels)
+        .chain(port_labels)
         .chain(meta)
         .chain(routes)
         .chain(checks)
@@ -164,7 +164,7 @@ fn setting(key: &str) -> String {
 }
 
 /// Reads the names from the metrics of an empty status, which already has all of them.
-fn names_of_metrics() -> BTreeSet<String> {
+fn metric_names() -> BTreeSet<String> {
     let page = metrics(&Status::default(), None);
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types

@@ -15,13 +15,13 @@ use std::process::ExitCode;
 use crate::settings::config::verbs::{VERBS, verbs};
 use crate::settings::config::{Args, Config, ConfigError};
 
-const DONE: u8 = 0;
+const EXIT_SUCCESS: u8 = 0;
 const FAILED: u8 = 1;
 /// Exit status of `plan` when there are changes. Invalid settings therefore end `plan` with [`FAILED`].
-const WOULD_CHANGE: u8 = 2;
+const EXIT_WOULD_CHANGE: u8 = 2;
 
 /// Ids of the flags that apply to every verb.
-const OF_ALL: [&str; 10] = [
+const COMMON_FLAGS: [&str; 10] = [
     "endpoints",
     "user",
     "password",
@@ -46,11 +46,11 @@ fn flags_of(verb: &str) -> &'static [&'static str] {
 
 /// Returns the clap command for a verb's help, with agent-only flags hidden. `None` for `run` and unknown verbs.
 #[must_use]
-pub fn declared(verb: &str) -> Option<clap::Command> {
+pub fn clap_command(verb: &str) -> Option<clap::Command> {
     let verbs = VERBS.into_iter().filter(|(name, ..)| *name != "run");
-    let (name, operands, does) = verbs.into_iter().find(|(name, ..)| *name == verb)?;
+    let (name, operands, description) = verbs.into_iter().find(|(name, ..)| *name == verb)?;
     let all = <Args as clap::Args>::augment_args(clap::Command::new(name));
-    let heeded = |id: &str| OF_ALL.contains(&id) || flags_of(name).contains(&id);
+    let is_relevant = |id: &str| COMMON_FLAGS.contains(&id) || flags_of(name).contains(&id);
     let usage = format!("muster registrator {name} [OPTIONS] {operands}");
     let targets = match operands.contains("<target>") {
         true => {
@@ -60,17 +60,17 @@ pub fn declared(verb: &str) -> Option<clap::Command> {
     };
     let rest = "The agent's other flags are accepted too: muster registrator --help";
     let command = all.mut_args(|arg| {
-        let is_hidden = !heeded(arg.get_id().as_str());
+        let is_hidden = !is_relevant(arg.get_id().as_str());
         arg.hide(is_hidden)
     });
     let command = command
-        .about(sentence(does))
+        .about(capitalize(description))
         .override_usage(usage.trim_end().to_owned());
     Some(command.after_help(format!("{targets}{rest}")))
 }
 
 /// Capitalizes the first letter.
-fn sentence(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
     let first = chars.next().into_iter().flat_map(char::to_uppercase);
     first.chain(chars).collect()
@@ -113,9 +113,9 @@ fn run(args: &Args) -> Option<ExitCode> {
         ));
     }
     if verb == "lint" && std::path::Path::new(&operands[0]).is_file() {
-        return Some(answer(lint::file(&operands[0], args.json)));
+        return Some(exit_code(lint::file(&operands[0], args.json)));
     }
-    let args = &of_clients(args);
+    let args = &with_etcdctl_env(args);
     let config = match Config::resolve(args) {
         Ok(config) => config,
         Err(error) => {
@@ -146,13 +146,13 @@ fn run(args: &Args) -> Option<ExitCode> {
             _ => drain::run(&config, args, verb, operands).await,
         }
     });
-    Some(answer(done))
+    Some(exit_code(done))
 }
 
 /// Falls back to the `ETCDCTL_*` variables if no store is given, so that verbs use the same store as `muster ctl` in
 /// this shell.
 #[must_use]
-pub fn of_clients(args: &Args) -> Args {
+pub fn with_etcdctl_env(args: &Args) -> Args {
     let mut args = args.clone();
     if args.endpoints.is_some() || args.registry.is_some() || args.config.is_some() {
         return args;
@@ -173,10 +173,10 @@ pub fn of_clients(args: &Args) -> Args {
     args
 }
 
-fn answer(done: VerbResult) -> ExitCode {
+fn exit_code(done: VerbResult) -> ExitCode {
     match done {
         Ok(status) => ExitCode::from(status),
-        Err(why) => fail(FAILED, &why, None),
+        Err(reason) => fail(FAILED, &reason, None),
     }
 }
 
@@ -188,8 +188,8 @@ fn help(word: &str) -> String {
     }
 }
 
-fn fail(status: u8, why: &str, hint: Option<String>) -> ExitCode {
-    eprintln!("error: {why}");
+fn fail(status: u8, reason: &str, hint: Option<String>) -> ExitCode {
+    eprintln!("error: {reason}");
     if let Some(hint) = hint {
         eprintln!("hint: {hint}");
     }

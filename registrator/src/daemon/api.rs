@@ -38,25 +38,25 @@ pub(crate) const ROUTES: [&str; 7] = [
 
 /// Serves forever. Safe to cancel at any time.
 pub(crate) async fn serve(listener: TcpListener, sources: Sources) {
-    let answer = move |path: &str| {
+    let handler = move |path: &str| {
         let (sources, path) = (sources.clone(), path.to_owned());
         async move {
             match path.strip_prefix("/explain/") {
-                Some(name) => explained(&sources, name).await,
-                None => answer(&path, &sources),
+                Some(name) => explain(&sources, name).await,
+                None => respond(&path, &sources),
             }
         }
     };
-    http::serve(listener, answer).await;
+    http::serve(listener, handler).await;
 }
 
 /// Serves `/explain/<container>`.
-async fn explained(sources: &Sources, name: &str) -> Response {
+async fn explain(sources: &Sources, name: &str) -> Response {
     let mut ready = true;
     for engine in &sources.explain_requests {
-        let (answer, said) = oneshot::channel();
-        let asked = engine.send((name.to_owned(), answer)).await;
-        match (asked, said.await) {
+        let (reply, reply_rx) = oneshot::channel();
+        let sent = engine.send((name.to_owned(), reply)).await;
+        match (sent, reply_rx.await) {
             (Ok(()), Ok(Some(explanation))) => {
                 let body = serde_json::to_string_pretty(&explanation).unwrap_or_default();
                 return response(StatusCode::OK, JSON, body);
@@ -66,32 +66,32 @@ async fn explained(sources: &Sources, name: &str) -> Response {
         }
     }
     if ready {
-        let why = format!("no container {name} runs here\n");
-        response(StatusCode::NOT_FOUND, TEXT, why)
+        let reason = format!("no container {name} runs here\n");
+        response(StatusCode::NOT_FOUND, TEXT, reason)
     } else {
-        let why = "the agent is not ready yet\n".to_owned();
-        response(StatusCode::SERVICE_UNAVAILABLE, TEXT, why)
+        let reason = "the agent is not ready yet\n".to_owned();
+        response(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason)
     }
 }
 
 /// Returns the shortest remaining TTL; `None` if an engine has no session.
-fn shortest(expiry: &[SessionExpiry]) -> Option<std::time::Duration> {
-    let left: Option<Vec<_>> = expiry.iter().map(SessionExpiry::left).collect();
-    left?.into_iter().min()
+fn shortest_ttl(expiry: &[SessionExpiry]) -> Option<std::time::Duration> {
+    let remaining: Option<Vec<_>> = expiry.iter().map(SessionExpiry::remaining).collect();
+    remaining?.into_iter().min()
 }
 
-fn answer(path: &str, sources: &Sources) -> Response {
+fn respond(path: &str, sources: &Sources) -> Response {
     let status = &*sources.status.borrow();
     let (code, kind, body) = match path {
         "/livez" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
         "/readyz" => match not_ready(status) {
             None => (StatusCode::OK, TEXT, "ok\n".to_owned()),
-            Some(why) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
+            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n")),
         },
         "/metrics" => (
             StatusCode::OK,
             METRICS,
-            metrics(status, shortest(&sources.expiry)),
+            metrics(status, shortest_ttl(&sources.expiry)),
         ),
         "/status" => {
             let body = serde_json::to_string_pretty(status).unwrap_or_default();
@@ -148,7 +148,7 @@ mod tests {
             expiry: vec![SessionExpiry::default()],
             explain_requests: vec![mpsc::channel(1).0],
         };
-        answer(path, &sources)
+        respond(path, &sources)
     }
 
     #[test]

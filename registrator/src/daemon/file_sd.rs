@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::decide::status::Status;
 
 /// Keeps the file up to date. Safe to cancel: a leftover temporary file is overwritten next time.
-pub(crate) async fn keep(path: Option<&Path>, mut status: watch::Receiver<Status>) {
+pub(crate) async fn run(path: Option<&Path>, mut status: watch::Receiver<Status>) {
     let Some(path) = path else {
         return std::future::pending().await;
     };
@@ -33,8 +33,8 @@ pub(crate) async fn keep(path: Option<&Path>, mut status: watch::Receiver<Status
 }
 
 async fn replace(path: &Path, text: &str) -> std::io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    tokio::fs::write(&beside, text).await?;
-    tokio::fs::rename(&beside, path).await
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    tokio::fs::write(&temporary, text).await?;
+    tokio::fs::rename(&temporary, path).await
 }

@@ -46,10 +46,10 @@ impl Journal {
     /// Returns the entries, oldest first, optionally filtered by subject.
     pub(crate) fn to_json(&self, subject: Option<&str>) -> String {
         let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let of = entries
+        let matching = entries
             .iter()
             .filter(|entry| subject.is_none_or(|subject| entry.subject == subject));
-        serde_json::to_string_pretty(&of.collect::<Vec<_>>()).unwrap_or_default()
+        serde_json::to_string_pretty(&matching.collect::<Vec<_>>()).unwrap_or_default()
     }
 }
 

@@ -12,7 +12,7 @@ use crate::decide::work::BOUNDS_US;
 
 pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
     let mut page = Exposition::default();
-    let named = |name: &str| format!("muster_registrator_{name}");
+    let metric_name = |name: &str| format!("muster_registrator_{name}");
     let instances: usize = status.services.values().map(Vec::len).sum();
     let counts = &status.counts;
     for (name, help, kind, value) in [
@@ -138,19 +138,24 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
             counts.sessions,
         ),
     ] {
-        page.single(&named(name), kind, help, value);
+        page.single(&metric_name(name), kind, help, value);
     }
     let gap = Duration::from_millis(counts.gap_ms).as_secs_f64();
     let help = "Time without an event stream.";
-    page.single(&named("gap_seconds_total"), Kind::Counter, help, gap);
-    let left = lease.unwrap_or_default().as_secs_f64();
+    page.single(&metric_name("gap_seconds_total"), Kind::Counter, help, gap);
+    let remaining = lease.unwrap_or_default().as_secs_f64();
     let help = "Time until the keys expire unless the lease is renewed; 0 without a lease.";
-    page.single(&named("lease_remaining_seconds"), Kind::Gauge, help, left);
+    page.single(
+        &metric_name("lease_remaining_seconds"),
+        Kind::Gauge,
+        help,
+        remaining,
+    );
 
     let actions = status.actions.iter();
     let actions = actions.map(|(action, count)| ([("action", action.as_str())], *count));
     page.labelled(
-        &named("events_by_action_total"),
+        &metric_name("events_by_action_total"),
         Kind::Counter,
         "Events received, by action.",
         actions,
@@ -163,20 +168,20 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
         .iter()
         .map(|(state, count)| ([("state", state.as_str())], *count));
     page.labelled(
-        &named("instances_by_state"),
+        &metric_name("instances_by_state"),
         Kind::Gauge,
         "Instances by state.",
         states,
     );
 
-    let (name, work) = (named("reconcile_seconds"), &status.work);
+    let (name, work) = (metric_name("reconcile_seconds"), &status.work);
     page.metric(&name, Kind::Histogram, "Time spent handling one input.");
     let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
     let buckets = bounds.into_iter().zip(work.counts().iter().copied());
     let sum = Duration::from_nanos(work.nanos).as_secs_f64();
     page.buckets(&name, &[], buckets, work.facts, sum);
 
-    let (name, latency) = (named("start_to_key_seconds"), &status.latency);
+    let (name, latency) = (metric_name("start_to_key_seconds"), &status.latency);
     let help = "From the engine's start event to the store's acknowledgement.";
     page.metric(&name, Kind::Histogram, help);
     let bounds = BOUNDS_MS.map(|bound| bound / 1e3);

@@ -27,7 +27,7 @@ use crate::observe::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announce, Backend, Epoch, Etcd, Presence, Registry, RouteOwners, SessionExpiry, UpstreamIds,
+    Announcer, Backend, Epoch, Etcd, Presence, Registry, RouteOwners, SessionExpiry, UpstreamIds,
 };
 use crate::rules::desired::{Preference, Rules};
 use crate::settings::config::{self, Args, Config, StopPolicy};
@@ -36,11 +36,11 @@ use crate::system::host;
 
 /// 20 ms between status updates: a change shows immediately, but a burst of a thousand changes does not build a
 /// thousand statuses.
-const STATUS_PERIOD: Duration = Duration::from_millis(20);
+const STATUS_INTERVAL: Duration = Duration::from_millis(20);
 /// 256 inputs per turn: bounds how long timers can be delayed.
 const INPUTS_PER_TURN: usize = 256;
 /// 5 s: an unresponsive store must not block a shutdown.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// 16 explain requests are queued; further ones wait in their connections.
 const EXPLAIN_REQUESTS_MAX: usize = 16;
@@ -49,7 +49,7 @@ const EXPLAIN_REQUESTS_MAX: usize = 16;
 struct Shared {
     journal: Journal,
     expiry: SessionExpiry,
-    asked: mpsc::Receiver<ExplainRequest>,
+    explain_rx: mpsc::Receiver<ExplainRequest>,
 }
 
 /// A running registrator.
@@ -60,7 +60,7 @@ pub struct Agent {
     policy: watch::Sender<StopPolicy>,
     main: JoinHandle<()>,
     api: Option<JoinHandle<()>>,
-    listening: Option<std::net::SocketAddr>,
+    listen_address: Option<std::net::SocketAddr>,
     /// Explain requests, one queue per engine.
     explain_requests: Vec<mpsc::Sender<ExplainRequest>>,
 }
@@ -90,10 +90,10 @@ impl Agent {
         let mut parts = JoinSet::new();
         let mut statuses = Vec::new();
         let engines = config.per_engine();
-        let alone = engines.len() == 1;
+        let is_single_engine = engines.len() == 1;
         for part in engines {
-            let (explain_requests, asked) = mpsc::channel(EXPLAIN_REQUESTS_MAX);
-            let part_publish = if alone {
+            let (explain_requests, explain_rx) = mpsc::channel(EXPLAIN_REQUESTS_MAX);
+            let part_publish = if is_single_engine {
                 publish.clone()
             } else {
                 let (part_publish, part_status) = watch::channel(Status::default());
@@ -103,7 +103,7 @@ impl Agent {
             let shared = Shared {
                 journal: sources.journal.clone(),
                 expiry: SessionExpiry::default(),
-                asked,
+                explain_rx,
             };
             sources.expiry.push(shared.expiry.clone());
             sources.explain_requests.push(explain_requests);
@@ -120,12 +120,12 @@ impl Agent {
             tokio::select! {
                 // Both are safe to cancel: they only show what the parts have published.
                 () = merge_statuses(statuses, publish) => {}
-                () = file_sd::keep(config.file_sd.as_deref(), watched) => {}
+                () = file_sd::run(config.file_sd.as_deref(), watched) => {}
                 // Safe to cancel: `join_next` loses no result. Completes when all parts have ended.
                 () = async { while parts.join_next().await.is_some() {} } => {}
             }
         });
-        let listening = listener.as_ref().and_then(|(_, at)| *at);
+        let listen_address = listener.as_ref().and_then(|(_, at)| *at);
         let explain_requests = sources.explain_requests.clone();
         let api = listener.map(|(listener, _)| tokio::spawn(api::serve(listener, sources)));
         Ok(Self {
@@ -134,7 +134,7 @@ impl Agent {
             policy,
             main,
             api,
-            listening,
+            listen_address,
             explain_requests,
         })
     }
@@ -147,20 +147,17 @@ impl Agent {
 
     /// Where the HTTP API listens, if it does.
     #[must_use]
-    pub fn listening(&self) -> Option<std::net::SocketAddr> {
-        self.listening
+    pub fn listen_address(&self) -> Option<std::net::SocketAddr> {
+        self.listen_address
     }
 
     /// Whether every engine's loop still responds. Does not return while one hangs.
-    pub(crate) async fn answers(&self) -> bool {
+    pub(crate) async fn is_alive(&self) -> bool {
         for explain_requests in &self.explain_requests {
-            let (answer, answered) = oneshot::channel();
+            let (reply, reply_rx) = oneshot::channel();
             // No container has this name.
-            if explain_requests
-                .send((String::new(), answer))
-                .await
-                .is_err()
-                || answered.await.is_err()
+            if explain_requests.send((String::new(), reply)).await.is_err()
+                || reply_rx.await.is_err()
             {
                 return false;
             }
@@ -190,7 +187,7 @@ async fn merge_statuses(mut parts: Vec<watch::Receiver<Status>>, publish: watch:
             .iter_mut()
             .map(|part| part.borrow_and_update().clone())
             .collect();
-        publish.send_replace(Status::of_all(all));
+        publish.send_replace(Status::merge(all));
         let changes = parts.iter_mut().map(|part| Box::pin(part.changed()));
         let (change, ..) = futures::future::select_all(changes).await;
         if change.is_err() {
@@ -237,7 +234,7 @@ async fn run(
         None => {
             tokio::select! {
                 // Safe to cancel: it only reads.
-                name = engine.host_name(|why| report_engine_down(&publish, why)) => name,
+                name = engine.host_name(|reason| report_engine_down(&publish, reason)) => name,
                 () = stop.cancelled() => return,
             }
         }
@@ -252,10 +249,10 @@ async fn run(
         )
     });
     let backend = backend(&config, id, &node, owners);
-    let announce = Announce::new(
+    let announce = Announcer::new(
         publish.subscribe(),
         config.publish_status,
-        config.deciding.clone(),
+        config.rule_settings.clone(),
     );
     let mut registry = Registry::new(backend, announce, shared.expiry, inputs.clone(), queued);
     let rules = rules(&config, &node);
@@ -264,15 +261,15 @@ async fn run(
         seed: rand_seed(),
     };
     let machine = Machine::new(rules, settings);
-    let mut agent_loop = Loop {
+    let mut agent_loop = EventLoop {
         machine,
         engine: engine.clone(),
         requests,
         epoch: 0,
-        began: Instant::now(),
+        started_at: Instant::now(),
         inputs: inputs.clone(),
         journal: shared.journal,
-        asked: shared.asked,
+        explain_rx: shared.explain_rx,
         work: Work::default(),
         interface: config.interface.clone(),
         preference: config.rules.preference.clone(),
@@ -285,7 +282,7 @@ async fn run(
         () = stop.cancelled() => {}
     }
     let revoke = *policy.borrow() == StopPolicy::Revoke;
-    match tokio::time::timeout(LEAVE_TIMEOUT, registry.leave(revoke)).await {
+    match tokio::time::timeout(CLOSE_TIMEOUT, registry.close(revoke)).await {
         Ok(Ok(())) if revoke => tracing::info!("revoked the lease: all keys are gone"),
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!("{error}; the keys expire after their TTL"),
@@ -304,7 +301,7 @@ pub(crate) fn backend(
     node: &str,
     owners: Option<RouteOwners>,
 ) -> Box<dyn Backend> {
-    let upstreams = config.cleanup.then(|| UpstreamIds::of(node));
+    let upstreams = config.cleanup.then(|| UpstreamIds::for_node(node));
     let ttl = Duration::from_secs(u64::try_from(config.ttl_seconds).unwrap_or(0));
     match &config.registry {
         config::Registry::Etcd => {
@@ -324,7 +321,7 @@ pub(crate) fn backend(
             let layouts = config.rules.layouts.iter().map(Layout::root);
             let own = config
                 .rules
-                .own_layouts
+                .custom_layouts
                 .iter()
                 .map(|own| own.root().to_owned());
             let node = (id, rand_seed(), config.takeover);
@@ -347,17 +344,17 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
 }
 
 /// Reports that the engine is unreachable at startup. The node's name, and so the lease, depend on it.
-fn report_engine_down(publish: &watch::Sender<Status>, why: String) {
+fn report_engine_down(publish: &watch::Sender<Status>, reason: String) {
     publish.send_if_modified(|status| {
-        let new = status.engine.detail != why;
+        let new = status.engine.detail != reason;
         if new {
-            tracing::warn!("engine: not reachable, trying again: {why}");
-            status.engine.detail.clone_from(&why);
+            tracing::warn!("engine: not reachable, trying again: {reason}");
+            status.engine.detail.clone_from(&reason);
             "waiting for the engine to report this node's name"
                 .clone_into(&mut status.store.detail);
             status.faults = vec![Fault {
                 subject: "engine".to_owned(),
-                text: why,
+                text: reason,
                 hint: None,
             }];
         }
@@ -366,25 +363,25 @@ fn report_engine_down(publish: &watch::Sender<Status>, why: String) {
 }
 
 /// The loop around the machine.
-struct Loop {
+struct EventLoop {
     machine: Machine,
     engine: Engine,
     requests: mpsc::UnboundedSender<(Epoch, RegistryRequest)>,
     /// Number of [`Input::Leased`] handled so far.
     epoch: Epoch,
     /// Zero of the machine's clock.
-    began: Instant,
+    started_at: Instant,
     /// Receives probe results.
     inputs: mpsc::UnboundedSender<Input>,
     journal: Journal,
-    asked: mpsc::Receiver<ExplainRequest>,
+    explain_rx: mpsc::Receiver<ExplainRequest>,
     work: Work,
     /// The interface whose addresses are the host's.
     interface: Option<String>,
     preference: Preference,
 }
 
-impl Loop {
+impl EventLoop {
     async fn run(
         &mut self,
         mut inbox: mpsc::UnboundedReceiver<Input>,
@@ -397,29 +394,29 @@ impl Loop {
             let deadline = self
                 .machine
                 .next_deadline()
-                .map(|ms| self.began + Duration::from_millis(ms));
+                .map(|ms| self.started_at + Duration::from_millis(ms));
             tokio::select! {
                 // Safe to cancel: `recv` loses no message.
                 input = inbox.recv() => {
                     let Some(input) = input else { return };
-                    self.take(input, &mut effects);
+                    self.handle_input(input, &mut effects);
                     for _ in 1..INPUTS_PER_TURN {
                         let Ok(input) = inbox.try_recv() else { break };
-                        self.take(input, &mut effects);
+                        self.handle_input(input, &mut effects);
                     }
-                    next_status.get_or_insert(last_status + STATUS_PERIOD);
+                    next_status.get_or_insert(last_status + STATUS_INTERVAL);
                 }
                 // Safe to cancel: they only wait.
-                () = until(deadline) => {
-                    self.take(Input::Tick, &mut effects);
-                    next_status.get_or_insert(last_status + STATUS_PERIOD);
+                () = sleep_until_some(deadline) => {
+                    self.handle_input(Input::Tick, &mut effects);
+                    next_status.get_or_insert(last_status + STATUS_INTERVAL);
                 }
                 // Safe to cancel: `recv` loses no message.
-                Some((name, answer)) = self.asked.recv() => {
+                Some((name, reply)) = self.explain_rx.recv() => {
                     // The client may have disconnected.
-                    let _ = answer.send(self.machine.explain(&name));
+                    let _ = reply.send(self.machine.explain(&name));
                 }
-                () = until(next_status) => {
+                () = sleep_until_some(next_status) => {
                     let mut status = self.machine.status();
                     status.work = self.work;
                     publish.send_replace(status);
@@ -430,7 +427,7 @@ impl Loop {
         }
     }
 
-    fn take(&mut self, input: Input, effects: &mut Vec<Effect>) {
+    fn handle_input(&mut self, input: Input, effects: &mut Vec<Effect>) {
         self.epoch += u64::from(matches!(input, Input::Leased { .. }));
         if matches!(input, Input::EngineUp | Input::Listed { .. }) {
             // Addresses can change, and detecting them takes microseconds.
@@ -445,13 +442,13 @@ impl Loop {
 
     fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let now = Now {
-            mono_ms: u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX),
+            mono_ms: u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
             wall_nanos: wall_nanos(),
         };
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         self.machine.step(now, input, effects);
-        let took = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.work.record(took);
+        let elapsed = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.work.record(elapsed);
     }
 
     fn perform(&self, effect: Effect) {
@@ -463,12 +460,12 @@ impl Loop {
             Effect::Probe { token, check } => {
                 let (engine, inputs) = (self.engine.clone(), self.inputs.clone());
                 tokio::spawn(async move {
-                    let answer = probe::run(&engine, &check).await;
+                    let result = probe::run(&engine, &check).await;
                     // Fails only during shutdown.
                     let _ = inputs.send(Input::Probed {
                         token,
                         instance: check.instance,
-                        answer,
+                        result,
                     });
                 });
             }
@@ -483,10 +480,10 @@ impl Loop {
     }
 }
 
-/// Sleeps until `then`; forever if it is `None`.
-async fn until(then: Option<Instant>) {
-    match then {
-        Some(then) => sleep_until(then).await,
+/// Sleeps until `deadline`; forever if it is `None`.
+async fn sleep_until_some(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
@@ -516,22 +513,22 @@ pub(crate) fn main(args: &Args) -> ExitCode {
         };
         tokio::select! {
             // Safe to cancel: it only waits for a signal.
-            asked = asked_to_stop() => if let Err(error) = asked {
+            signal = shutdown_signal() => if let Err(error) = signal {
                 return fail(1, &error, None);
             },
             // Safe to cancel: it only reports the status.
-            () = systemd::keep(&agent) => {}
+            () = systemd::run(&agent) => {}
         }
         tracing::info!("stopping");
         tokio::select! {
             // Safe to cancel: the process ends right after.
             () = agent.stop(policy) => ExitCode::SUCCESS,
-            _ = asked_to_stop() => ExitCode::from(130),
+            _ = shutdown_signal() => ExitCode::from(130),
         }
     })
 }
 
-async fn asked_to_stop() -> std::io::Result<()> {
+async fn shutdown_signal() -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;

@@ -5,8 +5,8 @@ use crate::daemon::run::Agent;
 use crate::decide::status::Status;
 
 /// Runs until it is dropped.
-pub(crate) async fn keep(agent: &Agent) {
-    diagnostics::systemd::keep(agent.status(), line, || agent.answers()).await;
+pub(crate) async fn run(agent: &Agent) {
+    diagnostics::systemd::keep(agent.status(), line, || agent.is_alive()).await;
 }
 
 /// Returns the line that `systemctl status` shows.

@@ -5,8 +5,9 @@
 //! `step` takes an input and appends effects; it never blocks, reads a clock or fails. This file handles the engine's
 //! events, `agent/inspection.rs` inspections, `agent/registry.rs` writes and the lease, `agent/report.rs` the status.
 
+mod compact_container;
+mod compact_evaluation;
 mod damping;
-mod decided;
 mod decision;
 mod effect;
 mod input;
@@ -15,7 +16,6 @@ mod monitoring;
 mod notes;
 mod registry;
 mod report;
-mod seen;
 mod stored;
 mod timers;
 mod tracked;
@@ -37,7 +37,7 @@ use inspection::Change;
 use monitoring::Monitor;
 use notes::note;
 use registry::PendingCommit;
-use stored::Stored;
+use stored::CompactStoredKey;
 use timers::{Timer, Timers};
 use tracked::{Halted, Inspection, StopSignal, Tracked};
 
@@ -71,12 +71,12 @@ pub struct Agent {
     listing: Option<(Token, bool)>,
     list_backoff: Backoff,
     /// Containers of the first listing that have not been inspected yet; `None` before that listing.
-    unseen: Option<BTreeSet<String>>,
+    uninspected: Option<BTreeSet<String>>,
     /// Whether the whole first listing has been inspected. From then on, unclaimed keys are deleted as leftovers.
     synced: bool,
     to_inspect: VecDeque<Arc<str>>,
     /// Inspections in flight. Invariant: the number of containers in [`Inspection::InFlight`].
-    asked: usize,
+    inspections_in_flight: usize,
     /// The lease, while it is held.
     lease: Option<i64>,
     /// Why the store is unavailable; meaningful while `lease` is `None`.
@@ -86,11 +86,11 @@ pub struct Agent {
     /// The data that this user may not read from the registry, with the error.
     denied: BTreeMap<Restricted, String>,
     /// Whether overrides were read once.
-    knows_overrides: bool,
+    overrides_loaded: bool,
     /// Everything on the lease, as last known.
-    held: BTreeMap<Arc<str>, Stored>,
+    stored: BTreeMap<Arc<str>, CompactStoredKey>,
     /// Containers that share another container's network, with the name or id of that container.
-    followers: BTreeMap<String, String>,
+    network_dependents: BTreeMap<String, String>,
     /// The container that owns each key.
     owners: BTreeMap<Arc<str>, Arc<str>>,
     /// Containers that wait for a key owned by another container, by key. Invariant: matches `Tracked::contested`; no
@@ -98,19 +98,19 @@ pub struct Agent {
     contenders: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// How often a container tried to take its keys.
     #[cfg(test)]
-    claims_tried: usize,
+    claim_attempts: usize,
     to_write: VecDeque<Arc<str>>,
     in_flight: BTreeMap<Token, PendingCommit>,
-    /// The lease's keys should be read again as soon as no transaction is under way.
+    /// The lease's keys should be read again as soon as no transaction is in flight.
     reload_due: bool,
     /// The lease's keys are being read; no transaction may start.
     reloading: bool,
-    /// The value of `ordered` when the lease's keys were requested; `None` if no request is pending.
-    checking: Option<u64>,
+    /// The value of `commits_started` when the lease's keys were requested; `None` if no request is pending.
+    list_keys_mark: Option<u64>,
     /// Number of transactions started so far.
-    ordered: u64,
+    commits_started: u64,
     /// A transaction ended without an outcome in this session or the last.
-    unsure: bool,
+    has_unknown_outcome: bool,
     /// Active health checks, by instance.
     monitors: BTreeMap<String, Monitor>,
     timers: Timers,
@@ -134,29 +134,29 @@ impl Agent {
             replay_due: false,
             stream_nanos: i64::MAX,
             listing: None,
-            list_backoff: Backoff::new(LIST_RETRY_FLOOR, LIST_RETRY_CEILING, settings.seed),
-            unseen: None,
+            list_backoff: Backoff::new(LIST_RETRY_MIN, LIST_RETRY_MAX, settings.seed),
+            uninspected: None,
             synced: false,
             to_inspect: VecDeque::new(),
-            asked: 0,
+            inspections_in_flight: 0,
             lease: None,
             store_down: "not connected yet".to_owned(),
             standby: false,
             denied: BTreeMap::new(),
-            knows_overrides: false,
-            held: BTreeMap::new(),
-            followers: BTreeMap::new(),
+            overrides_loaded: false,
+            stored: BTreeMap::new(),
+            network_dependents: BTreeMap::new(),
             owners: BTreeMap::new(),
             contenders: BTreeMap::new(),
             #[cfg(test)]
-            claims_tried: 0,
+            claim_attempts: 0,
             to_write: VecDeque::new(),
             in_flight: BTreeMap::new(),
             reload_due: false,
             reloading: false,
-            checking: None,
-            ordered: 0,
-            unsure: false,
+            list_keys_mark: None,
+            commits_started: 0,
+            has_unknown_outcome: false,
             monitors: BTreeMap::new(),
             timers: Timers::default(),
             last_token: 0,
@@ -175,14 +175,14 @@ impl Agent {
     /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::EngineUp => self.engine_up(now, effects),
-            Input::EngineDown { why } => self.engine_is_down(now, why, effects),
-            Input::Listed { token, containers } => self.listed(now, token, containers),
-            Input::ListFailed { token, why } => self.list_failed(now, token, &why, effects),
-            Input::Inspected { token, id, answer } => {
-                self.inspected(now, token, &id, answer, effects);
+            Input::EngineUp => self.on_engine_up(now, effects),
+            Input::EngineDown { reason } => self.on_engine_down(now, reason, effects),
+            Input::Listed { token, containers } => self.on_listed(now, token, containers),
+            Input::ListFailed { token, reason } => self.list_failed(now, token, &reason, effects),
+            Input::Inspected { token, id, result } => {
+                self.on_inspected(now, token, &id, result, effects);
             }
-            Input::Happened(event) => self.happened(now, &event, effects),
+            Input::Event(event) => self.on_event(now, &event, effects),
             Input::HostAddresses(found) => {
                 if self.rules.host.detected != found {
                     self.rules.host.detected = found;
@@ -191,7 +191,7 @@ impl Agent {
             }
             Input::Overrides(found) => {
                 self.denied.remove(&Restricted::Overrides);
-                self.knows_overrides = true;
+                self.overrides_loaded = true;
                 if self.rules.overrides != found {
                     self.rules.overrides = found;
                     self.evaluate_all(now, effects);
@@ -201,26 +201,30 @@ impl Agent {
             Input::Leased {
                 lease,
                 adopted,
-                held,
-            } => self.leased(now, lease, adopted, held, effects),
-            Input::ReadDenied { what, why } => self.read_denied(what, why, effects),
-            Input::OnLease(keys) => self.on_lease(&keys),
-            Input::StoreDown { why, standby } => self.store_is_down(why, standby, effects),
-            Input::Committed { token, revision } => self.committed(now, token, revision, effects),
-            Input::Conflicted { token, actual } => self.conflicted(token, actual, effects),
-            Input::CommitFailed { token, why } => self.commit_failed(now, token, why, effects),
+                stored,
+            } => self.on_leased(now, lease, adopted, stored, effects),
+            Input::ReadDenied { data, reason } => self.on_read_denied(data, reason, effects),
+            Input::LeaseKeys(keys) => self.on_lease_keys(&keys),
+            Input::StoreDown { reason, standby } => self.on_store_down(reason, standby, effects),
+            Input::Committed { token, revision } => {
+                self.on_committed(now, token, revision, effects);
+            }
+            Input::Conflicted { token, actual } => self.on_conflicted(token, actual, effects),
+            Input::CommitFailed { token, reason } => {
+                self.on_commit_failed(now, token, reason, effects);
+            }
             Input::Probed {
                 token,
                 instance,
-                answer,
-            } => self.probed(now, token, &instance, answer, effects),
+                result,
+            } => self.on_probed(now, token, &instance, result, effects),
             Input::Tick => self.tick(now, effects),
         }
         self.start_inspections(now, effects);
         self.start_transactions(now, effects);
     }
 
-    fn engine_up(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    fn on_engine_up(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.engine_down.take().is_some() {
             note(
                 effects,
@@ -240,21 +244,21 @@ impl Agent {
         self.list(true, effects);
     }
 
-    fn engine_is_down(&mut self, now: Now, why: String, effects: &mut Vec<Effect>) {
+    fn on_engine_down(&mut self, now: Now, reason: String, effects: &mut Vec<Effect>) {
         self.listing = None;
         self.timers.clear(&Timer::List);
-        if self.engine_down.as_ref() != Some(&why) {
+        if self.engine_down.as_ref() != Some(&reason) {
             note(
                 effects,
                 Level::Warn,
                 "engine",
-                format!("not reachable, trying again: {why}"),
+                format!("not reachable, trying again: {reason}"),
             );
         }
         if self.engine_down.is_none() {
             self.gap_since_ms = Some(now.mono_ms);
         }
-        self.engine_down = Some(why);
+        self.engine_down = Some(reason);
     }
 
     fn list(&mut self, full: bool, effects: &mut Vec<Effect>) {
@@ -265,8 +269,8 @@ impl Agent {
         effects.push(Effect::List { token });
     }
 
-    fn listed(&mut self, now: Now, token: Token, containers: Vec<Summary>) {
-        let Some((_, full)) = self.listing.take_if(|(asked, _)| *asked == token) else {
+    fn on_listed(&mut self, now: Now, token: Token, containers: Vec<Summary>) {
+        let Some((_, full)) = self.listing.take_if(|(pending, _)| *pending == token) else {
             return;
         };
         self.list_backoff.reset();
@@ -275,17 +279,17 @@ impl Agent {
             now.mono_ms.saturating_add(self.settings.resync_ms),
         );
         let listed: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
-        if self.unseen.is_none() {
-            self.unseen = Some(listed.clone());
+        if self.uninspected.is_none() {
+            self.uninspected = Some(listed.clone());
         }
         for summary in containers {
-            let shape = shape_of(&summary);
+            let fingerprint = fingerprint_of(&summary);
             let tracked = self.track(&summary.id);
-            let changed = tracked.runs() != summary.running
-                || tracked.shape != shape
+            let changed = tracked.is_running() != summary.running
+                || tracked.fingerprint != fingerprint
                 || tracked.name != summary.name;
             tracked.name = summary.name;
-            tracked.shape = shape;
+            tracked.fingerprint = fingerprint;
             if full || changed {
                 self.queue_inspection(&summary.id, Change::Content);
             }
@@ -303,13 +307,13 @@ impl Agent {
         self.mark_inspected("");
     }
 
-    fn list_failed(&mut self, now: Now, token: Token, why: &str, effects: &mut Vec<Effect>) {
-        if self.listing.is_some_and(|(asked, _)| asked == token) {
+    fn list_failed(&mut self, now: Now, token: Token, reason: &str, effects: &mut Vec<Effect>) {
+        if self.listing.is_some_and(|(pending, _)| pending == token) {
             note(
                 effects,
                 Level::Warn,
                 "engine",
-                format!("list containers: {why}"),
+                format!("list containers: {reason}"),
             );
             let wait = millis(self.list_backoff.delay());
             self.timers
@@ -317,7 +321,7 @@ impl Agent {
         }
     }
 
-    fn happened(&mut self, now: Now, event: &Event, effects: &mut Vec<Effect>) {
+    fn on_event(&mut self, now: Now, event: &Event, effects: &mut Vec<Effect>) {
         self.counts.events += 1;
         *self.actions.entry(event.action.name()).or_default() += 1;
         // The replay starts before the last event seen, so it contains that event unless the engine has dropped it.
@@ -335,25 +339,28 @@ impl Agent {
         let tracked = self.track(id);
         // The events of one container are ordered, so one that is not newer is a replay after a reconnect. A replay
         // only triggers an inspection.
-        let replay = event.time_nanos <= tracked.mark_nanos;
+        let replay = event.time_nanos <= tracked.changed_nanos;
         let content = matches!(
             event.action,
             Action::Stop | Action::Rename | Action::Update | Action::Health
         );
         if replay || content {
-            if tracked.inspection != Inspection::Idle || tracked.runs() {
+            if tracked.inspection != Inspection::Idle || tracked.is_running() {
                 self.queue_inspection(id, Change::Content);
             }
             return;
         }
-        tracked.mark_nanos = event.time_nanos;
+        tracked.changed_nanos = event.time_nanos;
         match event.action {
             Action::Start => {
                 tracked.kept_until_ms = None;
                 // The engine sends no event when health returns to "starting". An inspection after the start already
                 // shows it.
-                let unseen = live && !tracked.seen_after(event.time_nanos);
-                let checked = tracked.seen.as_mut().and_then(|seen| seen.health.as_mut());
+                let unseen = live && !tracked.inspected_after(event.time_nanos);
+                let checked = tracked
+                    .inspected
+                    .as_mut()
+                    .and_then(|inspected| inspected.health.as_mut());
                 let reset = checked
                     .filter(|_| unseen)
                     .map(|health| *health = Health::Starting);
@@ -365,7 +372,7 @@ impl Agent {
             }
             Action::Unpause => self.queue_inspection(id, Change::Process),
             // Unlike a start, a pause leaves no timestamp in the container, so trust the newer inspection.
-            Action::Pause if tracked.seen_after(event.time_nanos) => {
+            Action::Pause if tracked.inspected_after(event.time_nanos) => {
                 self.queue_inspection(id, Change::Process);
             }
             Action::Fail if keep_ms.is_some() => {
@@ -375,20 +382,20 @@ impl Agent {
             }
             Action::Die | Action::Fail => {
                 tracked.died_nanos = Some(event.time_nanos);
-                if tracked.leaves_by_ms().is_none() {
-                    tracked.damping.died(event.time_nanos);
+                if tracked.exit_deadline_ms().is_none() {
+                    tracked.damping.record_crash(event.time_nanos);
                 }
-                self.halt(now, id, event.time_nanos, Halted::Ended, effects);
+                self.halt(now, id, event.time_nanos, Halted::Exited, effects);
             }
             Action::Destroy => {
                 // Ids are never reused, so no inspection is needed.
                 tracked.halted = Some(Halted::Removed);
                 tracked.kept_until_ms = None;
-                tracked.seen = None;
-                let asked = matches!(tracked.inspection, Inspection::InFlight { .. });
+                tracked.inspected = None;
+                let pending = matches!(tracked.inspection, Inspection::InFlight { .. });
                 self.evaluate(now, id, effects);
                 self.mark_inspected(id);
-                if asked {
+                if pending {
                     self.queue_inspection(id, Change::Process);
                 }
             }
@@ -411,17 +418,17 @@ impl Agent {
         now: Now,
         id: &str,
         time_nanos: i64,
-        why: Halted,
+        reason: Halted,
         effects: &mut Vec<Effect>,
     ) {
         let tracked = self.track(id);
-        let of_an_earlier_run = tracked
-            .seen
+        let is_from_earlier_run = tracked
+            .inspected
             .as_ref()
-            .and_then(|seen| seen.started_nanos)
+            .and_then(|inspected| inspected.started_nanos)
             .is_some_and(|started| time_nanos < started);
-        if !of_an_earlier_run {
-            tracked.halted = Some(why);
+        if !is_from_earlier_run {
+            tracked.halted = Some(reason);
             self.evaluate(now, id, effects);
         }
         self.queue_inspection(id, Change::Process);
@@ -430,8 +437,8 @@ impl Agent {
     /// Handles a signal. If it will stop the container, deletes the keys immediately, so that traffic ends before the
     /// process exits.
     fn drain(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
-        if let Some(by_ms) = self.track(id).leaves_by_ms() {
-            self.timers.set(Timer::Drained(id.to_owned()), by_ms);
+        if let Some(deadline_ms) = self.track(id).exit_deadline_ms() {
+            self.timers.set(Timer::Drained(id.to_owned()), deadline_ms);
             self.evaluate(now, id, effects);
         }
     }
@@ -460,7 +467,7 @@ impl Agent {
                     if self
                         .containers
                         .get(id.as_str())
-                        .is_some_and(|t| t.kept_until_ms.is_none() && !t.runs())
+                        .is_some_and(|t| t.kept_until_ms.is_none() && !t.is_running())
                     {
                         self.queue_inspection(&id, Change::Content);
                     }
@@ -490,14 +497,14 @@ impl Agent {
 }
 
 /// 200 ms, 10 s: a listing is one cheap call, and readiness depends on it.
-const LIST_RETRY_FLOOR: std::time::Duration = std::time::Duration::from_millis(200);
-const LIST_RETRY_CEILING: std::time::Duration = std::time::Duration::from_secs(10);
+const LIST_RETRY_MIN: std::time::Duration = std::time::Duration::from_millis(200);
+const LIST_RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Hashes the listed ports, addresses and health of a container, to save memory. A 64-bit collision is negligible, and
 /// most changes also cause an event.
-fn shape_of(summary: &Summary) -> u64 {
+fn fingerprint_of(summary: &Summary) -> u64 {
     let mut hasher = DefaultHasher::new();
-    summary.shape.hash(&mut hasher);
+    summary.fingerprint.hash(&mut hasher);
     hasher.finish()
 }
 

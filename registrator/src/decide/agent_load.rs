@@ -33,13 +33,13 @@ fn a_thousand_containers_from_nothing() {
     let lease = Input::Leased {
         lease: 7,
         adopted: false,
-        held: Vec::new(),
+        stored: Vec::new(),
     };
     let facts = VecDeque::from([lease, Input::EngineUp]);
     let (inspections, transactions, spent) = run(&mut agent, &containers, facts, now);
     println!("{CONTAINERS} containers: {spent:?} of the agent's time");
     assert_eq!((inspections, transactions), (CONTAINERS, CONTAINERS));
-    assert_eq!(agent.held.len(), 2 * CONTAINERS);
+    assert_eq!(agent.stored.len(), 2 * CONTAINERS);
     assert!(agent.status().is_ready());
     assert!(spent < LIMIT, "{spent:?}");
 }
@@ -68,11 +68,12 @@ fn run(
                 Effect::Inspect { token, id } => {
                     inspections += 1;
                     let found = containers.get(&id).cloned();
-                    let found = found.map_or(Inspected::Gone, |c| Inspected::Found(Box::new(c)));
+                    let found =
+                        found.map_or(Inspected::NotFound, |c| Inspected::Found(Box::new(c)));
                     facts.push_back(Input::Inspected {
                         token,
                         id,
-                        answer: found,
+                        result: found,
                     });
                 }
                 Effect::Registry(RegistryRequest::Commit { token, .. }) => {
@@ -94,7 +95,7 @@ fn summary(container: &Container) -> Summary {
         id: container.id.clone(),
         name: container.name.clone(),
         running: true,
-        shape: String::new(),
+        fingerprint: String::new(),
     }
 }
 
@@ -118,34 +119,34 @@ fn a_thousand_containers_that_contend_for_one_key() {
     let lease = Input::Leased {
         lease: 7,
         adopted: false,
-        held: Vec::new(),
+        stored: Vec::new(),
     };
     let facts = VecDeque::from([lease, Input::EngineUp]);
     let (_, transactions, _) = run(&mut agent, &containers, facts, at(5_000));
     agent.check();
-    assert_eq!((transactions, agent.held.len()), (1, 1));
+    assert_eq!((transactions, agent.stored.len()), (1, 1));
     assert_eq!(
         agent.contenders.values().next().unwrap().len(),
         CONTAINERS - 1
     );
-    let tried = agent.claims_tried;
+    let tried = agent.claim_attempts;
     assert!(tried <= 4 * CONTAINERS, "{tried} tries");
     // The one that has it goes, and the next one gets it, again and again.
     for round in 0..100 {
         let owner = agent.owners.values().next().unwrap().clone();
         containers.remove(&*owner);
         let now = at(6_000 + round);
-        let event = Input::Happened(Event {
+        let event = Input::Event(Event {
             time_nanos: now.wall_nanos,
             id: owner.to_string(),
             action: Action::Destroy,
         });
         let (_, transactions, _) = run(&mut agent, &containers, VecDeque::from([event]), now);
-        assert_eq!((transactions, agent.held.len()), (2, 1));
+        assert_eq!((transactions, agent.stored.len()), (2, 1));
         assert!(agent.owners.values().all(|next| *next != owner));
     }
     agent.check();
-    let tried = agent.claims_tried - tried;
+    let tried = agent.claim_attempts - tried;
     assert!(tried <= 100 * 8, "{tried} tries for a hundred changes");
 }
 

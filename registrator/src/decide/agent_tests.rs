@@ -10,7 +10,7 @@ use registrator_catalog::layout::{Kind, Layout};
 use registrator_catalog::record::State;
 
 use super::*;
-use crate::decide::plan::Held;
+use crate::decide::plan::StoredKey;
 use crate::rules::container::{Container, Network, NetworkMode, Port, Run};
 use crate::rules::desired::evaluate;
 
@@ -150,7 +150,7 @@ impl Story {
         match verb {
             "wait" | "tick" => Input::Tick,
             "engine-up" => Input::EngineUp,
-            "engine-down" => Input::EngineDown { why: text() },
+            "engine-down" => Input::EngineDown { reason: text() },
             // listed a b paused:c
             "listed" => Input::Listed {
                 token: self.answer_to("list"),
@@ -162,14 +162,14 @@ impl Story {
                             id: id.to_owned(),
                             name: id.to_owned(),
                             running: id == *word,
-                            shape: String::new(),
+                            fingerprint: String::new(),
                         }
                     })
                     .collect(),
             },
             "list-failed" => Input::ListFailed {
                 token: self.answer_to("list"),
-                why: text(),
+                reason: text(),
             },
             // found a [on=b] [exposes=81] [host] [stopped|paused|restarting] [started=5] [name=x] [noport] [stop=3] [timeout=2]
             // [health=starting|healthy|unhealthy] [label=name=value]
@@ -216,7 +216,7 @@ impl Story {
                 }
                 self.inspected(rest[0], Inspected::Found(Box::new(container)))
             }
-            "gone" => self.inspected(rest[0], Inspected::Gone),
+            "gone" => self.inspected(rest[0], Inspected::NotFound),
             "inspect-failed" => self.inspected(rest[0], Inspected::Failed(rest[1..].join(" "))),
             // event a kill=15 [t=5]
             "event" => {
@@ -240,7 +240,7 @@ impl Story {
                     ("destroy", _) => Action::Destroy,
                     other => panic!("{other:?}"),
                 };
-                Input::Happened(Event {
+                Input::Event(Event {
                     time_nanos,
                     id: rest[0].to_owned(),
                     action,
@@ -250,7 +250,7 @@ impl Story {
             "leased" => Input::Leased {
                 lease: 7,
                 adopted: rest[0] == "adopted",
-                held: rest[1..]
+                stored: rest[1..]
                     .iter()
                     .filter_map(|word| held(word))
                     .map(|(key, held)| (key, held.unwrap()))
@@ -272,16 +272,16 @@ impl Story {
             "probed" => Input::Probed {
                 token: self.answer_to(&format!("probe {}", rest[0])),
                 instance: rest[0].to_owned(),
-                answer: match &rest[1..] {
+                result: match &rest[1..] {
                     ["ok"] => Ok(()),
                     why => Err(why.join(" ")),
                 },
             },
-            "on-lease" => Input::OnLease(rest.iter().map(|key| (*key).to_owned()).collect()),
+            "on-lease" => Input::LeaseKeys(rest.iter().map(|key| (*key).to_owned()).collect()),
             "store-away" => {
                 self.open.retain(|_, asked| asked != "commit");
                 Input::StoreDown {
-                    why: text(),
+                    reason: text(),
                     standby: false,
                 }
             }
@@ -299,23 +299,23 @@ impl Story {
             },
             "commit-failed" => Input::CommitFailed {
                 token: self.answer_to("commit"),
-                why: text(),
+                reason: text(),
             },
             other => panic!("unknown input {other:?}"),
         }
     }
 
-    fn inspected(&mut self, id: &str, answer: Inspected) -> Input {
+    fn inspected(&mut self, id: &str, result: Inspected) -> Input {
         Input::Inspected {
             token: self.answer_to(&format!("inspect {id}")),
             id: id.to_owned(),
-            answer,
+            result,
         }
     }
 }
 
 /// `key=value@revision`, with `!foreign` when it hangs on another lease, or `key=` when absent.
-fn held(word: &str) -> Option<(String, Option<Held>)> {
+fn held(word: &str) -> Option<(String, Option<StoredKey>)> {
     let (key, rest) = word.split_once('=')?;
     if rest.is_empty() {
         return Some((key.to_owned(), None));
@@ -327,7 +327,7 @@ fn held(word: &str) -> Option<(String, Option<Held>)> {
     let (value, revision) = rest.rsplit_once('@')?;
     Some((
         key.to_owned(),
-        Some(Held {
+        Some(StoredKey {
             value: value.as_bytes().to_vec(),
             mod_revision: revision.parse().unwrap(),
             leased,
@@ -405,9 +405,9 @@ fn an_adopted_record_that_differs_only_in_its_time_is_not_written_again() {
     let lease = |value: String| Input::Leased {
         lease: 7,
         adopted: true,
-        held: vec![(
+        stored: vec![(
             key.clone(),
-            Held {
+            StoredKey {
                 value: value.into_bytes(),
                 mod_revision: 5,
                 leased: true,
@@ -422,14 +422,14 @@ fn an_adopted_record_that_differs_only_in_its_time_is_not_written_again() {
                 id: "a".into(),
                 name: "a".into(),
                 running: true,
-                shape: String::new(),
+                fingerprint: String::new(),
             }],
         },
         lease(value.clone()),
         Input::Inspected {
             token: 2,
             id: "a".into(),
-            answer: Inspected::Found(Box::new(web("a", 0))),
+            result: Inspected::Found(Box::new(web("a", 0))),
         },
     ] {
         agent.step(Now::default(), input, &mut effects);
@@ -466,13 +466,15 @@ fn gaps_are_counted_and_what_the_engine_forgot_in_them() {
         (counts.gaps, counts.gap_ms, counts.overflows)
     };
     let start = |ms: i64| {
-        Input::Happened(Event {
+        Input::Event(Event {
             time_nanos: ms * 1_000_000,
             id: "a".into(),
             action: Action::Start,
         })
     };
-    let down = || Input::EngineDown { why: "gone".into() };
+    let down = || Input::EngineDown {
+        reason: "gone".into(),
+    };
     // The wait for the first stream is no gap, and nothing was known that could be forgotten.
     assert_eq!(at(0, down()), (0, 0, 0));
     assert_eq!(at(100, Input::EngineUp), (0, 0, 0));
@@ -498,7 +500,7 @@ impl Agent {
             .values()
             .filter(|tracked| matches!(tracked.inspection, Inspection::InFlight { .. }))
             .count();
-        assert_eq!(asked, self.asked, "inspections under way");
+        assert_eq!(asked, self.inspections_in_flight, "inspections under way");
         for (key, id) in &self.owners {
             let owner = self.containers.get(id);
             assert!(
@@ -544,7 +546,7 @@ impl Agent {
 
 #[test]
 fn the_standby_hint_does_not_depend_on_the_error_text() {
-    for (why, standby) in [("taken", true), ("another agent", false)] {
+    for (reason, standby) in [("taken", true), ("another agent", false)] {
         let settings = Settings {
             resync_ms: 1,
             seed: 1,
@@ -554,8 +556,8 @@ fn the_standby_hint_does_not_depend_on_the_error_text() {
             mono_ms: 0,
             wall_nanos: 0,
         };
-        let why = why.to_owned();
-        agent.step(now, Input::StoreDown { why, standby }, &mut Vec::new());
+        let reason = reason.to_owned();
+        agent.step(now, Input::StoreDown { reason, standby }, &mut Vec::new());
         let hint = agent.status().faults.pop().unwrap().hint.unwrap();
         assert_eq!(hint.contains("--takeover"), standby, "{hint}");
     }

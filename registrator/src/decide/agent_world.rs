@@ -25,7 +25,7 @@ struct World {
     engine_up: bool,
     store_up: bool,
     lease_lives: bool,
-    keys: BTreeMap<String, Held>,
+    keys: BTreeMap<String, StoredKey>,
     revision: i64,
 }
 
@@ -78,7 +78,7 @@ impl World {
         self.now_ms += 1;
         if self.engine_up {
             let time_nanos = self.nanos();
-            self.tell(Input::Happened(Event {
+            self.tell(Input::Event(Event {
                 time_nanos,
                 id: id.to_owned(),
                 action,
@@ -146,25 +146,25 @@ impl World {
                     id: id.to_owned(),
                     name: id.to_owned(),
                     running: !self.paused.contains(&id),
-                    shape: String::new(),
+                    fingerprint: String::new(),
                 };
                 let containers = running.keys().map(|id| summary(id)).collect();
                 self.tell(if fail || !self.engine_up {
                     Input::ListFailed {
                         token,
-                        why: "no".into(),
+                        reason: "no".into(),
                     }
                 } else {
                     Input::Listed { token, containers }
                 });
             }
             Effect::Inspect { token, id } => {
-                let answer = match self.running.get(id.as_str()) {
+                let result = match self.running.get(id.as_str()) {
                     _ if fail || !self.engine_up => Inspected::Failed("no".into()),
                     Some(started) => Inspected::Found(Box::new(self.container(&id, *started))),
-                    None => Inspected::Gone,
+                    None => Inspected::NotFound,
                 };
-                self.tell(Input::Inspected { token, id, answer });
+                self.tell(Input::Inspected { token, id, result });
             }
             Effect::Registry(RegistryRequest::Commit { token, txn }) => {
                 self.commit(token, &txn, fail);
@@ -173,7 +173,7 @@ impl World {
                 if self.store_up {
                     let leased = self.keys.iter().filter(|(_, held)| held.leased);
                     let keys = leased.map(|(key, _)| key.clone()).collect();
-                    self.tell(Input::OnLease(keys));
+                    self.tell(Input::LeaseKeys(keys));
                 }
             }
             Effect::Registry(RegistryRequest::Reload) => self.lease(),
@@ -203,7 +203,7 @@ impl World {
         if fail && self.roll(2) == 0 {
             return self.tell(Input::CommitFailed {
                 token,
-                why: "busy".into(),
+                reason: "busy".into(),
             });
         }
         let actual = |world: &Self, key: &String| world.keys.get(key).cloned();
@@ -222,7 +222,7 @@ impl World {
         for write in &txn.writes {
             match &write.value {
                 Some(value) => {
-                    let held = Held {
+                    let held = StoredKey {
                         value: value.clone().into_bytes(),
                         mod_revision: self.revision,
                         leased: true,
@@ -236,7 +236,7 @@ impl World {
             // It happened, and nobody will know.
             return self.tell(Input::CommitFailed {
                 token,
-                why: "no answer".into(),
+                reason: "no answer".into(),
             });
         }
         self.tell(Input::Committed {
@@ -252,16 +252,16 @@ impl World {
         }
         let adopted = self.lease_lives;
         self.lease_lives = true;
-        let held = self
+        let stored = self
             .keys
             .iter()
-            .filter(|(_, held)| held.leased)
-            .map(|(key, held)| (key.clone(), held.clone()))
+            .filter(|(_, stored)| stored.leased)
+            .map(|(key, stored)| (key.clone(), stored.clone()))
             .collect();
         self.tell(Input::Leased {
             lease: 7,
             adopted,
-            held,
+            stored,
         });
     }
 
@@ -277,7 +277,7 @@ impl World {
                 )
             });
             self.tell(Input::StoreDown {
-                why: "gone".into(),
+                reason: "gone".into(),
                 standby: false,
             });
             if self.roll(2) == 0 {
@@ -302,7 +302,9 @@ impl World {
             30 | 31 => self.answer(true),
             32 if self.engine_up => {
                 self.engine_up = false;
-                self.tell(Input::EngineDown { why: "gone".into() });
+                self.tell(Input::EngineDown {
+                    reason: "gone".into(),
+                });
             }
             33 | 34 if !self.engine_up => {
                 self.engine_up = true;
@@ -326,7 +328,7 @@ impl World {
                     self.keys.remove(&format!("/s/web/n:{id}:80"));
                     return;
                 }
-                let held = Held {
+                let held = StoredKey {
                     value: b"foreign".to_vec(),
                     mod_revision: self.revision,
                     leased: false,
@@ -412,11 +414,12 @@ proptest! {
 fn any_input() -> impl Strategy<Value = Input> {
     let id = prop::sample::select(IDS.to_vec()).prop_map(str::to_owned);
     let token = 0_u64..40;
-    let held = ("[xy]", 0_i64..9, any::<bool>()).prop_map(|(value, mod_revision, leased)| Held {
-        value: value.into_bytes(),
-        mod_revision,
-        leased,
-    });
+    let stored =
+        ("[xy]", 0_i64..9, any::<bool>()).prop_map(|(value, mod_revision, leased)| StoredKey {
+            value: value.into_bytes(),
+            mod_revision,
+            leased,
+        });
     let key = prop::sample::select(vec![
         "/s/web/n:a:80",
         "/s/web/n:b:80",
@@ -424,7 +427,7 @@ fn any_input() -> impl Strategy<Value = Input> {
         "/x",
         "",
     ]);
-    let entry = (key, held).prop_map(|(key, held)| (key.to_owned(), held));
+    let entry = (key, stored).prop_map(|(key, stored)| (key.to_owned(), stored));
     let action = prop::sample::select(vec![
         Action::Start,
         Action::Die,
@@ -438,55 +441,61 @@ fn any_input() -> impl Strategy<Value = Input> {
         Action::Health,
         Action::Destroy,
     ]);
-    let summary = (id.clone(), any::<bool>(), "[xy]").prop_map(|(id, running, shape)| Summary {
-        name: id.clone(),
-        id,
-        running,
-        shape,
-    });
+    let summary =
+        (id.clone(), any::<bool>(), "[xy]").prop_map(|(id, running, fingerprint)| Summary {
+            name: id.clone(),
+            id,
+            running,
+            fingerprint,
+        });
     let run = prop::sample::select(vec![
         Run::Running,
         Run::Paused,
         Run::Restarting,
         Run::Stopped,
     ]);
-    let answer = (id.clone(), any::<i64>(), run, 0_u8..4).prop_map(|(id, started, run, kind)| {
+    let result = (id.clone(), any::<i64>(), run, 0_u8..4).prop_map(|(id, started, run, kind)| {
         let mut container = web(&id, started / 1_000_000);
         container.run = run;
         container.stop_timeout_seconds = started.unsigned_abs();
         match kind {
-            0 => Inspected::Gone,
+            0 => Inspected::NotFound,
             1 => Inspected::Failed("no".into()),
             _ => Inspected::Found(Box::new(container)),
         }
     });
-    let why = "[a-b]".boxed();
+    let reason = "[a-b]".boxed();
     prop_oneof![
         Just(Input::EngineUp),
-        why.clone().prop_map(|why| Input::EngineDown { why }),
+        reason
+            .clone()
+            .prop_map(|reason| Input::EngineDown { reason }),
         (token.clone(), prop::collection::vec(summary, 0..6))
             .prop_map(|(token, containers)| Input::Listed { token, containers }),
-        (token.clone(), why.clone()).prop_map(|(token, why)| Input::ListFailed { token, why }),
-        (token.clone(), id.clone(), answer).prop_map(|(token, id, answer)| Input::Inspected {
+        (token.clone(), reason.clone())
+            .prop_map(|(token, reason)| Input::ListFailed { token, reason }),
+        (token.clone(), id.clone(), result).prop_map(|(token, id, result)| Input::Inspected {
             token,
             id,
-            answer
+            result
         }),
-        (any::<i64>(), id, action).prop_map(|(time_nanos, id, action)| Input::Happened(Event {
+        (any::<i64>(), id, action).prop_map(|(time_nanos, id, action)| Input::Event(Event {
             time_nanos,
             id,
             action
         })),
-        (any::<bool>(), prop::collection::vec(entry.clone(), 0..6)).prop_map(|(adopted, held)| {
-            Input::Leased {
-                lease: 7,
-                adopted,
-                held,
+        (any::<bool>(), prop::collection::vec(entry.clone(), 0..6)).prop_map(
+            |(adopted, stored)| {
+                Input::Leased {
+                    lease: 7,
+                    adopted,
+                    stored,
+                }
             }
-        }),
-        prop::collection::vec("/s/web/n:[ab]:80", 0..3).prop_map(Input::OnLease),
-        why.clone().prop_map(|why| Input::StoreDown {
-            why,
+        ),
+        prop::collection::vec("/s/web/n:[ab]:80", 0..3).prop_map(Input::LeaseKeys),
+        reason.clone().prop_map(|reason| Input::StoreDown {
+            reason,
             standby: false
         }),
         (token.clone(), any::<i64>())
@@ -494,11 +503,11 @@ fn any_input() -> impl Strategy<Value = Input> {
         (token.clone(), prop::collection::vec(entry, 0..4)).prop_map(|(token, actual)| {
             let actual = actual.into_iter();
             let actual = actual
-                .map(|(key, held)| (key, Some(held).filter(|h| h.leased)))
+                .map(|(key, stored)| (key, Some(stored).filter(|h| h.leased)))
                 .collect();
             Input::Conflicted { token, actual }
         }),
-        (token, why).prop_map(|(token, why)| Input::CommitFailed { token, why }),
+        (token, reason).prop_map(|(token, reason)| Input::CommitFailed { token, reason }),
         Just(Input::Tick),
     ]
 }

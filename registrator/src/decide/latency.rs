@@ -47,8 +47,8 @@ impl Latency {
 
     /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
-        for (count, more) in self.counts.iter_mut().zip(other.counts) {
-            *count += more;
+        for (count, added) in self.counts.iter_mut().zip(other.counts) {
+            *count += added;
         }
         self.sum_ms += other.sum_ms;
         self.max_ms = self.max_ms.max(other.max_ms);
@@ -80,10 +80,10 @@ impl Latency {
     }
 
     fn at_rank(&self, rank: u64) -> f64 {
-        let mut seen = 0;
+        let mut inspected = 0;
         for (bucket, count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= rank && rank > 0 {
+            inspected += count;
+            if inspected >= rank && rank > 0 {
                 return BOUNDS_MS
                     .get(bucket)
                     .copied()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::same_apart_from_time;
+use registrator_catalog::record::eq_ignoring_time;
 
 /// etcd's default `--max-txn-ops` allows 128 compares and 128 operations per branch. One compare and one read are
 /// reserved for the node's presence key.
@@ -11,7 +11,7 @@ pub const OPS_MAX: usize = 127;
 
 /// The last known state of a key in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct StoredKey {
     pub value: Vec<u8>,
     pub mod_revision: i64,
     /// Whether the key is attached to our lease. Under another lease it would expire with that lease.
@@ -35,18 +35,18 @@ pub struct Write {
     pub guard: i64,
 }
 
-/// Returns the transactions that turn `held` into `wanted`: a single one unless it would exceed [`OPS_MAX`]. Puts come
+/// Returns the transactions that turn `stored` into `wanted`: a single one unless it would exceed [`OPS_MAX`]. Puts come
 /// before deletes.
 #[must_use]
-pub fn plan(wanted: &BTreeMap<String, String>, held: &BTreeMap<String, Held>) -> Vec<Txn> {
+pub fn plan(wanted: &BTreeMap<String, String>, stored: &BTreeMap<String, StoredKey>) -> Vec<Txn> {
     let mut writes = Vec::new();
     for (key, value) in wanted {
-        let guard = match held.get(key) {
+        let guard = match stored.get(key) {
             None => 0,
-            Some(held) if held.leased && same_apart_from_time(&held.value, value.as_bytes()) => {
+            Some(stored) if stored.leased && eq_ignoring_time(&stored.value, value.as_bytes()) => {
                 continue;
             }
-            Some(held) => held.mod_revision,
+            Some(stored) => stored.mod_revision,
         };
         writes.push(Write {
             key: key.clone(),
@@ -54,13 +54,13 @@ pub fn plan(wanted: &BTreeMap<String, String>, held: &BTreeMap<String, Held>) ->
             guard,
         });
     }
-    for (key, held) in held {
+    for (key, stored) in stored {
         // A key under another lease belongs to another writer; leave it.
-        if held.leased && !wanted.contains_key(key) {
+        if stored.leased && !wanted.contains_key(key) {
             writes.push(Write {
                 key: key.clone(),
                 value: None,
-                guard: held.mod_revision,
+                guard: stored.mod_revision,
             });
         }
     }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 /// A store that does what a transaction says, and counts.
 #[derive(Clone, Default)]
 struct Model {
-    keys: BTreeMap<String, Held>,
+    keys: BTreeMap<String, StoredKey>,
     revision: i64,
 }
 
@@ -23,7 +23,7 @@ impl Model {
         for write in &txn.writes {
             match &write.value {
                 Some(value) => {
-                    let held = Held {
+                    let held = StoredKey {
                         value: value.clone().into_bytes(),
                         mod_revision: self.revision,
                         leased: true,
@@ -42,7 +42,7 @@ impl Model {
 /// The dumb twin: every key that anybody mentions, looked at one by one.
 fn twin(
     wanted: &BTreeMap<String, String>,
-    held: &BTreeMap<String, Held>,
+    held: &BTreeMap<String, StoredKey>,
 ) -> BTreeMap<String, Option<String>> {
     let mut writes = BTreeMap::new();
     for key in wanted.keys().chain(held.keys()) {
@@ -62,13 +62,14 @@ fn small_key() -> impl Strategy<Value = String> {
     "[a-e]{1,2}"
 }
 
-fn any_held() -> impl Strategy<Value = BTreeMap<String, Held>> {
-    let held =
-        ("[xyz]", 1_i64..50, prop::bool::weighted(0.8)).prop_map(|(value, rev, leased)| Held {
+fn any_held() -> impl Strategy<Value = BTreeMap<String, StoredKey>> {
+    let held = ("[xyz]", 1_i64..50, prop::bool::weighted(0.8)).prop_map(|(value, rev, leased)| {
+        StoredKey {
             value: value.into_bytes(),
             mod_revision: rev,
             leased,
-        });
+        }
+    });
     prop::collection::btree_map(small_key(), held, 0..20)
 }
 
@@ -99,7 +100,7 @@ proptest! {
         changed in small_key(),
     ) {
         let mut model = Model { keys: held.clone(), revision: 100 };
-        let foreign = Held { value: b"foreign".to_vec(), mod_revision: 200, leased: false };
+        let foreign = StoredKey { value: b"foreign".to_vec(), mod_revision: 200, leased: false };
         model.keys.insert(changed.clone(), foreign.clone());
         for txn in plan(&wanted, &held) {
             let touches = txn.writes.iter().any(|write| write.key == changed);
@@ -116,7 +117,7 @@ fn large_plans_are_split_and_new_comes_first() {
         .collect();
     let held = (150..400)
         .map(|n| {
-            let held = Held {
+            let held = StoredKey {
                 value: b"old".to_vec(),
                 mod_revision: n,
                 leased: true,

@@ -60,34 +60,34 @@ pub struct Status {
 impl Status {
     /// Merges the statuses of several engines' agents. Counters are summed; a flag is set only if it is set in all.
     #[must_use]
-    pub fn of_all(all: Vec<Self>) -> Self {
+    pub fn merge(all: Vec<Self>) -> Self {
         let mut all = all.into_iter();
-        let mut whole = all.next().unwrap_or_default();
+        let mut merged = all.next().unwrap_or_default();
         for part in all {
-            whole.node = format!("{} {}", whole.node, part.node);
-            whole.engine = whole.engine.and(part.engine);
-            whole.store = whole.store.and(part.store);
-            whole.synced &= part.synced;
-            whole.containers += part.containers;
-            whole.pending += part.pending;
+            merged.node = format!("{} {}", merged.node, part.node);
+            merged.engine = merged.engine.merge(part.engine);
+            merged.store = merged.store.merge(part.store);
+            merged.synced &= part.synced;
+            merged.containers += part.containers;
+            merged.pending += part.pending;
             for (name, instances) in part.services {
-                whole.services.entry(name).or_default().extend(instances);
+                merged.services.entry(name).or_default().extend(instances);
             }
-            whole.records.extend(part.records);
-            whole.claimants.extend(part.claimants);
-            whole.routes_refused += part.routes_refused;
-            whole.skipped.extend(part.skipped);
-            whole.notes.extend(part.notes);
-            whole.faults.extend(part.faults);
-            whole.latency.add(&part.latency);
-            whole.counts = whole.counts.plus(part.counts);
+            merged.records.extend(part.records);
+            merged.claimants.extend(part.claimants);
+            merged.routes_refused += part.routes_refused;
+            merged.skipped.extend(part.skipped);
+            merged.notes.extend(part.notes);
+            merged.faults.extend(part.faults);
+            merged.latency.add(&part.latency);
+            merged.counts = merged.counts.merge(part.counts);
             for (action, count) in part.actions {
-                *whole.actions.entry(action).or_default() += count;
+                *merged.actions.entry(action).or_default() += count;
             }
-            whole.work.add(&part.work);
-            whole.start_to_key = whole.latency.summary();
+            merged.work.add(&part.work);
+            merged.start_to_key = merged.latency.summary();
         }
-        whole
+        merged
     }
 
     /// Returns the Prometheus scrape targets as JSON.
@@ -131,7 +131,7 @@ pub struct Link {
 
 impl Link {
     /// Merges two links. If only one is down, its detail wins.
-    fn and(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         let detail = match (self.up, other.up) {
             (true, false) => other.detail,
             (false, true) => self.detail,
@@ -213,7 +213,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    fn plus(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         Self {
             events: self.events + other.events,
             inspects: self.inspects + other.inspects,
@@ -258,9 +258,9 @@ mod tests {
             actions: BTreeMap::from([("die".to_owned(), 1)]),
             ..Status::default()
         };
-        let alone = Status::of_all(vec![part("a", true)]);
+        let alone = Status::merge(vec![part("a", true)]);
         assert_eq!(alone, part("a", true));
-        let both = Status::of_all(vec![part("a", true), part("b", true)]);
+        let both = Status::merge(vec![part("a", true), part("b", true)]);
         assert!(both.is_ready());
         assert_eq!((both.containers, both.pending), (6, 0));
         assert_eq!(both.engine.detail, "engine of a; engine of b");
@@ -268,7 +268,7 @@ mod tests {
             (both.counts.events, both.counts.gap_ms, both.actions["die"]),
             (4, 10, 2)
         );
-        let half = Status::of_all(vec![part("a", true), part("b", false), part("c", true)]);
+        let half = Status::merge(vec![part("a", true), part("b", false), part("c", true)]);
         assert!(!half.is_ready());
         assert_eq!(
             (half.node.as_str(), half.engine.detail.as_str()),

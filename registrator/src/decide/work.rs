@@ -33,8 +33,8 @@ impl Work {
     pub fn add(&mut self, other: &Self) {
         self.facts += other.facts;
         self.nanos += other.nanos;
-        for (count, more) in self.counts.iter_mut().zip(other.counts) {
-            *count += more;
+        for (count, added) in self.counts.iter_mut().zip(other.counts) {
+            *count += added;
         }
     }
 

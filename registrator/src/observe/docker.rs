@@ -33,9 +33,9 @@ use crate::system::listening;
 /// 5 s of events are replayed on every reconnect: more than an event's delivery lags behind its timestamp.
 const OVERLAP_NANOS: i64 = 5_000_000_000;
 /// 60 s of events are replayed at startup: a container that got a stop signal then may still be draining.
-const LOOK_BACK_NANOS: i64 = 60_000_000_000;
+const STARTUP_REPLAY_NANOS: i64 = 60_000_000_000;
 /// Ping after 10 s without an event: socket proxies drop idle streams silently.
-const IDLE: Duration = Duration::from_secs(10);
+const PING_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// 5 s: an engine that does not answer a ping by then is stuck.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// 20 ms: the engine rejects a stream immediately, but sends nothing when it accepts one.
@@ -43,8 +43,8 @@ const STREAM_ACCEPT_WAIT: Duration = Duration::from_millis(20);
 /// 30 s: an inspection waits for the container's lock, which a slow start holds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// 100 ms, 2 s: an engine that restarts is back within seconds, and a try costs it nothing.
-const RETRY_FLOOR: Duration = Duration::from_millis(100);
-const RETRY_CEILING: Duration = Duration::from_secs(2);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// The events to subscribe to. Others would fill the engine's queue of 1024 per listener (health probes cause exec
 /// events). `health_status` switches the filter to prefix matching, which matches no unwanted event. Podman's filter
@@ -80,7 +80,7 @@ pub(crate) struct Engine {
     /// The Go template for the tags of every container.
     go_tags: Option<Arc<GoTags>>,
     /// The static services from the last successful read. Locked only to copy or replace them.
-    known: Arc<Mutex<StaticServices>>,
+    static_services: Arc<Mutex<StaticServices>>,
     inputs: UnboundedSender<Input>,
 }
 
@@ -105,7 +105,7 @@ impl Engine {
             client: Arc::new(Mutex::new(None)),
             services: config.services.as_deref().map(Into::into),
             go_tags: config.go_tags.clone().map(Arc::new),
-            known: Arc::default(),
+            static_services: Arc::default(),
             inputs,
         }
     }
@@ -118,13 +118,16 @@ impl Engine {
         let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
         let text = text.map_err(|error| error.to_string());
         let read = text.and_then(|text| services::read(&text));
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self
+            .static_services
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let faults = match read {
             Ok((found, faults)) => {
                 known.services = found;
                 faults
             }
-            Err(why) => vec![why],
+            Err(reason) => vec![reason],
         };
         for fault in faults.iter().filter(|fault| !known.faults.contains(fault)) {
             tracing::warn!("{}: {fault}", path.display());
@@ -135,7 +138,10 @@ impl Engine {
 
     /// The service from the file with this id or name.
     fn service(&self, name: &str) -> Option<Container> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self
+            .static_services
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut all = known.services.iter();
         all.find(|service| service.id == name || service.name == name)
             .cloned()
@@ -147,22 +153,22 @@ impl Engine {
             self.send(Input::EngineUp);
             return std::future::pending().await;
         }
-        let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand_seed());
-        let mut last_nanos = wall_nanos() - LOOK_BACK_NANOS + OVERLAP_NANOS;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
+        let mut last_nanos = wall_nanos() - STARTUP_REPLAY_NANOS + OVERLAP_NANOS;
         loop {
-            let why = match self.connect().await {
+            let reason = match self.connect().await {
                 Ok(client) => {
                     let opened = tokio::time::Instant::now();
-                    let why = self.read_events(&client, &mut last_nanos).await;
-                    if opened.elapsed() > RETRY_CEILING {
+                    let reason = self.read_events(&client, &mut last_nanos).await;
+                    if opened.elapsed() > RETRY_MAX {
                         backoff.reset();
                     }
-                    why
+                    reason
                 }
-                Err(why) => why,
+                Err(reason) => reason,
             };
             *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
-            self.send(Input::EngineDown { why });
+            self.send(Input::EngineDown { reason });
             sleep(backoff.delay()).await;
         }
     }
@@ -170,13 +176,13 @@ impl Engine {
     /// Returns the engine's host name, retrying until it responds. Calls `missing` with each error.
     pub(crate) async fn host_name(&self, mut missing: impl FnMut(String)) -> String {
         if &*self.host == NO_ENGINE
-            && let Some(name) = kernel_name()
+            && let Some(name) = kernel_hostname()
         {
             return name;
         }
-        let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand_seed());
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
         loop {
-            let why = match self.connect().await {
+            let reason = match self.connect().await {
                 Ok(client) => match timeout(PING_TIMEOUT, client.info()).await {
                     Ok(Ok(info)) => match info.name.filter(|name| !name.is_empty()) {
                         Some(name) => return name,
@@ -185,18 +191,18 @@ impl Engine {
                     Ok(Err(error)) => one_line(&error),
                     Err(_) => format!("no answer within {PING_TIMEOUT:?}"),
                 },
-                Err(why) => why,
+                Err(reason) => reason,
             };
-            missing(why);
+            missing(reason);
             sleep(backoff.delay()).await;
         }
     }
 
     /// Connects for calls without an event stream; returns the engine's name for its host.
-    pub(crate) async fn once(&self) -> Result<Option<String>, String> {
+    pub(crate) async fn connect_once(&self) -> Result<Option<String>, String> {
         self.read_services();
         if &*self.host == NO_ENGINE {
-            return Ok(kernel_name());
+            return Ok(kernel_hostname());
         }
         let client = self.connect().await?;
         let info = timeout(PING_TIMEOUT, client.info()).await;
@@ -214,7 +220,7 @@ impl Engine {
         let (version, api) = version(&self.connect().await?).await?;
         match errors::version_warning(&api) {
             None => Ok(format!("version {version}, API {api}")),
-            Some(why) => Err(format!("version {version} {why}")),
+            Some(reason) => Err(format!("version {version} {reason}")),
         }
     }
 
@@ -229,34 +235,34 @@ impl Engine {
 
     /// Runs a shell command in a container. Fails unless it exits with 0.
     pub(crate) async fn exec(&self, id: &str, command: &str) -> Result<(), String> {
-        let answer = self.call(async |client| {
+        let response = self.call(async |client| {
             let request = ExecConfig {
                 cmd: Some(["/bin/sh", "-c", command].map(str::to_owned).into()),
                 attach_stdout: Some(true),
                 attach_stderr: Some(true),
                 ..ExecConfig::default()
             };
-            let made = client.create_exec(id, request).await?;
+            let created = client.create_exec(id, request).await?;
             // Discard the output; it ends when the command exits.
             if let StartExecResults::Attached { mut output, .. } =
-                client.start_exec(&made.id, None).await?
+                client.start_exec(&created.id, None).await?
             {
                 while output.next().await.transpose()?.is_some() {}
             }
-            client.inspect_exec(&made.id).await
+            client.inspect_exec(&created.id).await
         });
-        match answer.await.map(|found| found.exit_code) {
+        match response.await.map(|found| found.exit_code) {
             Ok(Some(0)) => Ok(()),
             Ok(Some(status)) => Err(format!("the command ended with {status}")),
             Ok(None) => Err("the command has not ended".to_owned()),
-            Err(failure) => Err(failure.why),
+            Err(failure) => Err(failure.reason),
         }
     }
 
     /// Lists the containers.
     pub(crate) async fn list_now(&self) -> Result<Vec<Summary>, String> {
         let services = self.read_services().into_iter().map(|service| Summary {
-            shape: format!("{:?}", service.labels),
+            fingerprint: format!("{:?}", service.labels),
             id: service.id,
             name: service.name,
             running: true,
@@ -264,16 +270,16 @@ impl Engine {
         if &*self.host == NO_ENGINE {
             return Ok(services.collect());
         }
-        let answer = self.call(async |client| {
+        let response = self.call(async |client| {
             let options = ListContainersOptionsBuilder::new().all(false).build();
             client.list_containers(Some(options)).await
         });
-        match answer.await {
+        match response.await {
             Ok(entries) => {
                 let entries = entries.into_iter().filter_map(inspect::summary);
                 Ok(entries.chain(services).collect())
             }
-            Err(failure) => Err(failure.why),
+            Err(failure) => Err(failure.reason),
         }
     }
 
@@ -285,18 +291,18 @@ impl Engine {
         if &*self.host == NO_ENGINE {
             return Ok(None);
         }
-        let answer = self.call(async |client| client.inspect_container(name, None).await);
-        let mut found = match answer.await {
+        let response = self.call(async |client| client.inspect_container(name, None).await);
+        let mut found = match response.await {
             Ok(found) => found,
             Err(failure) if failure.not_found => return Ok(None),
-            Err(failure) => return Err(failure.why),
+            Err(failure) => return Err(failure.reason),
         };
         if let Some(image) = inspect::image_of_pod_member(&found) {
-            let answer = self.call(async |client| client.inspect_image(&image).await);
-            let declared = match answer.await {
+            let response = self.call(async |client| client.inspect_image(&image).await);
+            let declared = match response.await {
                 Ok(image) => image.config.and_then(|config| config.exposed_ports),
                 Err(failure) if failure.not_found => None,
-                Err(failure) => return Err(failure.why),
+                Err(failure) => return Err(failure.reason),
             };
             if let Some(config) = &mut found.config {
                 config.exposed_ports = declared;
@@ -313,10 +319,10 @@ impl Engine {
         let container = inspect::container(found);
         let mut container = container.ok_or("the engine's answer has no id")?;
         if let Some(json) = json {
-            let mut faults = go_tags::fill_in(&mut container, &json);
+            let mut faults = go_tags::render_tags(&mut container, &json);
             match self.go_tags.as_ref().map(|tags| tags.render(&json)) {
                 Some(Ok(tags)) => container.agent_tags = tags,
-                Some(Err(why)) => faults.push(why),
+                Some(Err(reason)) => faults.push(reason),
                 None => {}
             }
             container.agent_tags_fault = (!faults.is_empty()).then(|| faults.join("; "));
@@ -333,7 +339,7 @@ impl Engine {
         tokio::spawn(async move {
             engine.send(match engine.list_now().await {
                 Ok(containers) => Input::Listed { token, containers },
-                Err(why) => Input::ListFailed { token, why },
+                Err(reason) => Input::ListFailed { token, reason },
             });
         });
     }
@@ -342,12 +348,12 @@ impl Engine {
     pub(crate) fn inspect(&self, token: Token, id: String) {
         let engine = self.clone();
         tokio::spawn(async move {
-            let answer = match engine.inspect_now(&id).await {
+            let result = match engine.inspect_now(&id).await {
                 Ok(Some(container)) => Inspected::Found(Box::new(container)),
-                Ok(None) => Inspected::Gone,
-                Err(why) => Inspected::Failed(why),
+                Ok(None) => Inspected::NotFound,
+                Err(reason) => Inspected::Failed(reason),
             };
-            engine.send(Input::Inspected { token, id, answer });
+            engine.send(Input::Inspected { token, id, result });
         });
     }
 
@@ -364,10 +370,10 @@ impl Engine {
             return Err(EngineError::new("not connected".to_owned()));
         };
         match timeout(CALL_TIMEOUT, call(&client)).await {
-            Ok(Ok(answer)) => Ok(answer),
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(EngineError {
                 not_found: errors::is_not_found(&error),
-                why: one_line(&error),
+                reason: one_line(&error),
             }),
             Err(_) => Err(EngineError::new(format!(
                 "no answer within {CALL_TIMEOUT:?}"
@@ -406,13 +412,13 @@ impl Engine {
         };
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
         self.send(Input::EngineUp);
-        let asked = client.clone();
+        let request_client = client.clone();
         // In a separate task, because a socket proxy may delay or forbid this request.
         tokio::spawn(async move {
-            if let Ok(Ok((version, api))) = timeout(PING_TIMEOUT, version(&asked)).await
-                && let Some(why) = errors::version_warning(&api)
+            if let Ok(Ok((version, api))) = timeout(PING_TIMEOUT, version(&request_client)).await
+                && let Some(reason) = errors::version_warning(&api)
             {
-                tracing::warn!("the engine's version {version} {why}");
+                tracing::warn!("the engine's version {version} {reason}");
             }
         });
         if let Some(message) = first {
@@ -429,14 +435,14 @@ impl Engine {
                     None => return "event stream: the engine closed it".to_owned(),
                 },
                 // Safe to cancel: the ping is pinned outside the loop.
-                answer = poll_some(pong.as_mut()) => {
+                response = poll_some(pong.as_mut()) => {
                     pong.set(None);
-                    if let Err(why) = answer {
-                        return why;
+                    if let Err(reason) = response {
+                        return reason;
                     }
                 }
                 // Safe to cancel: it only waits.
-                () = sleep(IDLE), if pong.is_none() => pong.set(Some(ping(&self.host, client))),
+                () = sleep(PING_AFTER_IDLE), if pong.is_none() => pong.set(Some(ping(&self.host, client))),
             }
         }
     }
@@ -444,7 +450,7 @@ impl Engine {
     fn send_event(&self, message: EventMessage, last_nanos: &mut i64) {
         if let Some(event) = inspect::event(message) {
             *last_nanos = (*last_nanos).max(event.time_nanos);
-            self.send(Input::Happened(event));
+            self.send(Input::Event(event));
         }
     }
 
@@ -455,21 +461,21 @@ impl Engine {
 }
 
 /// The kernel's host name, used when there is no engine.
-fn kernel_name() -> Option<String> {
+fn kernel_hostname() -> Option<String> {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
 struct EngineError {
     not_found: bool,
-    why: String,
+    reason: String,
 }
 
 impl EngineError {
-    fn new(why: String) -> Self {
+    fn new(reason: String) -> Self {
         Self {
             not_found: false,
-            why,
+            reason,
         }
     }
 }
@@ -486,7 +492,7 @@ async fn version(client: &Docker) -> Result<(String, String), String> {
 async fn ping(host: &str, client: &Docker) -> Result<(), String> {
     match timeout(PING_TIMEOUT, client.ping()).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(errors::explained(host, &error)),
+        Ok(Err(error)) => Err(errors::with_hint(host, &error)),
         Err(_) => Err(format!(
             "{host}: no answer to a ping within {PING_TIMEOUT:?}"
         )),

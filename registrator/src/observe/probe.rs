@@ -17,20 +17,22 @@ use crate::rules::check::{Check, Probe};
 /// Runs the probe with its timeout. The error is one line.
 pub(crate) async fn run(engine: &Engine, check: &Check) -> Result<(), String> {
     let limit = Duration::from_millis(check.spec.timeout_ms);
-    let answer = async {
+    let response = async {
         match &check.spec.probe {
-            Probe::Tcp => connect(check.at).await.map(drop),
-            Probe::Http { tls: false, path } => get(connect(check.at).await?, check.at, path).await,
-            Probe::Http { tls: true, path } => {
-                get(over_tls(check.at, None).await?, check.at, path).await
+            Probe::Tcp => connect(check.address).await.map(drop),
+            Probe::Http { tls: false, path } => {
+                get(connect(check.address).await?, check.address, path).await
             }
-            Probe::Grpc(service) => health(check.at, service).await,
+            Probe::Http { tls: true, path } => {
+                get(connect_tls(check.address, None).await?, check.address, path).await
+            }
+            Probe::Grpc(service) => health(check.address, service).await,
             Probe::Exec(command) => engine.exec(&check.container, command).await,
-            Probe::Script(command) => script(check.at, command).await,
+            Probe::Script(command) => script(check.address, command).await,
         }
     };
-    match timeout(limit, answer).await {
-        Ok(answer) => answer,
+    match timeout(limit, response).await {
+        Ok(response) => response,
         Err(_) => Err(format!("no answer within {limit:?}")),
     }
 }
@@ -46,7 +48,9 @@ async fn get(
     at: SocketAddr,
     path: &str,
 ) -> Result<(), String> {
-    let status = head_of_get(stream, &at.to_string(), path).await?.status;
+    let status = get_response_head(stream, &at.to_string(), path)
+        .await?
+        .status;
     if status.is_success() || status.is_redirection() {
         Ok(())
     } else {
@@ -55,7 +59,7 @@ async fn get(
 }
 
 /// Sends a GET and reads the head of the response.
-pub(crate) async fn head_of_get(
+pub(crate) async fn get_response_head(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     host: &str,
     path: &str,
@@ -67,14 +71,14 @@ pub(crate) async fn head_of_get(
         .header(hyper::header::CONNECTION, "close")
         .body(Full::default())
         .map_err(|error| failed(&error))?;
-    let answer = http_client::send_once(stream, request)
+    let response = http_client::send_once(stream, request)
         .await
         .map_err(|error| failed(&error))?;
-    Ok(answer.into_parts().0)
+    Ok(response.into_parts().0)
 }
 
 /// Connects with TLS without verifying the certificate, which would not name the probed IP address.
-pub(crate) async fn over_tls(
+pub(crate) async fn connect_tls(
     at: SocketAddr,
     host: Option<&str>,
 ) -> Result<tokio_rustls::client::TlsStream<TcpStream>, String> {
@@ -175,8 +179,8 @@ async fn health(at: SocketAddr, service: &str) -> Result<(), String> {
     });
     let path = hyper::http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");
     let codec = tonic_prost::ProstCodec::<HealthRequest, HealthResponse>::default();
-    let answer = client.unary(request, path, codec).await;
-    match answer.map(|answer| answer.into_inner().status) {
+    let response = client.unary(request, path, codec).await;
+    match response.map(|response| response.into_inner().status) {
         Ok(1) => Ok(()),
         Ok(other) => Err(format!("gRPC health of {service:?}: status {other}")),
         Err(status) => Err(format!("gRPC health of {service:?}: {}", status.message())),

@@ -13,17 +13,17 @@ use crate::decide::status::Status;
 use crate::system::clock::wall_nanos;
 
 /// Decides when to publish which status.
-pub(crate) struct Announce {
+pub(crate) struct Announcer {
     since: String,
     pacer: Pacer<Status>,
     /// Revision of this agent's last write.
     revision: i64,
     /// Whether publishing is disabled, or was rejected by the store.
-    silent: bool,
+    disabled: bool,
     settings: BTreeMap<String, String>,
 }
 
-impl Announce {
+impl Announcer {
     /// Publishes nothing if `wanted` is false.
     pub(crate) fn new(
         status: watch::Receiver<Status>,
@@ -35,23 +35,23 @@ impl Announce {
             since: timestamp::format_millis(since),
             pacer: Pacer::new(status),
             revision: 0,
-            silent: !wanted,
+            disabled: !wanted,
             settings,
         }
     }
 
     /// Resets for a new session, in which the published status is unknown.
-    pub(crate) fn begin(&mut self, held: &Input) {
+    pub(crate) fn reset(&mut self, leased: &Input) {
         self.pacer.reset();
-        self.heard(held);
+        self.observe_revision(leased);
     }
 
     /// Records the revision from a registry response.
-    pub(crate) fn heard(&mut self, input: &Input) {
+    pub(crate) fn observe_revision(&mut self, input: &Input) {
         let revision = match input {
             Input::Committed { revision, .. } => *revision,
-            Input::Leased { held, .. } => {
-                let revisions = held.iter().map(|(_, held)| held.mod_revision);
+            Input::Leased { stored, .. } => {
+                let revisions = stored.iter().map(|(_, stored)| stored.mod_revision);
                 revisions.max().unwrap_or(0)
             }
             _ => 0,
@@ -62,12 +62,12 @@ impl Announce {
     /// Waits until a status is due and returns it. Safe to cancel.
     pub(crate) async fn due(&mut self) -> String {
         let summarize = |status: &Status| {
-            said(Registrator {
+            status_value(Registrator {
                 settings: self.settings.clone(),
                 ..registrator(status, &self.since, self.revision)
             })
         };
-        if !self.silent
+        if !self.disabled
             && let Some(value) = self.pacer.due(summarize).await
         {
             return value;
@@ -76,9 +76,9 @@ impl Announce {
     }
 
     /// Stops publishing after the store has rejected the write.
-    pub(crate) fn refused(&mut self, why: &str) {
-        tracing::info!("cannot publish this agent's status: {why}");
-        self.silent = true;
+    pub(crate) fn disable(&mut self, reason: &str) {
+        tracing::info!("cannot publish this agent's status: {reason}");
+        self.disabled = true;
     }
 }
 
@@ -102,7 +102,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
     }
 }
 
-fn said(registrator: Registrator) -> StatusValue {
+fn status_value(registrator: Registrator) -> StatusValue {
     let value = Agent::Registrator(registrator).to_json();
     StatusValue {
         stable_part: value.clone(),
@@ -129,7 +129,7 @@ mod tests {
             }],
             ..Status::default()
         };
-        let said = said(registrator(&status, "2026-11-20T04:48:44.123Z", 9));
+        let said = status_value(registrator(&status, "2026-11-20T04:48:44.123Z", 9));
         let Some(Agent::Registrator(read)) = Agent::from_json(said.value.as_bytes()) else {
             panic!("{}", said.value);
         };

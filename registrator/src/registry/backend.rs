@@ -19,7 +19,7 @@ use crate::decide::plan::Txn;
 /// otherwise the backend reports [`Input::ReadDenied`]. Each backend documents its proof.
 pub(crate) trait Backend: Send + Sync {
     /// Opens a session: claims this node and reads its keys. Does not retry.
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>>;
+    fn open(&mut self) -> BoxFuture<'_, Result<OpenedSession, RegistryError>>;
 
     /// Reads this node's keys under the prefixes `roots`, without opening a session. A registry that cannot return full
     /// values returns the value from `wanted` if it matches.
@@ -33,20 +33,20 @@ pub(crate) trait Backend: Send + Sync {
 }
 
 /// A new session and the initial inputs for the agent.
-pub(crate) struct Opened {
+pub(crate) struct OpenedSession {
     pub(crate) session: Arc<dyn Session>,
     /// [`Input::Overrides`], or [`Input::ReadDenied`] when this user may not read them.
     pub(crate) overrides: Input,
     /// [`Input::Leased`].
-    pub(crate) held: Input,
+    pub(crate) leased: Input,
 }
 
-/// A session with a registry. It ends when [`Session::hold`] returns or a request fails.
+/// A session with a registry. It ends when [`Session::keep_alive`] returns or a request fails.
 pub(crate) trait Session: Send + Sync {
     /// Commits one transaction, atomically if the registry supports that.
     fn commit(self: Arc<Self>, token: Token, txn: Txn) -> BoxFuture<'static, Outcome>;
 
-    /// Lists the session's keys. Returns [`Input::OnLease`] or [`Input::ReadDenied`].
+    /// Lists the session's keys. Returns [`Input::LeaseKeys`] or [`Input::ReadDenied`].
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
 
     /// Publishes the agent's status, if the registry supports that. [`RegistryError::Rejected`] ends only the publishing.
@@ -59,14 +59,14 @@ pub(crate) trait Session: Send + Sync {
     fn reload(&self) -> BoxFuture<'_, Outcome>;
 
     /// Keeps the session alive, updates `expiry`, and sends changed overrides. Returns why the session ended.
-    fn hold<'a>(
+    fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError>;
 
     /// Releases the node. With `revoke`, also deletes the session's keys.
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>>;
+    fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>>;
 }
 
 /// The input that answers the agent's request, or the error that ends the session.

@@ -27,7 +27,7 @@ pub struct Options {
     /// ACL token.
     pub token: Option<String>,
     /// CA certificates (PEM); `None` uses the system's.
-    pub authorities: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// Client certificate and key (PEM).
     pub identity: Option<(PathBuf, PathBuf)>,
     pub rate_limit: RateLimit,
@@ -39,7 +39,7 @@ impl std::fmt::Debug for Options {
         f.debug_struct("Options")
             .field("target", &self.target)
             .field("token", &self.token.is_some())
-            .field("authorities", &self.authorities)
+            .field("authorities", &self.ca_file)
             .field("identity", &self.identity)
             .finish()
     }
@@ -51,22 +51,22 @@ const RENEWALS_PER_TTL: u32 = 3;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Renews until Consul reports an expiry or no renewal has succeeded for `ttl`. Returns the last error.
-async fn stay_alive<'a>(
+async fn renew_until_expired<'a>(
     ttl: Duration,
     mut renewed: impl FnMut(Duration) + Send,
     mut renew: impl FnMut() -> BoxFuture<'a, Result<(), RenewError>> + Send,
 ) -> RegistryError {
     let mut last = tokio::time::Instant::now();
     loop {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         match renew().await {
             Ok(()) => {
-                last = begun;
+                last = started;
                 renewed(ttl);
                 tokio::time::sleep(ttl / RENEWALS_PER_TTL).await;
             }
-            Err(RenewError::Expired(why)) => return why,
-            Err(RenewError::Retry(why)) if last.elapsed() >= ttl => return why,
+            Err(RenewError::Expired(reason)) => return reason,
+            Err(RenewError::Retry(reason)) if last.elapsed() >= ttl => return reason,
             Err(RenewError::Retry(_)) => tokio::time::sleep(RETRY).await,
         }
     }

@@ -24,16 +24,16 @@ use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
-use super::backend::{Backend, Opened, Outcome, Session};
+use super::backend::{Backend, OpenedSession, Outcome, Session};
 use super::override_store::{keys_denied, overrides_denied};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
-use crate::decide::plan::{Held, OPS_MAX, Txn};
+use crate::decide::plan::{OPS_MAX, StoredKey, Txn};
 use call::call;
 use leftovers::Leftovers;
 use locks::LockKeeper;
 pub(crate) use locks::LockTable;
-use override_store::{EtcdOverrides, lacks_right};
+use override_store::{EtcdOverrides, is_permission_denied};
 pub(crate) use presence::Presence;
 
 pub(crate) struct Etcd {
@@ -42,7 +42,7 @@ pub(crate) struct Etcd {
     ttl_seconds: i64,
     presence: Presence,
     /// Keys of gliderlabs registrator to adopt, in addition to those on the lease.
-    left: Option<Arc<Leftovers>>,
+    leftovers: Option<Arc<Leftovers>>,
     locks: Option<LockKeeper>,
     /// Whether a session has used the connector's current connection, which must then have failed.
     used: bool,
@@ -61,7 +61,7 @@ impl Etcd {
             lease,
             ttl_seconds,
             presence,
-            left: None,
+            leftovers: None,
             locks: owners.map(LockKeeper),
             used: false,
         }
@@ -74,11 +74,11 @@ impl Etcd {
         upstreams: Option<UpstreamIds>,
         roots: Vec<String>,
     ) -> Self {
-        self.left = upstreams.map(|by| Arc::new(Leftovers::new(by, roots)));
+        self.leftovers = upstreams.map(|ids| Arc::new(Leftovers::new(ids, roots)));
         self
     }
 
-    async fn begin(&mut self) -> Result<Opened, RegistryError> {
+    async fn open_session(&mut self) -> Result<OpenedSession, RegistryError> {
         if std::mem::take(&mut self.used) {
             self.connector.mark_failed();
         }
@@ -92,21 +92,21 @@ impl Etcd {
         let spec = LeaseSpec {
             lease: self.lease,
             ttl_seconds: self.ttl_seconds,
-            left: self.left.clone(),
+            leftovers: self.leftovers.clone(),
         };
         // Take the lease first, because the presence key is attached to it. Renewals start only once that key is ours.
-        let lease = spec.take(&client).await?.lease;
-        let present = self.presence.claim(&client, &lease).await?;
+        let lease = spec.acquire(&client).await?.lease;
+        let presence_revision = self.presence.claim(&client, &lease).await?;
         // Read again: during the wait, the lease may have expired or the other agent may have written.
-        let (taken, held) = spec.read(&client, &self.presence).await?;
-        let held = match held {
+        let (taken, stored) = spec.read(&client, &self.presence).await?;
+        let stored = match stored {
             // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the lease stays
             // alive.
             Err(RegistryError::Denied(_)) => Vec::new(),
-            held => held?,
+            stored => stored?,
         };
-        let held = leased(&taken, held);
-        let (overrides, seen) = overrides_of(&client).await?;
+        let stored = leased(&taken, stored);
+        let (overrides, seen) = read_overrides(&client).await?;
         // Load the locks before the first write, or a route that another service owns would be served briefly.
         if let Some(locks) = &self.locks {
             locks.begin(&client).await?;
@@ -117,20 +117,20 @@ impl Etcd {
             lease: taken.lease,
             spec,
             presence: self.presence.clone(),
-            present,
+            presence_revision,
             overrides: seen,
         };
-        Ok(Opened {
+        Ok(OpenedSession {
             session: Arc::new(session),
             overrides,
-            held,
+            leased: stored,
         })
     }
 }
 
 impl Backend for Etcd {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
-        self.begin().boxed()
+    fn open(&mut self) -> BoxFuture<'_, Result<OpenedSession, RegistryError>> {
+        self.open_session().boxed()
     }
 
     fn read_node<'a>(
@@ -153,10 +153,10 @@ impl Backend for Etcd {
             keys.extend(wanted.keys().map(|key| key.clone().into_bytes()));
             keys.sort();
             keys.dedup();
-            let held = read_keys(&client, self.lease, keys.iter()).await?;
-            Ok(held
+            let stored = read_keys(&client, self.lease, keys.iter()).await?;
+            Ok(stored
                 .into_iter()
-                .map(|(key, held)| (key, held.value))
+                .map(|(key, stored)| (key, stored.value))
                 .collect())
         }
         .boxed()
@@ -176,18 +176,18 @@ impl Backend for Etcd {
 }
 
 /// The keys attached to a lease, with their values.
-type LeaseKeys = Result<Vec<(String, Held)>, RegistryError>;
+type LeaseKeys = Result<Vec<(String, StoredKey)>, RegistryError>;
 
 /// The lease to take, and further keys to adopt.
 #[derive(Clone, Debug)]
 struct LeaseSpec {
     lease: LeaseId,
     ttl_seconds: i64,
-    left: Option<Arc<Leftovers>>,
+    leftovers: Option<Arc<Leftovers>>,
 }
 
 impl LeaseSpec {
-    async fn take(&self, client: &Client) -> Result<Acquired, RegistryError> {
+    async fn acquire(&self, client: &Client) -> Result<Acquired, RegistryError> {
         Ok(Lease::acquire(client, self.lease, self.ttl_seconds).await?)
     }
 
@@ -197,22 +197,22 @@ impl LeaseSpec {
         client: &Client,
         presence: &Presence,
     ) -> Result<(Acquired, LeaseKeys), RegistryError> {
-        let taken = self.take(client).await?;
-        let held = match &taken.keys_error {
-            Some(why) => Err(RegistryError::Denied(why.clone())),
+        let taken = self.acquire(client).await?;
+        let stored = match &taken.keys_error {
+            Some(reason) => Err(RegistryError::Denied(reason.clone())),
             None => {
                 let keys = taken.keys.iter().filter(|key| !presence.is_own(key));
                 read_keys(client, self.lease, keys).await
             }
         };
-        let held = match (held, &self.left) {
-            (Ok(mut held), Some(left)) => {
-                held.extend(left.held(client).await?);
-                Ok(held)
+        let stored = match (stored, &self.leftovers) {
+            (Ok(mut stored), Some(leftovers)) => {
+                stored.extend(leftovers.stored_keys(client).await?);
+                Ok(stored)
             }
-            (held, _) => held,
+            (stored, _) => stored,
         };
-        Ok((taken, held))
+        Ok((taken, stored))
     }
 }
 
@@ -223,7 +223,7 @@ struct EtcdSession {
     spec: LeaseSpec,
     presence: Presence,
     /// Revision of the presence key; `None` if this user may not access it.
-    present: Option<i64>,
+    presence_revision: Option<i64>,
     /// Revision at which the overrides were read; `None` when this user may not read them.
     overrides: Option<i64>,
 }
@@ -243,16 +243,16 @@ impl Session for EtcdSession {
 
     fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
-            let (taken, held) = self.spec.read(&self.client, &self.presence).await?;
-            match held {
-                Err(RegistryError::Denied(why)) => Ok(keys_denied(why)),
-                held => Ok(leased(&taken, held?)),
+            let (taken, stored) = self.spec.read(&self.client, &self.presence).await?;
+            match stored {
+                Err(RegistryError::Denied(reason)) => Ok(keys_denied(reason)),
+                stored => Ok(leased(&taken, stored?)),
             }
         }
         .boxed()
     }
 
-    fn hold<'a>(
+    fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         inputs: &'a UnboundedSender<Input>,
@@ -262,15 +262,15 @@ impl Session for EtcdSession {
                 None => None,
                 Some(revision) => match watch(&self.client, revision).await {
                     Ok(stream) => Some(stream),
-                    Err(why) => return why,
+                    Err(reason) => return reason,
                 },
             };
             // Ends with the session.
-            let mut beside = tokio::task::JoinSet::new();
+            let mut tasks = tokio::task::JoinSet::new();
             if let Some(locks) = self.locks.clone() {
-                beside.spawn(locks.keep(self.client.clone()));
+                tasks.spawn(locks.run(self.client.clone()));
             }
-            let mut hold = std::pin::pin!(self.lease.keep_alive(&self.client, |left| expiry.renewed(left)));
+            let mut hold = std::pin::pin!(self.lease.keep_alive(&self.client, |remaining| expiry.renewed(remaining)));
             loop {
                 tokio::select! {
                     // Safe to cancel: `message` loses no item.
@@ -278,26 +278,26 @@ impl Session for EtcdSession {
                         if change.is_err() {
                             return RegistryError::Failed("the watch on overrides failed".to_owned());
                         }
-                        match overrides_of(&self.client).await {
+                        match read_overrides(&self.client).await {
                             // Fails only during shutdown.
                             Ok((input, _)) => drop(inputs.send(input)),
-                            Err(why) => return why,
+                            Err(reason) => return reason,
                         }
                     }
                     // Safe to cancel: it only waits.
                     () = sleep(DENIED_RETRY), if watching.is_none() => {
-                        if let Ok((input, Some(revision))) = overrides_of(&self.client).await {
+                        if let Ok((input, Some(revision))) = read_overrides(&self.client).await {
                             drop(inputs.send(input));
                             match watch(&self.client, revision).await {
                                 Ok(stream) => watching = Some(stream),
-                                Err(why) => return why,
+                                Err(reason) => return reason,
                             }
                         }
                     }
                     // Safe to cancel: it is polled to its end, or dropped with the session.
                     ended = &mut hold => return match ended {
                         KeepAliveEnd::Lost => RegistryError::LeaseExpired,
-                        KeepAliveEnd::Broken(why) => RegistryError::Failed(why),
+                        KeepAliveEnd::Broken(reason) => RegistryError::Failed(reason),
                     },
                 }
             }
@@ -305,13 +305,13 @@ impl Session for EtcdSession {
         .boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
                 return Ok(self.lease.revoke(&self.client).await?);
             }
-            if let Some(revision) = self.present {
-                self.presence.leave(&self.client, revision).await;
+            if let Some(revision) = self.presence_revision {
+                self.presence.release(&self.client, revision).await;
             }
             Ok(())
         }
@@ -322,21 +322,21 @@ impl Session for EtcdSession {
 /// 60 s between retries of a denied read: permissions are granted by hand.
 const DENIED_RETRY: Duration = Duration::from_secs(60);
 
-fn leased(taken: &Acquired, held: Vec<(String, Held)>) -> Input {
+fn leased(taken: &Acquired, stored: Vec<(String, StoredKey)>) -> Input {
     Input::Leased {
         lease: taken.lease.id,
         adopted: taken.adopted,
-        held,
+        stored,
     }
 }
 
 /// Reads the overrides and their revision; [`Input::ReadDenied`] if access is denied. A successful response is complete:
 /// the store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
-async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), RegistryError> {
+async fn read_overrides(client: &Client) -> Result<(Input, Option<i64>), RegistryError> {
     let options = GetOptions::new().with_prefix();
     let mut kv = client.kv_client();
     let found = match call(kv.get(overrides::PREFIX, Some(options))).await {
-        Err(RegistryError::Denied(why)) => return Ok((overrides_denied(why), None)),
+        Err(RegistryError::Denied(reason)) => return Ok((overrides_denied(reason), None)),
         found => found?,
     };
     let entries = found
@@ -362,7 +362,7 @@ async fn watch(client: &Client, revision: i64) -> Result<WatchStream, RegistryEr
 impl EtcdSession {
     /// Whether the last response of a failed transaction shows that the presence key is no longer ours.
     fn is_replaced(&self, responses: &[TxnOpResponse]) -> bool {
-        let Some(revision) = self.present else {
+        let Some(revision) = self.presence_revision else {
             return false;
         };
         let Some(TxnOpResponse::Get(found)) = responses.last() else {
@@ -403,7 +403,7 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
         });
         reads.push(TxnOp::get(key, None));
     }
-    if let Some(revision) = session.present {
+    if let Some(revision) = session.presence_revision {
         compares.push(session.presence.guard(revision));
         reads.push(TxnOp::get(session.presence.key(), None));
     }
@@ -426,16 +426,16 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
             let keys = txn.writes.into_iter().map(|write| write.key);
             let actual = keys
                 .zip(response.op_responses())
-                .map(|(key, response)| (key, held(&response, lease)))
+                .map(|(key, response)| (key, stored_key(&response, lease)))
                 .collect();
             Ok(Input::Conflicted { token, actual })
         }
         Ok(Err(error)) => {
-            let why = failure::describe(&error);
+            let reason = failure::describe(&error);
             match failure::classify(&error) {
-                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(why)),
+                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(reason)),
                 Class::Busy | Class::Forbidden | Class::Refused => {
-                    Ok(Input::CommitFailed { token, why })
+                    Ok(Input::CommitFailed { token, reason })
                 }
             }
         }
@@ -446,7 +446,7 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
 /// Publishes the agent's status, guarded by the presence key.
 async fn announce(session: Arc<EtcdSession>, value: String) -> Result<(), RegistryError> {
     let guard = session
-        .present
+        .presence_revision
         .map(|revision| session.presence.guard(revision));
     let options = PutOptions::new().with_lease(session.lease.id);
     let request = StoreTxn::new()
@@ -461,12 +461,12 @@ async fn announce(session: Arc<EtcdSession>, value: String) -> Result<(), Regist
         // A failed guard is detected and reported by the next commit.
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => {
-            let why = failure::describe(&error);
+            let reason = failure::describe(&error);
             match failure::classify(&error) {
-                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(why)),
+                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(reason)),
                 // Published again with the next change.
                 Class::Busy => Ok(()),
-                Class::Forbidden | Class::Refused => Err(RegistryError::Rejected(why)),
+                Class::Forbidden | Class::Refused => Err(RegistryError::Rejected(reason)),
             }
         }
         Err(_) => Err(RegistryError::Timeout("put")),
@@ -476,19 +476,19 @@ async fn announce(session: Arc<EtcdSession>, value: String) -> Result<(), Regist
 async fn list_keys(session: Arc<EtcdSession>) -> Outcome {
     let own = |key: &String| session.presence.is_own(key.as_bytes());
     let text = |key: Vec<u8>| String::from_utf8(key).ok().filter(|key| !own(key));
-    let left = match &session.spec.left {
-        Some(left) => left.keys(&session.client).await?,
+    let leftovers = match &session.spec.leftovers {
+        Some(leftovers) => leftovers.keys(&session.client).await?,
         None => Vec::new(),
     };
     match session.lease.keys(&session.client).await {
         Ok(Some(keys)) => {
             let keys = keys.into_iter().filter_map(text);
-            Ok(Input::OnLease(keys.chain(left).collect()))
+            Ok(Input::LeaseKeys(keys.chain(leftovers).collect()))
         }
         Ok(None) => Err(RegistryError::LeaseExpired),
         // Since 3.4.26 and 3.5.9, etcd lists a lease's keys only for a user who may read them all. The lease and its
         // registrations are still alive.
-        Err(LeaseError::Failed { source, reason, .. }) if lacks_right(&source) => {
+        Err(LeaseError::Failed { source, reason, .. }) if is_permission_denied(&source) => {
             Ok(keys_denied(reason))
         }
         Err(error) => Err(error.into()),
@@ -500,7 +500,7 @@ async fn read_keys(
     client: &Client,
     lease: LeaseId,
     keys: impl Iterator<Item = &Vec<u8>>,
-) -> Result<Vec<(String, Held)>, RegistryError> {
+) -> Result<Vec<(String, StoredKey)>, RegistryError> {
     let mut names: Vec<&str> = keys
         .filter_map(|key| std::str::from_utf8(key).ok())
         .collect();
@@ -511,20 +511,20 @@ async fn read_keys(
         let reads: Vec<TxnOp> = chunk.iter().map(|key| TxnOp::get(*key, None)).collect();
         let response = call(kv.txn(StoreTxn::new().and_then(reads))).await?;
         for (key, response) in chunk.iter().zip(response.op_responses()) {
-            if let Some(held) = held(&response, lease) {
-                found.push(((*key).to_owned(), held));
+            if let Some(stored) = stored_key(&response, lease) {
+                found.push(((*key).to_owned(), stored));
             }
         }
     }
     Ok(found)
 }
 
-fn held(response: &TxnOpResponse, lease: LeaseId) -> Option<Held> {
+fn stored_key(response: &TxnOpResponse, lease: LeaseId) -> Option<StoredKey> {
     let TxnOpResponse::Get(response) = response else {
         return None;
     };
     let kv = response.kvs().first()?;
-    Some(Held {
+    Some(StoredKey {
         value: kv.value().to_vec(),
         mod_revision: kv.mod_revision(),
         leased: kv.lease() == lease,

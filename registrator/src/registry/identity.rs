@@ -29,7 +29,7 @@ pub(crate) struct Identity {
 impl Identity {
     /// This process.
     #[must_use]
-    pub(crate) fn own(nonce: u64) -> Self {
+    pub(crate) fn current(nonce: u64) -> Self {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let pid = std::process::id();
         let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
@@ -44,7 +44,7 @@ impl Identity {
     }
 
     /// Whether the process has exited; `None` if it is not visible from `own`.
-    pub(super) fn has_ended(&self, own: &Self) -> Option<bool> {
+    pub(super) fn has_exited(&self, own: &Self) -> Option<bool> {
         let visible =
             !self.boot.is_empty() && self.boot == own.boot && self.namespace == own.namespace;
         // A process has one agent for one node, so an earlier one of this process is gone.
@@ -53,7 +53,7 @@ impl Identity {
 
     /// Succeeds if this process may replace `other` as the agent of `node`: `other` has exited, or `takeover` is set
     /// (which is then cleared). If `other` is not visible from here, the caller must wait for its session to expire.
-    pub(super) fn follow(
+    pub(super) fn may_replace(
         &self,
         other: &Self,
         node: &str,
@@ -64,7 +64,7 @@ impl Identity {
             tracing::warn!("taking over from process {} on {}", other.pid, other.host);
             return Ok(());
         }
-        if other.has_ended(self) == Some(true) {
+        if other.has_exited(self) == Some(true) {
             return Ok(());
         }
         Err(other.node_taken(node, ttl))
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn who_has_ended() {
-        let own = Identity::own(1);
+        let own = Identity::current(1);
         assert!(
             own.ticks > 0 && !own.boot.is_empty() && !own.namespace.is_empty(),
             "{own:?}"
@@ -106,7 +106,7 @@ mod tests {
         let mut other = own.clone();
         other.nonce = 2;
         assert_eq!(
-            other.has_ended(&own),
+            other.has_exited(&own),
             Some(true),
             "an earlier agent of this process"
         );
@@ -116,18 +116,18 @@ mod tests {
             .unwrap();
         other.pid = child.id();
         other.ticks = started_at(other.pid).unwrap();
-        assert_eq!(other.has_ended(&own), Some(false));
+        assert_eq!(other.has_exited(&own), Some(false));
         let mut reused = other.clone();
         reused.ticks += 1;
         assert_eq!(
-            reused.has_ended(&own),
+            reused.has_exited(&own),
             Some(true),
             "the number belongs to another process"
         );
         child.kill().unwrap();
         child.wait().unwrap();
-        assert_eq!(other.has_ended(&own), Some(true));
+        assert_eq!(other.has_exited(&own), Some(true));
         other.boot = "another".into();
-        assert_eq!(other.has_ended(&own), None);
+        assert_eq!(other.has_exited(&own), None);
     }
 }

@@ -22,51 +22,53 @@ pub(crate) trait OverrideStore: Send + Sync {
     /// Reads all overrides by key. Fails if the result could be incomplete.
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, RegistryError>>;
 
-    /// Writes an override that expires after `lasts`, or never.
+    /// Writes an override that expires after `ttl`, or never.
     fn write<'a>(
         &'a self,
         key: &'a str,
-        over: &'a Override,
-        lasts: Option<Duration>,
+        override_value: &'a Override,
+        ttl: Option<Duration>,
     ) -> BoxFuture<'a, Result<(), RegistryError>>;
 
     /// Deletes the override at `key`, if there is one.
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>>;
+    fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>>;
 
     /// Reads all entries under a prefix, including those of other nodes if the registry exposes them.
-    fn below<'a>(
+    fn read_prefix<'a>(
         &'a self,
         root: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>>;
 
     /// Waits until something may have changed since the last read.
-    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>>;
+    fn wait_for_change(&self) -> BoxFuture<'_, Result<(), RegistryError>>;
 }
 
 /// Returns the overrides in force, and the milliseconds until the next one expires.
-pub(crate) fn now(stored: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) {
+pub(crate) fn read_active(stored: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) {
     let entries = stored.iter();
     let all = Overrides::read(entries.map(|(key, value)| (key.as_str(), value.as_slice())));
-    all.at(wall_ms())
+    all.active_at(wall_ms())
 }
 
 /// Reads the overrides at the start of a session.
-pub(super) async fn begin(override_store: &dyn OverrideStore) -> Result<Input, RegistryError> {
+pub(super) async fn read_initial(
+    override_store: &dyn OverrideStore,
+) -> Result<Input, RegistryError> {
     match override_store.read().await {
-        Ok(stored) => Ok(Input::Overrides(now(&stored).0)),
-        Err(RegistryError::Denied(why)) => Ok(overrides_denied(why)),
+        Ok(stored) => Ok(Input::Overrides(read_active(&stored).0)),
+        Err(RegistryError::Denied(reason)) => Ok(overrides_denied(reason)),
         Err(error) => Err(error),
     }
 }
 
-pub(super) fn keys_denied(why: String) -> Input {
-    let what = Restricted::Keys;
-    Input::ReadDenied { what, why }
+pub(super) fn keys_denied(reason: String) -> Input {
+    let data = Restricted::Keys;
+    Input::ReadDenied { data, reason }
 }
 
-pub(super) fn overrides_denied(why: String) -> Input {
-    let what = Restricted::Overrides;
-    Input::ReadDenied { what, why }
+pub(super) fn overrides_denied(reason: String) -> Input {
+    let data = Restricted::Overrides;
+    Input::ReadDenied { data, reason }
 }
 
 /// Sends the overrides whenever they change or expire. Returns when the agent stops.
@@ -76,8 +78,8 @@ pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &Unbounde
             Ok(stored) => stored,
             // The last known overrides stay in force.
             Err(error) => {
-                if let RegistryError::Denied(why) = error
-                    && inputs.send(overrides_denied(why)).is_err()
+                if let RegistryError::Denied(reason) = error
+                    && inputs.send(overrides_denied(reason)).is_err()
                 {
                     return;
                 }
@@ -85,11 +87,11 @@ pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &Unbounde
                 continue;
             }
         };
-        let (overrides, left_ms) = now(&stored);
+        let (overrides, left_ms) = read_active(&stored);
         if inputs.send(Input::Overrides(overrides)).is_err() {
             return;
         }
-        let ends = async {
+        let expiry = async {
             match left_ms {
                 Some(left_ms) => sleep(Duration::from_millis(left_ms)).await,
                 None => std::future::pending().await,
@@ -97,23 +99,23 @@ pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &Unbounde
         };
         tokio::select! {
             // Both are safe to cancel: everything is read again.
-            changed = override_store.change() => if changed.is_err() {
+            changed = override_store.wait_for_change() => if changed.is_err() {
                 sleep(RETRY).await;
             },
-            () = ends => {}
+            () = expiry => {}
         }
     }
 }
 
 /// Adds the expiry time to the override, for registries that cannot expire keys.
-pub(super) fn ending(over: &Override, lasts: Option<Duration>) -> Override {
-    let until = lasts.map(|lasts| {
-        let lasts_ms = u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX);
-        timestamp::format_millis(wall_ms().saturating_add(lasts_ms))
+pub(super) fn with_expiry(override_value: &Override, ttl: Option<Duration>) -> Override {
+    let until = ttl.map(|ttl| {
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        timestamp::format_millis(wall_ms().saturating_add(ttl_ms))
     });
     Override {
         until,
-        ..over.clone()
+        ..override_value.clone()
     }
 }
 
@@ -122,7 +124,7 @@ fn wall_ms() -> u64 {
 }
 
 /// Runs the keep-alive future `alive` while following the overrides. Returns why the session ended.
-pub(super) async fn hold_with_overrides(
+pub(super) async fn keep_alive_with_overrides(
     alive: impl Future<Output = RegistryError>,
     override_store: &dyn OverrideStore,
     inputs: &UnboundedSender<Input>,
@@ -133,7 +135,7 @@ pub(super) async fn hold_with_overrides(
     };
     tokio::select! {
         // Both are polled to the session's end, or dropped with it.
-        why = alive => why,
-        why = follow => why,
+        reason = alive => reason,
+        reason = follow => reason,
     }
 }

@@ -17,7 +17,7 @@ use crate::decide::status::Status;
 use crate::rules::routes::ownership::Observed;
 
 /// 2 s between two reads: much shorter than the life of a container.
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// 20 ms more for each record, so that polling reads at most 50 records per second.
 const POLL_PER_RECORD: Duration = Duration::from_millis(20);
 /// 200 ms at least between two reads, however fast this host's claims change.
@@ -31,7 +31,7 @@ pub(crate) struct RouteOwners {
     pub(super) hold: Duration,
     pub(super) status: watch::Receiver<Status>,
     inputs: mpsc::UnboundedSender<Input>,
-    began: Instant,
+    started_at: Instant,
     known: Arc<Mutex<Known>>,
 }
 
@@ -54,13 +54,13 @@ impl RouteOwners {
             hold,
             status,
             inputs,
-            began: Instant::now(),
+            started_at: Instant::now(),
             known: Arc::default(),
         }
     }
 
     pub(super) fn set_locked(&self, owners: Owners) {
-        self.change(|known| known.locked = owners);
+        self.update(|known| known.locked = owners);
     }
 
     pub(super) fn observed(&self) -> Owners {
@@ -68,21 +68,23 @@ impl RouteOwners {
     }
 
     pub(super) fn forget_observed(&self) {
-        self.change(|known| known.observed = Observed::default());
+        self.update(|known| known.observed = Observed::default());
     }
 
     /// Reads the records once and returns their number. If they are not readable, only this host's records count.
     pub(super) async fn observe(&self, store: &dyn OverrideStore) -> Result<usize, RegistryError> {
         let stored = match self.layout.kind() {
-            Kind::Native => match timeout(CALL_TIMEOUT, store.below(&self.layout.root())).await {
-                Err(_) => {
-                    return Err(RegistryError::Failed(
-                        "reading the records timed out".to_owned(),
-                    ));
+            Kind::Native => {
+                match timeout(CALL_TIMEOUT, store.read_prefix(&self.layout.root())).await {
+                    Err(_) => {
+                        return Err(RegistryError::Failed(
+                            "reading the records timed out".to_owned(),
+                        ));
+                    }
+                    Ok(Err(RegistryError::Denied(_))) => None,
+                    Ok(stored) => Some(stored?),
                 }
-                Ok(Err(RegistryError::Denied(_))) => None,
-                Ok(stored) => Some(stored?),
-            },
+            }
             _ => None,
         };
         let records: Vec<Record> = match stored {
@@ -99,10 +101,10 @@ impl RouteOwners {
                 .collect(),
         };
         let count = records.len();
-        self.change(|known| {
+        self.update(|known| {
             known
                 .observed
-                .update(self.began.elapsed(), self.hold, records);
+                .update(self.started_at.elapsed(), self.hold, records);
         });
         Ok(count)
     }
@@ -131,7 +133,7 @@ impl RouteOwners {
                 0
             });
             sleep(POLL_MIN).await;
-            let pause = POLL + POLL_PER_RECORD * u32::try_from(count).unwrap_or(u32::MAX);
+            let pause = POLL_INTERVAL + POLL_PER_RECORD * u32::try_from(count).unwrap_or(u32::MAX);
             let other_claims = status.wait_for(|now| now.pending == 0 && now.claimants != written);
             if let Ok(Ok(now)) = timeout(pause, other_claims).await {
                 written.clone_from(&now.claimants);
@@ -143,7 +145,7 @@ impl RouteOwners {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Known)) {
+    fn update(&self, change: impl FnOnce(&mut Known)) {
         let mut known = self.known();
         change(&mut known);
         let mut owners = known.observed.owners();

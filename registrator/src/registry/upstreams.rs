@@ -1,7 +1,7 @@
 //! [pure] Recognizes entries of gliderlabs registrator by their default ids, `<host>:<container>:<port>[:udp]`. Entries
 //! with an id from a label cannot be recognized.
 
-use crate::decide::plan::Held;
+use crate::decide::plan::StoredKey;
 
 /// Matches the entries that gliderlabs registrator wrote for this node.
 #[derive(Clone, Debug)]
@@ -12,14 +12,14 @@ pub(crate) struct UpstreamIds {
 
 impl UpstreamIds {
     #[must_use]
-    pub(crate) fn of(node: &str) -> Self {
+    pub(crate) fn for_node(node: &str) -> Self {
         Self {
             host: format!("{node}:"),
         }
     }
 
     /// Whether `id` is a default id of this node.
-    pub(super) fn wrote(&self, id: &str) -> bool {
+    pub(super) fn matches_id(&self, id: &str) -> bool {
         let Some(rest) = id.strip_prefix(&self.host) else {
             return false;
         };
@@ -36,20 +36,20 @@ impl UpstreamIds {
     }
 
     /// Whether the key is `<service>/<id>` under one of `roots`, with a matching id and an `address:port` value.
-    pub(super) fn wrote_key(&self, roots: &[String], key: &str, value: &[u8]) -> bool {
+    pub(super) fn matches_key(&self, roots: &[String], key: &str, value: &[u8]) -> bool {
         let at = std::str::from_utf8(value).ok();
         let at = at.and_then(|text| text.parse::<std::net::SocketAddr>().ok());
         let below = roots
             .iter()
             .find_map(|root| key.strip_prefix(root.as_str()));
         let id = below.and_then(|below| below.split_once('/'));
-        at.is_some() && id.is_some_and(|(_, id)| self.wrote(id))
+        at.is_some() && id.is_some_and(|(_, id)| self.matches_id(id))
     }
 
     /// Presents an entry as the agent's own, with an empty value. The agent then rewrites it if a container has that
     /// id, and deletes it otherwise.
-    pub(super) fn held(mod_revision: i64) -> Held {
-        Held {
+    pub(super) fn stored_key(mod_revision: i64) -> StoredKey {
+        StoredKey {
             value: Vec::new(),
             mod_revision,
             leased: true,
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn ids_it_gave() {
-        let upstreams = UpstreamIds::of("h1");
+        let upstreams = UpstreamIds::for_node("h1");
         for (id, wrote) in [
             ("h1:web:80", true),
             ("h1:web_1.a-b:53:udp", true),
@@ -74,7 +74,7 @@ mod tests {
             ("h1:a:b:80", false),
             ("web", false),
         ] {
-            assert_eq!(upstreams.wrote(id), wrote, "{id}");
+            assert_eq!(upstreams.matches_id(id), wrote, "{id}");
         }
         let roots = ["/services/".to_owned()];
         for (key, value, wrote) in [
@@ -83,7 +83,7 @@ mod tests {
             ("/other/web/h1:web:80", "10.0.0.1:80", false),
             ("/services/h1:web:80", "10.0.0.1:80", false),
         ] {
-            let found = upstreams.wrote_key(&roots, key, value.as_bytes());
+            let found = upstreams.matches_key(&roots, key, value.as_bytes());
             assert_eq!(found, wrote, "{key} = {value}");
         }
     }

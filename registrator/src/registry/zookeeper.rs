@@ -16,12 +16,12 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::timeout;
 use zookeeper::{Access, Client, Error, Kind, Stat, State};
 
-use super::backend::{Backend, Opened, Outcome, Session};
+use super::backend::{Backend, OpenedSession, Outcome, Session};
 use super::identity::{Identity, PREFIX};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
-use crate::decide::plan::{Held, Txn, Write};
-use crate::registry::override_store::{begin, hold_with_overrides};
+use crate::decide::plan::{StoredKey, Txn, Write};
+use crate::registry::override_store::{keep_alive_with_overrides, read_initial};
 use override_store::ZooKeeperOverrides;
 
 /// 3 retries, each after recreating the parent node, which another client may delete at any time.
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Options {
 pub(crate) struct ZooKeeper {
     options: Options,
     node_id: String,
-    own: Identity,
+    identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
     ttl: Duration,
@@ -67,7 +67,7 @@ impl ZooKeeper {
         Self {
             options,
             node_id: node_id.to_owned(),
-            own: Identity::own(nonce),
+            identity: Identity::current(nonce),
             takeover,
             ttl,
         }
@@ -90,31 +90,31 @@ impl ZooKeeper {
         }
     }
 
-    async fn begin(&mut self) -> Result<Opened, RegistryError> {
+    async fn open_session(&mut self) -> Result<OpenedSession, RegistryError> {
         // The nodes are to stay when the last client is dropped.
         let client = self.connect(true).await?;
         let presence = format!("{PREFIX}{}", self.node_id);
-        let override_store = ZooKeeperOverrides::new(client.clone(), self.access());
+        let override_store = ZooKeeperOverrides::new(client.clone(), self.acl());
         let mut session = ZooKeeperSession {
             client,
             override_store,
-            access: self.access(),
+            acl: self.acl(),
             presence,
-            present: 0,
+            presence_version: 0,
             nodes: Mutex::default(),
         };
-        session.present = self.claim_node(&session).await?;
-        let overrides = begin(&session.override_store).await?;
-        let held = session.leased(false, Vec::new());
-        Ok(Opened {
+        session.presence_version = self.claim_node(&session).await?;
+        let overrides = read_initial(&session.override_store).await?;
+        let leased = session.leased(false, Vec::new());
+        Ok(OpenedSession {
             session: Arc::new(session),
             overrides,
-            held,
+            leased,
         })
     }
 
     /// The ACL of new nodes.
-    fn access(&self) -> Access {
+    fn acl(&self) -> Access {
         match self.options.user {
             Some(_) => Access::Readable,
             None => Access::Everybody,
@@ -127,9 +127,9 @@ impl ZooKeeper {
         let found = match session.client.get_data(&key).await {
             Ok((value, stat)) => {
                 let other: Option<Identity> = serde_json::from_slice(&value).ok();
-                if let Some(other) = other.filter(|other| *other != self.own) {
-                    let own = &self.own;
-                    own.follow(
+                if let Some(other) = other.filter(|other| *other != self.identity) {
+                    let own = &self.identity;
+                    own.may_replace(
                         &other,
                         &self.node_id,
                         &mut self.takeover,
@@ -144,7 +144,7 @@ impl ZooKeeper {
         let write = Write {
             key,
             // Serializing strings and numbers cannot fail.
-            value: Some(serde_json::to_string(&self.own).unwrap_or_default()),
+            value: Some(serde_json::to_string(&self.identity).unwrap_or_default()),
             guard: found.map_or(0, |stat| stat.mzxid),
         };
         if let TxnOutcome::Conflict = session.transact(std::slice::from_ref(&write), None).await? {
@@ -158,8 +158,8 @@ impl ZooKeeper {
 }
 
 impl Backend for ZooKeeper {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
-        self.begin().boxed()
+    fn open(&mut self) -> BoxFuture<'_, Result<OpenedSession, RegistryError>> {
+        self.open_session().boxed()
     }
 
     fn read_node<'a>(
@@ -179,7 +179,7 @@ impl Backend for ZooKeeper {
         async {
             let client = self.connect(false).await?;
             let override_store: Box<dyn OverrideStore> =
-                Box::new(ZooKeeperOverrides::new(client, self.access()));
+                Box::new(ZooKeeperOverrides::new(client, self.acl()));
             Ok(override_store)
         }
         .boxed()
@@ -194,7 +194,7 @@ async fn nodes_of_owner(
 ) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     match client.check_stat(presence).await? {
         None => Ok(BTreeMap::new()),
-        Some(speaks) => nodes(client, roots, Some(speaks.ephemeral_owner)).await,
+        Some(presence_stat) => nodes(client, roots, Some(presence_stat.ephemeral_owner)).await,
     }
 }
 
@@ -238,11 +238,11 @@ struct ZooKeeperSession {
     client: Client,
     override_store: ZooKeeperOverrides,
     /// The ACL of new nodes.
-    access: Access,
+    acl: Access,
     /// Path of the presence node.
     presence: String,
     /// Its version as this process wrote it.
-    present: i32,
+    presence_version: i32,
     /// The nodes that this session has created. Complete, because no other client can use the session.
     nodes: Mutex<BTreeSet<String>>,
 }
@@ -250,7 +250,7 @@ struct ZooKeeperSession {
 /// The outcome of a transaction that got a response.
 enum TxnOutcome {
     /// The zxid of the transaction.
-    Done(i64),
+    Committed(i64),
     /// A guard failed.
     Conflict,
 }
@@ -265,11 +265,11 @@ impl ZooKeeperSession {
         stat.ephemeral_owner == self.client.session()
     }
 
-    fn leased(&self, adopted: bool, held: Vec<(String, Held)>) -> Input {
+    fn leased(&self, adopted: bool, stored: Vec<(String, StoredKey)>) -> Input {
         Input::Leased {
             lease: self.client.session(),
             adopted,
-            held,
+            stored,
         }
     }
 
@@ -277,13 +277,17 @@ impl ZooKeeperSession {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies the writes atomically. With `present`, only if the presence node has that version.
-    async fn transact(&self, writes: &[Write], present: Option<i32>) -> Result<TxnOutcome, Error> {
+    /// Applies the writes atomically. With `presence_version`, only if the presence node has that version.
+    async fn transact(
+        &self,
+        writes: &[Write],
+        presence_version: Option<i32>,
+    ) -> Result<TxnOutcome, Error> {
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.attempt(writes, present).await {
-                Err(Error::NoNode) if tries <= PARENT_TRIES => self.make_parents(writes).await?,
+            match self.attempt(writes, presence_version).await {
+                Err(Error::NoNode) if tries <= PARENT_TRIES => self.create_parents(writes).await?,
                 Err(Error::NoNode | Error::NodeExists | Error::BadVersion) => {
                     return Ok(TxnOutcome::Conflict);
                 }
@@ -292,9 +296,13 @@ impl ZooKeeperSession {
         }
     }
 
-    async fn attempt(&self, writes: &[Write], present: Option<i32>) -> Result<TxnOutcome, Error> {
+    async fn attempt(
+        &self,
+        writes: &[Write],
+        presence_version: Option<i32>,
+    ) -> Result<TxnOutcome, Error> {
         let mut transaction = self.client.transaction();
-        if let Some(version) = present {
+        if let Some(version) = presence_version {
             transaction.check(&self.presence, version);
         }
         for write in writes {
@@ -312,7 +320,7 @@ impl ZooKeeperSession {
                         transaction.delete(&write.key, stat.version);
                     }
                     let value = value.as_bytes();
-                    transaction.create(&write.key, value, self.access, Kind::Ephemeral);
+                    transaction.create(&write.key, value, self.acl, Kind::Ephemeral);
                 }
                 (None, Some(stat)) => transaction.delete(&write.key, stat.version),
                 (None, None) => {}
@@ -327,14 +335,14 @@ impl ZooKeeperSession {
             }
             (number, _) => number,
         };
-        Ok(TxnOutcome::Done(number.unwrap_or(0)))
+        Ok(TxnOutcome::Committed(number.unwrap_or(0)))
     }
 
-    async fn make_parents(&self, writes: &[Write]) -> Result<(), Error> {
+    async fn create_parents(&self, writes: &[Write]) -> Result<(), Error> {
         let puts = writes.iter().filter(|write| write.value.is_some());
         let parents: BTreeSet<&str> = puts.filter_map(|write| parent(&write.key)).collect();
         for path in parents {
-            self.client.create_folder(path, self.access).await?;
+            self.client.create_folder(path, self.acl).await?;
         }
         Ok(())
     }
@@ -350,8 +358,11 @@ impl ZooKeeperSession {
     }
 
     async fn commit(&self, token: Token, txn: Txn) -> Outcome {
-        match self.transact(&txn.writes, Some(self.present)).await {
-            Ok(TxnOutcome::Done(revision)) => {
+        match self
+            .transact(&txn.writes, Some(self.presence_version))
+            .await
+        {
+            Ok(TxnOutcome::Committed(revision)) => {
                 for write in &txn.writes {
                     match write.value {
                         Some(_) => self.nodes().insert(write.key.clone()),
@@ -361,22 +372,22 @@ impl ZooKeeperSession {
                 self.remove_parents(&txn.writes).await;
                 Ok(Input::Committed { token, revision })
             }
-            Ok(TxnOutcome::Conflict) => self.conflict(token, &txn).await,
+            Ok(TxnOutcome::Conflict) => self.read_conflict(token, &txn).await,
             Err(error) => self.failed(token, error),
         }
     }
 
     /// Reads the current state of a transaction's keys after a guard failed.
-    async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
+    async fn read_conflict(&self, token: Token, txn: &Txn) -> Outcome {
         match self.client.check_stat(&self.presence).await {
-            Ok(Some(stat)) if self.owns(&stat) && stat.version == self.present => {}
+            Ok(Some(stat)) if self.owns(&stat) && stat.version == self.presence_version => {}
             Ok(_) => return Err(RegistryError::TakenOver),
             Err(error) => return self.failed(token, error),
         }
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
-            match self.held(&write.key).await {
-                Ok(held) => actual.push((write.key.clone(), held)),
+            match self.stored_key(&write.key).await {
+                Ok(stored) => actual.push((write.key.clone(), stored)),
                 Err(error) => return self.failed(token, error),
             }
         }
@@ -388,13 +399,13 @@ impl ZooKeeperSession {
             return Err(error.into());
         }
         // The session and its nodes may survive a lost connection.
-        let why = RegistryError::from(error).to_string();
-        Ok(Input::CommitFailed { token, why })
+        let reason = RegistryError::from(error).to_string();
+        Ok(Input::CommitFailed { token, reason })
     }
 
-    async fn held(&self, key: &str) -> Result<Option<Held>, Error> {
+    async fn stored_key(&self, key: &str) -> Result<Option<StoredKey>, Error> {
         match self.client.get_data(key).await {
-            Ok((value, stat)) => Ok(Some(Held {
+            Ok((value, stat)) => Ok(Some(StoredKey {
                 value,
                 mod_revision: stat.mzxid,
                 leased: self.owns(&stat),
@@ -405,18 +416,18 @@ impl ZooKeeperSession {
     }
 
     /// Reads the session's nodes that still exist.
-    async fn ours(&self) -> Result<Vec<(String, Held)>, Error> {
+    async fn read_owned(&self) -> Result<Vec<(String, StoredKey)>, Error> {
         let nodes = self.nodes().clone();
         let mut found = Vec::with_capacity(nodes.len());
         for key in nodes {
-            if let Some(held) = self.held(&key).await?.filter(|held| held.leased) {
-                found.push((key, held));
+            if let Some(stored) = self.stored_key(&key).await?.filter(|stored| stored.leased) {
+                found.push((key, stored));
             }
         }
         Ok(found)
     }
 
-    async fn keep(&self, expiry: &SessionExpiry) -> RegistryError {
+    async fn watch_session(&self, expiry: &SessionExpiry) -> RegistryError {
         let ttl = self.client.ttl();
         let mut states = self.client.states();
         loop {
@@ -425,7 +436,7 @@ impl ZooKeeperSession {
                 // The client talks to its server more often than this.
                 State::Connected => expiry.renewed(ttl),
                 State::Disconnected => {}
-                State::Over(why) => return why.into(),
+                State::Over(reason) => return reason.into(),
             }
             // Safe to cancel: it waits for a change and takes nothing.
             let _ = timeout(ttl / 3, states.changed()).await;
@@ -433,7 +444,7 @@ impl ZooKeeperSession {
     }
 
     async fn remove_all(&self) -> Result<(), Error> {
-        for (key, _) in self.ours().await? {
+        for (key, _) in self.read_owned().await? {
             match self.client.delete(&key, None).await {
                 Ok(()) | Err(Error::NoNode) => {}
                 Err(error) => return Err(error),
@@ -456,9 +467,9 @@ impl Session for ZooKeeperSession {
 
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
-            let held = self.ours().await?;
-            Ok(Input::OnLease(
-                held.into_iter().map(|(key, _)| key).collect(),
+            let stored = self.read_owned().await?;
+            Ok(Input::LeaseKeys(
+                stored.into_iter().map(|(key, _)| key).collect(),
             ))
         }
         .boxed()
@@ -466,26 +477,30 @@ impl Session for ZooKeeperSession {
 
     fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
-            let held = self.ours().await?;
-            Ok(self.leased(true, held))
+            let stored = self.read_owned().await?;
+            Ok(self.leased(true, stored))
         }
         .boxed()
     }
 
-    fn hold<'a>(
+    fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
-        hold_with_overrides(self.keep(expiry), &self.override_store, inputs).boxed()
+        keep_alive_with_overrides(self.watch_session(expiry), &self.override_store, inputs).boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
                 self.remove_all().await?;
             }
-            match self.client.delete(&self.presence, Some(self.present)).await {
+            match self
+                .client
+                .delete(&self.presence, Some(self.presence_version))
+                .await
+            {
                 Ok(()) | Err(Error::NoNode | Error::BadVersion) => Ok(()),
                 Err(error) => Err(error.into()),
             }

@@ -82,12 +82,12 @@ impl Preference {
             .map(|network| (network, self.ranked(addresses(network))))
             .filter(|(_, addresses)| !addresses.is_empty())
             .collect();
-        let of_swarm = container.labels.contains_key(SWARM_TASK);
+        let is_swarm_task = container.labels.contains_key(SWARM_TASK);
         found.sort_by_key(|(network, addresses)| {
             let named = self.networks.iter().position(|name| *name == network.name);
             (
                 named.unwrap_or(self.networks.len()),
-                of_swarm && named.is_none() && network.name == SWARM_INGRESS,
+                is_swarm_task && named.is_none() && network.name == SWARM_INGRESS,
                 self.rank(addresses[0]),
             )
         });
@@ -112,19 +112,19 @@ pub struct Endpoint {
     /// Preferred first; never empty.
     pub addresses: Vec<IpAddr>,
     pub port: u16,
-    /// True forevery endpoint of a container port but the first; those need a distinct name.
-    pub further: bool,
+    /// True for every endpoint of a container port but the first; those need a distinct name.
+    pub is_additional: bool,
     /// How the endpoint was chosen, for `explain`.
-    pub how: String,
+    pub origin: String,
 }
 
 impl Endpoint {
-    fn new(addresses: Vec<IpAddr>, port: u16, how: String) -> Self {
+    fn new(addresses: Vec<IpAddr>, port: u16, origin: String) -> Self {
         Self {
             addresses,
             port,
-            further: false,
-            how,
+            is_additional: false,
+            origin,
         }
     }
 }
@@ -142,8 +142,8 @@ pub fn endpoints(
         let at = own
             .or(published.map(|binding| binding.port))
             .unwrap_or(port.number);
-        let how = "the address from its label".to_owned();
-        return Ok(vec![Endpoint::new(vec![*address], at, how)]);
+        let origin = "the address from its label".to_owned();
+        return Ok(vec![Endpoint::new(vec![*address], at, origin)]);
     }
     if let Source::HostAt(address) = source {
         let host = HostAddresses {
@@ -153,12 +153,12 @@ pub fn endpoints(
         return endpoints(container, port, &Source::Host, &host, preference);
     }
     if container.network_mode == NetworkMode::Host {
-        let addresses = preference.ranked(host.of_host().iter().copied());
+        let addresses = preference.ranked(host.host_addresses().iter().copied());
         if addresses.is_empty() {
             return Err(NO_HOST_ADDRESS.to_owned());
         }
-        let how = "the host's address: it shares the host's network".to_owned();
-        return Ok(vec![Endpoint::new(addresses, port.number, how)]);
+        let origin = "the host's address: it shares the host's network".to_owned();
+        return Ok(vec![Endpoint::new(addresses, port.number, origin)]);
     }
     let network = match source {
         Source::Host | Source::HostAt(_) | Source::Literal(..) => {
@@ -172,18 +172,18 @@ pub fn endpoints(
         None => all.into_iter().next(),
         Some(name) => all
             .into_iter()
-            .find(|(network, _)| is_called(&network.name, name, container)),
+            .find(|(network, _)| matches_name(&network.name, name, container)),
     };
     let (network, addresses) = chosen.ok_or_else(|| match network {
         None => "the container has no address on any network".to_owned(),
         Some(name) => format!("the container has no address on network {name}"),
     })?;
-    let how = format!("its own address on network {}", network.name);
-    Ok(vec![Endpoint::new(addresses, port.number, how)])
+    let origin = format!("its own address on network {}", network.name);
+    Ok(vec![Endpoint::new(addresses, port.number, origin)])
 }
 
 /// Also matches the short name: Compose names network `back` of project `shop` `shop_back`.
-fn is_called(network: &str, name: &str, container: &Container) -> bool {
+fn matches_name(network: &str, name: &str, container: &Container) -> bool {
     let project = container.labels.get("com.docker.compose.project");
     network == name
         || project.is_some_and(|project| {
@@ -209,16 +209,16 @@ fn published(
     let mut found: Vec<Endpoint> = Vec::new();
     let mut refused = String::new();
     for (host_port, bindings) in by_port {
-        match host.of_bindings(&bindings, preference) {
+        match host.binding_addresses(&bindings, preference) {
             Ok(addresses) => found.push(Endpoint {
-                further: !found.is_empty(),
+                is_additional: !found.is_empty(),
                 ..Endpoint::new(
                     addresses,
                     host_port,
                     format!("published at port {host_port} of this host"),
                 )
             }),
-            Err(why) => refused = why,
+            Err(reason) => refused = reason,
         }
     }
     if found.is_empty() {
@@ -232,7 +232,7 @@ const NO_HOST_ADDRESS: &str = "no address of this host is known (set one with --
 
 impl HostAddresses {
     /// Addresses of a service that listens in the host's network.
-    pub(crate) fn of_host(&self) -> &[IpAddr] {
+    pub(crate) fn host_addresses(&self) -> &[IpAddr] {
         if self.configured.is_empty() {
             &self.detected
         } else {
@@ -241,7 +241,7 @@ impl HostAddresses {
     }
 
     /// Addresses under which bindings of one host port are reachable from elsewhere.
-    fn of_bindings(
+    fn binding_addresses(
         &self,
         bindings: &[Binding],
         preference: &Preference,
@@ -251,7 +251,7 @@ impl HostAddresses {
             // `--ip` may be a NAT address, so it need not be the bind address. But the port must be bound in its
             // family, and not only on loopback.
             if local_only && !self.configured.iter().any(IpAddr::is_loopback) {
-                return Err(only_local(bindings));
+                return Err(loopback_only_reason(bindings));
             }
             let served = self.configured.iter().copied().filter(|configured| {
                 let mut bound = bindings.iter().map(|binding| binding.address);
@@ -265,7 +265,7 @@ impl HostAddresses {
             };
         }
         if local_only {
-            return Err(only_local(bindings));
+            return Err(loopback_only_reason(bindings));
         }
         let mut addresses: Vec<IpAddr> = Vec::new();
         for binding in bindings {
@@ -286,7 +286,7 @@ impl HostAddresses {
     }
 }
 
-fn only_local(bindings: &[Binding]) -> String {
+fn loopback_only_reason(bindings: &[Binding]) -> String {
     let at: Vec<String> = bindings
         .iter()
         .map(|binding| binding.address.to_string())

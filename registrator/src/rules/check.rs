@@ -28,14 +28,14 @@ pub struct Check {
     /// Identifies the container's run; a restart resets the check.
     pub started_nanos: Option<i64>,
     /// Where the instance is reached.
-    pub at: SocketAddr,
+    pub address: SocketAddr,
     pub spec: CheckSpec,
 }
 
 impl Check {
     /// Whether a registry key belongs to this instance, in any layout.
     #[must_use]
-    pub fn is_about(&self, key: &str) -> bool {
+    pub fn matches_key(&self, key: &str) -> bool {
         let ends = |name: &str| {
             let rest = key.strip_suffix(name);
             rest.is_some_and(|rest| rest.ends_with('/'))
@@ -141,11 +141,11 @@ impl CheckSpec {
             ));
         }
         let probe = probes.into_iter().next()?;
-        let mut time = |name: &str, default: u64, least: u64| {
+        let mut time = |name: &str, default: u64, min: u64| {
             match labels.get(name) {
             None => default,
-            Some(text) => syntax::duration::setting_ms(text).filter(|ms| *ms >= least).unwrap_or_else(|| {
-                faults.push(format!("label check.{name}: {text:?} is not a duration of at least {least} ms, such as 5s"));
+            Some(text) => syntax::duration::setting_ms(text).filter(|ms| *ms >= min).unwrap_or_else(|| {
+                faults.push(format!("label check.{name}: {text:?} is not a duration of at least {min} ms, such as 5s"));
                 default
             }),
         }
@@ -186,7 +186,7 @@ pub struct CheckResult {
     /// Time of the last state change, RFC 3339.
     pub since: String,
     /// The error of the last probe; empty if it passed.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Check results by instance.
@@ -196,16 +196,16 @@ pub type CheckResults = BTreeMap<String, CheckResult>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Streak {
     state: State,
-    good: u32,
-    bad: u32,
+    successes: u32,
+    failures: u32,
 }
 
 impl Default for Streak {
     fn default() -> Self {
         Self {
             state: State::Starting,
-            good: 0,
-            bad: 0,
+            successes: 0,
+            failures: 0,
         }
     }
 }
@@ -227,20 +227,20 @@ impl Streak {
 
     /// Records a probe result and returns whether the state changed. While `in_grace`, failures count only if the
     /// instance is already up.
-    pub fn take(&mut self, good: bool, spec: &CheckSpec, in_grace: bool) -> bool {
+    pub fn record(&mut self, passed: bool, spec: &CheckSpec, in_grace: bool) -> bool {
         let before = self.state;
-        if good {
-            self.good = self.good.saturating_add(1);
-            self.bad = 0;
-            if self.good >= spec.rise {
+        if passed {
+            self.successes = self.successes.saturating_add(1);
+            self.failures = 0;
+            if self.successes >= spec.rise {
                 self.state = State::Up;
             }
         } else {
-            self.good = 0;
+            self.successes = 0;
             if !in_grace || self.state == State::Up {
-                self.bad = self.bad.saturating_add(1);
+                self.failures = self.failures.saturating_add(1);
             }
-            if self.bad >= spec.fall {
+            if self.failures >= spec.fall {
                 self.state = State::Down;
             }
         }
@@ -343,11 +343,11 @@ mod tests {
         ] {
             let mut streak = Streak::default();
             for answer in answers.chars() {
-                streak.take(answer == 'g', &spec, grace);
+                streak.record(answer == 'g', &spec, grace);
             }
             assert_eq!(streak.state(), want, "{answers}");
         }
         spec.fall = 1;
-        assert!(Streak::up().take(false, &spec, true));
+        assert!(Streak::up().record(false, &spec, true));
     }
 }

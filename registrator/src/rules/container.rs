@@ -141,7 +141,7 @@ pub struct Network {
 }
 
 /// Whether `name` is the container's name, its id, or an id prefix of at least 12 characters.
-pub(crate) fn is_called((id, own_name): (&str, &str), name: &str) -> bool {
+pub(crate) fn matches_name((id, own_name): (&str, &str), name: &str) -> bool {
     own_name == name.trim_start_matches('/')
         || id == name
         || (name.len() >= 12 && id.starts_with(name))
@@ -156,8 +156,8 @@ impl Container {
 
     /// Whether `name` is the container's name, id or short id.
     #[must_use]
-    pub fn is_called(&self, name: &str) -> bool {
-        is_called((&self.id, &self.name), name)
+    pub fn matches_name(&self, name: &str) -> bool {
+        matches_name((&self.id, &self.name), name)
     }
 
     /// Whether it is the infra container of a Podman pod, which publishes the ports of the pod and answers on none: made

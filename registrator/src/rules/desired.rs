@@ -20,17 +20,17 @@ use crate::rules::address::{Endpoint, endpoints};
 pub use crate::rules::address::{HostAddresses, Preference};
 use crate::rules::check::{Check, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Port, Run};
+use crate::rules::custom_layout::CustomLayout;
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
-use crate::rules::own_layout::OwnLayout;
-use crate::rules::routes::{Allowed, Claims, Offered};
+use crate::rules::routes::{AllowedRoutes, Claims, RegisteredPort};
 use crate::rules::scheme::{Scheme, Source};
 use crate::rules::template::{Filter, TemplateContext};
 use draft::Draft;
 use entries::{SelectedLayouts, layouts, write};
 pub use skip_reason::SkipReason;
 
-/// The line in [`Verdict::because`] for a service that no label names.
+/// The line in [`Verdict::reasons`] for a service that no label names.
 pub(crate) const DEFAULT_NAME: &str =
     "name from the image, or from Compose where the image has none";
 
@@ -47,7 +47,7 @@ pub struct Rules {
     /// Where and how records are written. Never empty.
     pub layouts: Vec<Layout>,
     /// Additional layouts defined by templates.
-    pub own_layouts: Vec<OwnLayout>,
+    pub custom_layouts: Vec<CustomLayout>,
     /// The default health gate; a container's labels can override it.
     pub gate: Gate,
     pub admission: Admission,
@@ -63,7 +63,7 @@ pub struct Rules {
     /// Whether checks may run scripts on the host.
     pub scripts: bool,
     /// The routes that containers may claim; `None` allows all.
-    pub routes: Option<Allowed>,
+    pub routes: Option<AllowedRoutes>,
     /// Owners of routes, as the store has them.
     pub owners: Owners,
     /// Manual overrides.
@@ -80,7 +80,7 @@ impl Rules {
             host: HostAddresses::default(),
             preference: Preference::default(),
             layouts,
-            own_layouts: Vec::new(),
+            custom_layouts: Vec::new(),
             gate: Gate::default(),
             admission: Admission::default(),
             tags: Vec::new(),
@@ -143,7 +143,7 @@ pub struct Verdict {
     /// The keys written for this port.
     pub keys: Vec<String>,
     /// Lines for `explain`: the origin of the name, address, routes and state.
-    pub because: Vec<String>,
+    pub reasons: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +159,7 @@ impl fmt::Display for Verdict {
                 let at = std::net::SocketAddr::new(record.address, record.port);
                 write!(f, "port {}: {} at {at}", self.port, record.name)
             }
-            Outcome::Skipped(why) => write!(f, "port {}: skipped, {why}", self.port),
+            Outcome::Skipped(reason) => write!(f, "port {}: skipped, {reason}", self.port),
         }
     }
 }
@@ -203,24 +203,25 @@ pub fn evaluate(
 #[must_use]
 pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<'_>) -> Evaluation {
     let mut evaluation = Evaluation::default();
-    if let Some(why) = not_serving(container) {
-        evaluation.skipped = Some(why.into());
+    if let Some(reason) = not_serving_reason(container) {
+        evaluation.skipped = Some(reason.into());
         return evaluation;
     }
     let scheme = Scheme::new(&container.labels);
     evaluation.warnings.clone_from(&scheme.faults);
     if container.is_pod_infra() && scheme.enable != Some(true) {
-        let why = "it holds the network of a Podman pod; the pod's other containers are registered";
-        evaluation.skipped = Some(why.to_owned().into());
+        let reason =
+            "it holds the network of a Podman pod; the pod's other containers are registered";
+        evaluation.skipped = Some(reason.to_owned().into());
         return evaluation;
     }
     let subject = TemplateContext::new(container, &rules.node);
-    if let Some(why) = not_admitted(&rules.admission, &scheme, &subject) {
-        evaluation.skipped = Some(why);
+    if let Some(reason) = exclusion_reason(&rules.admission, &scheme, &subject) {
+        evaluation.skipped = Some(reason);
         return evaluation;
     }
     let labels = Labels::new(&container.labels, &container.env);
-    let mut claims = Claims::of(container);
+    let mut claims = Claims::from_container(container);
     let ports = candidates(container, rules, &labels, &scheme);
     let claimed = claimed_ports(container, rules, &scheme, &claims, &ports);
     let ports = ports
@@ -235,15 +236,15 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
     let mut eligible: Vec<Candidate> = Vec::new();
     let mut ignored = 0;
     for (name, port) in ports {
-        let settings = scheme.apply(name.as_deref(), &subject, labels.of_port(port));
+        let settings = scheme.apply(name.as_deref(), &subject, labels.for_port(port));
         let (settings, fault) = match settings {
             Ok(settings) => (settings, None),
-            Err(why) => (labels.of_port(port), Some(why)),
+            Err(reason) => (labels.for_port(port), Some(reason)),
         };
         ignored += usize::from(settings.ignore.is_some() && rules.upstream_names);
-        let decided = match (fault, left_out(&settings, &rules.admission)) {
-            (Some(why), _) => Err(SkipReason::Invalid(why)),
-            (None, Some(why)) => Err(why.into()),
+        let decided = match (fault, port_exclusion_reason(&settings, &rules.admission)) {
+            (Some(reason), _) => Err(SkipReason::Invalid(reason)),
+            (None, Some(reason)) => Err(reason.into()),
             (None, None) => endpoints_of(container, port, &settings, rules, &labels),
         };
         match decided {
@@ -252,38 +253,39 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
                 settings,
                 endpoints,
             }),
-            Err(why) => evaluation.verdicts.push(Verdict {
+            Err(reason) => evaluation.verdicts.push(Verdict {
                 port,
-                outcome: Outcome::Skipped(why),
+                outcome: Outcome::Skipped(reason),
                 warnings: settings.warnings,
                 keys: Vec::new(),
-                because: Vec::new(),
+                reasons: Vec::new(),
             }),
         }
     }
-    let offered = eligible.iter().map(|candidate| Offered {
+    let registered = eligible.iter().map(|candidate| RegisteredPort {
         name: candidate.settings.port_name.as_deref(),
         port: candidate.port,
     });
-    let mut routes = claims.assign(&offered.collect::<Vec<_>>(), rules.routes.as_ref());
+    let mut routes = claims.assign(&registered.collect::<Vec<_>>(), rules.routes.as_ref());
     evaluation.warnings.append(&mut claims.faults);
     evaluation.unsupported = claims.unsupported;
     // A port that appears only in a route label must not add a suffix to the names of other ports.
     let declared = eligible.iter().filter(|one| !claimed.contains(&one.port));
-    let several = declared.count() + ignored > 1;
-    let alone = eligible.len() == 1;
+    let has_several_ports = declared.count() + ignored > 1;
+    let is_only_port = eligible.len() == 1;
     let draft = Draft {
         container,
         rules,
         subject: &subject,
-        several,
+        has_several_ports,
         conditions,
         policy: rules.gate.policy_of(container),
         routes: Vec::new(),
     };
     for candidate in eligible {
         let draft = Draft {
-            several: several || (claimed.contains(&candidate.port) && !alone),
+            has_several_ports: has_several_ports
+                || (claimed.contains(&candidate.port) && !is_only_port),
             routes: routes.remove(&candidate.port).unwrap_or_default(),
             ..draft
         };
@@ -315,29 +317,31 @@ fn decide(
         outcome: Outcome::Skipped(SkipReason::NotListening),
         warnings: candidate.settings.warnings.clone(),
         keys: Vec::new(),
-        because: vec![match &candidate.settings.name_origin {
+        reasons: vec![match &candidate.settings.name_origin {
             Some(origin) => format!("name from {origin}"),
             None => DEFAULT_NAME.to_owned(),
         }],
     };
-    verdict.because.push(format!("address: {}", endpoint.how));
+    verdict
+        .reasons
+        .push(format!("address: {}", endpoint.origin));
     let routes = draft
         .routes
         .iter()
-        .map(|route| format!("route: {route}{}", route.remarks()));
-    verdict.because.extend(routes);
+        .map(|route| format!("route: {route}{}", route.notes()));
+    verdict.reasons.extend(routes);
     let (mut record, out) = draft.record(
         candidate.port,
         &candidate.settings,
         endpoint,
         &mut verdict.warnings,
     );
-    verdict.because.extend(out);
+    verdict.reasons.extend(out);
     let check = draft.check(&record, &candidate.settings, &mut verdict.warnings);
     if let Some(check) = &check
-        && let Some(why) = draft.judge(&mut record, check)
+        && let Some(reason) = draft.apply_check(&mut record, check)
     {
-        verdict.outcome = Outcome::Skipped(why);
+        verdict.outcome = Outcome::Skipped(reason);
         return (verdict, Some(check.clone()));
     }
     verdict.outcome = match write(&record, layouts, wanted) {
@@ -346,13 +350,13 @@ fn decide(
             verdict.keys = keys;
             Outcome::Registered(Arc::new(record))
         }
-        Err(why) => Outcome::Skipped(why),
+        Err(reason) => Outcome::Skipped(reason),
     };
     (verdict, check)
 }
 
 /// Returns the reason if the container is excluded.
-fn not_admitted(
+fn exclusion_reason(
     admission: &Admission,
     scheme: &Scheme,
     subject: &TemplateContext,
@@ -366,21 +370,21 @@ fn not_admitted(
         Some(true) | None => {}
     }
     let filter = admission.filter.as_ref()?;
-    match filter.passes(subject) {
+    match filter.matches(subject) {
         Ok(true) => None,
         Ok(false) => Some(SkipReason::Excluded(format!(
             "it does not match the filter {}",
             filter.text()
         ))),
-        Err(why) => Some(SkipReason::Invalid(format!(
-            "the filter {} cannot be applied: {why}",
+        Err(reason) => Some(SkipReason::Invalid(format!(
+            "the filter {} cannot be applied: {reason}",
             filter.text()
         ))),
     }
 }
 
 /// Returns the reason if the port is excluded.
-fn left_out(settings: &PortLabels, admission: &Admission) -> Option<String> {
+fn port_exclusion_reason(settings: &PortLabels, admission: &Admission) -> Option<String> {
     if let Some(label) = &settings.ignore {
         return Some(format!("{label} is set"));
     }
@@ -389,7 +393,7 @@ fn left_out(settings: &PortLabels, admission: &Admission) -> Option<String> {
 }
 
 /// Why the container cannot serve at all, if so.
-fn not_serving(container: &Container) -> Option<String> {
+fn not_serving_reason(container: &Container) -> Option<String> {
     match (container.run, &container.network_mode) {
         (Run::Stopped, _) => Some("it does not run".to_owned()),
         (Run::Restarting, _) => Some("it waits to be restarted".to_owned()),
@@ -506,7 +510,7 @@ fn endpoints_of(
         })?;
         for endpoint in &mut found {
             endpoint.addresses = vec![address];
-            "the address from its label".clone_into(&mut endpoint.how);
+            "the address from its label".clone_into(&mut endpoint.origin);
         }
     }
     Ok(found)

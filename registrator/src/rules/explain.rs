@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use registrator_catalog::record::same_apart_from_time;
+use registrator_catalog::record::eq_ignoring_time;
 use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
@@ -69,7 +69,7 @@ impl Explanation {
             let stored = stored.get(key);
             KeyExplanation {
                 key: key.clone(),
-                same: stored.is_some_and(|stored| same_apart_from_time(stored, wanted.as_bytes())),
+                same: stored.is_some_and(|stored| eq_ignoring_time(stored, wanted.as_bytes())),
                 stored: stored.map(|stored| String::from_utf8_lossy(stored).into_owned()),
                 wanted,
             }
@@ -77,7 +77,7 @@ impl Explanation {
         let ports = evaluation.verdicts.iter().map(|verdict| {
             let (record, skipped) = match &verdict.outcome {
                 Outcome::Registered(record) => (Some(record), None),
-                Outcome::Skipped(why) => (None, Some(why.to_string())),
+                Outcome::Skipped(reason) => (None, Some(reason.to_string())),
             };
             PortExplanation {
                 port: verdict.port.to_string(),
@@ -85,7 +85,7 @@ impl Explanation {
                 address: record.map(|record| SocketAddr::new(record.address, record.port)),
                 state: record.map(|record| record.state.to_string()),
                 skipped,
-                because: verdict.because.clone(),
+                because: verdict.reasons.clone(),
                 warnings: verdict.warnings.clone(),
                 keys: verdict.keys.iter().map(key).collect(),
             }
@@ -112,8 +112,8 @@ impl Explanation {
         let mut line = |indent: usize, words: &str| {
             let _ = writeln!(text, "{:indent$}{words}", "");
         };
-        if let Some(why) = &self.skipped {
-            line(2, &format!("not registered: {why}"));
+        if let Some(reason) = &self.skipped {
+            line(2, &format!("not registered: {reason}"));
         }
         for warning in &self.warnings {
             line(2, &format!("warning: {warning}"));
@@ -132,11 +132,13 @@ impl Explanation {
                         &format!("port {}: {service} at {address}, {state}", port.port),
                     );
                 }
-                (.., Some(why)) => line(2, &format!("port {}: not registered: {why}", port.port)),
+                (.., Some(reason)) => {
+                    line(2, &format!("port {}: not registered: {reason}", port.port));
+                }
                 _ => line(2, &format!("port {}", port.port)),
             }
-            for because in &port.because {
-                line(4, because);
+            for explanation in &port.because {
+                line(4, explanation);
             }
             for warning in &port.warnings {
                 line(4, &format!("warning: {warning}"));

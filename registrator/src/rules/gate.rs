@@ -43,9 +43,9 @@ pub struct GateDecision {
     /// State of the container's records.
     pub state: State,
     /// The reason, if the container must not be registered.
-    pub closed: Option<&'static str>,
+    pub blocked_reason: Option<&'static str>,
     /// Milliseconds until the timeout changes the decision.
-    pub again_ms: Option<u64>,
+    pub reevaluate_ms: Option<u64>,
     /// Invalid labels; the agent's settings apply instead.
     pub warnings: Vec<String>,
 }
@@ -67,7 +67,7 @@ impl Gate {
         if let Some(text) = container.labels.get(POLICY_LABEL) {
             match text.parse() {
                 Ok(policy) => self.policy = policy,
-                Err(Unknown) => warnings.push(format!(
+                Err(UnknownPolicy) => warnings.push(format!(
                     "label {POLICY_LABEL}: {text:?} is not off, wait or mark; using the agent's policy {}",
                     self.policy
                 )),
@@ -83,8 +83,8 @@ impl Gate {
         }
         let mut gate = GateDecision {
             state: State::Up,
-            closed: None,
-            again_ms: None,
+            blocked_reason: None,
+            reevaluate_ms: None,
             warnings,
         };
         let Some(health) = container.health.filter(|_| self.policy != Policy::Off) else {
@@ -94,7 +94,7 @@ impl Gate {
             Health::Healthy => {}
             Health::Unhealthy => {
                 gate.state = State::Down;
-                gate.closed = Some("its health check fails");
+                gate.blocked_reason = Some("its health check fails");
             }
             Health::Starting => {
                 let left_ms = self.timeout_ms.map(|timeout_ms| {
@@ -104,13 +104,13 @@ impl Gate {
                 });
                 if left_ms != Some(0) {
                     gate.state = State::Starting;
-                    gate.closed = Some("its health check has not passed yet");
-                    gate.again_ms = left_ms;
+                    gate.blocked_reason = Some("its health check has not passed yet");
+                    gate.reevaluate_ms = left_ms;
                 }
             }
         }
         if self.policy == Policy::Mark {
-            gate.closed = None;
+            gate.blocked_reason = None;
         }
         gate
     }
@@ -118,17 +118,17 @@ impl Gate {
 
 /// The error for an unknown policy name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unknown;
+pub struct UnknownPolicy;
 
 impl FromStr for Policy {
-    type Err = Unknown;
+    type Err = UnknownPolicy;
 
-    fn from_str(text: &str) -> Result<Self, Unknown> {
+    fn from_str(text: &str) -> Result<Self, UnknownPolicy> {
         match text.trim() {
             "off" => Ok(Self::Off),
             "wait" => Ok(Self::Wait),
             "mark" => Ok(Self::Mark),
-            _ => Err(Unknown),
+            _ => Err(UnknownPolicy),
         }
     }
 }

@@ -9,7 +9,7 @@ fn every_policy_with_every_result() {
         Some("its health check has not passed yet"),
         Some("its health check fails"),
     );
-    for (policy, health, state, closed) in [
+    for (policy, health, state, blocked_reason) in [
         (Policy::Off, None, State::Up, None),
         (Policy::Off, Some(Health::Starting), State::Up, None),
         (Policy::Off, Some(Health::Unhealthy), State::Up, None),
@@ -36,8 +36,8 @@ fn every_policy_with_every_result() {
         let got = gate.evaluate(&container, SECOND);
         let want = GateDecision {
             state,
-            closed,
-            again_ms: None,
+            blocked_reason,
+            reevaluate_ms: None,
             warnings: Vec::new(),
         };
         assert_eq!(got, want, "{policy} {health:?}");
@@ -65,7 +65,7 @@ fn the_wait_for_a_first_result_ends() {
         container.health = Some(health);
         let got = gate.evaluate(&container, at);
         assert_eq!(
-            (got.closed.is_some(), got.again_ms),
+            (got.blocked_reason.is_some(), got.reevaluate_ms),
             (closed, again_ms),
             "{at}"
         );
@@ -87,7 +87,11 @@ fn labels_beat_the_agent_and_a_wrong_one_is_told() {
         container.labels.insert(label.to_owned(), text.to_owned());
         let got = Gate::default().evaluate(&container, 0);
         assert_eq!(
-            (got.closed.is_some(), got.again_ms, got.warnings.len()),
+            (
+                got.blocked_reason.is_some(),
+                got.reevaluate_ms,
+                got.warnings.len()
+            ),
             (closed, again_ms, warnings),
             "{label}={text}"
         );

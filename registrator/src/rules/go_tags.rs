@@ -46,12 +46,12 @@ impl GoTags {
 
 /// Renders the templates in `SERVICE_TAGS` and `SERVICE_<port>_TAGS` in place, as a fork of gliderlabs registrator
 /// does. A failing template yields no tags. Returns the errors.
-pub(crate) fn fill_in(container: &mut Container, inspected: &Json) -> Vec<String> {
+pub(crate) fn render_tags(container: &mut Container, inspected: &Json) -> Vec<String> {
     let mut faults = Vec::new();
     let mut fill = |name: &str, text: &str| {
         let tags = GoTags::parse(text).and_then(|tags| tags.render(inspected));
-        let tags = tags.unwrap_or_else(|why| {
-            faults.push(format!("{name}: {why}"));
+        let tags = tags.unwrap_or_else(|reason| {
+            faults.push(format!("{name}: {reason}"));
             Vec::new()
         });
         let quoted: Vec<String> = tags.iter().map(|tag| tag.replace(',', "\\,")).collect();
@@ -129,7 +129,7 @@ fn value(json: &Json) -> Value {
 
 fn functions() -> Functions {
     const TEXT: Type = Type::String;
-    const TEXTS: Type = Type::List(&Type::String);
+    const STRINGS: Type = Type::List(&Type::String);
     let all = [
         (
             "strSlice",
@@ -137,8 +137,8 @@ fn functions() -> Functions {
         ),
         (
             "sIndex",
-            Function::new(&[Type::Int, TEXTS], |args| {
-                element(number(&args[0]), &texts(&args[1]))
+            Function::new(&[Type::Int, STRINGS], |args| {
+                element(number(&args[0]), &strings(&args[1]))
             }),
         ),
         (
@@ -162,17 +162,17 @@ fn functions() -> Functions {
         (
             "replace",
             Function::new(&[Type::Int, TEXT, TEXT, TEXT], |args| {
-                let (old, new, within) = (text(&args[1]), text(&args[2]), text(&args[3]));
+                let (old, new, input) = (text(&args[1]), text(&args[2]), text(&args[3]));
                 Ok(match usize::try_from(number(&args[0])) {
-                    Ok(count) => within.replacen(old, new, count).into(),
-                    Err(_) => within.replace(old, new).into(),
+                    Ok(count) => input.replacen(old, new, count).into(),
+                    Err(_) => input.replace(old, new).into(),
                 })
             }),
         ),
         (
             "join",
-            Function::new(&[TEXT, TEXTS], |args| {
-                Ok(texts(&args[1]).join(text(&args[0])).into())
+            Function::new(&[TEXT, STRINGS], |args| {
+                Ok(strings(&args[1]).join(text(&args[0])).into())
             }),
         ),
         (
@@ -189,7 +189,7 @@ fn functions() -> Functions {
         ),
         (
             "matchFirstElement",
-            Function::new(&[TEXT, TEXTS], |args| {
+            Function::new(&[TEXT, STRINGS], |args| {
                 Ok(matching(&args[0], &args[1])?
                     .first()
                     .copied()
@@ -199,7 +199,7 @@ fn functions() -> Functions {
         ),
         (
             "matchAllElements",
-            Function::new(&[TEXT, TEXTS], |args| {
+            Function::new(&[TEXT, STRINGS], |args| {
                 Ok(Value::strings(matching(&args[0], &args[1])?))
             }),
         ),
@@ -220,44 +220,44 @@ fn number(value: &Value) -> i64 {
     }
 }
 
-fn texts(value: &Value) -> Vec<&str> {
+fn strings(value: &Value) -> Vec<&str> {
     match value {
         Value::List(list) => list.items().iter().map(text).collect(),
         _ => Vec::new(),
     }
 }
 
-fn split<'a>(separator: &Value, within: &'a Value) -> Vec<&'a str> {
+fn split<'a>(separator: &Value, input: &'a Value) -> Vec<&'a str> {
     match text(separator) {
-        "" => vec![text(within)],
-        separator => text(within).split(separator).collect(),
+        "" => vec![text(input)],
+        separator => text(input).split(separator).collect(),
     }
 }
 
 /// Returns the substring for one or two byte offsets, or the whole string if an offset is out of range or inside a
 /// character.
-fn slice(within: &Value, places: &[Value]) -> Value {
-    let within = text(within);
-    let places: Vec<usize> = places
+fn slice(input: &Value, offsets: &[Value]) -> Value {
+    let input = text(input);
+    let offsets: Vec<usize> = offsets
         .iter()
-        .filter_map(|place| usize::try_from(number(place)).ok())
+        .filter_map(|index| usize::try_from(number(index)).ok())
         .collect();
-    let part = match places[..] {
-        [from] => within.get(from..),
-        [from, to] if to < from && to <= within.len() => within.get(from..),
-        [from, to] => within.get(from..to),
+    let part = match offsets[..] {
+        [from] => input.get(from..),
+        [from, to] if to < from && to <= input.len() => input.get(from..),
+        [from, to] => input.get(from..to),
         _ => None,
     };
-    part.unwrap_or(within).into()
+    part.unwrap_or(input).into()
 }
 
 /// Returns the element at an index, clamped to the list. A negative index counts from the end.
-fn element(place: i64, all: &[&str]) -> Result<Value, Failure> {
+fn element(index: i64, all: &[&str]) -> Result<Value, Failure> {
     let Some(last) = all.len().checked_sub(1) else {
         return Err(Failure::new("the list is empty"));
     };
-    let distance = usize::try_from(place.unsigned_abs()).unwrap_or(usize::MAX);
-    let at = if place < 0 {
+    let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+    let at = if index < 0 {
         all.len().saturating_sub(distance)
     } else {
         distance.min(last)
@@ -267,7 +267,7 @@ fn element(place: i64, all: &[&str]) -> Result<Value, Failure> {
 
 fn matching<'a>(pattern: &Value, all: &'a Value) -> Result<Vec<&'a str>, Failure> {
     let pattern = Regex::new(text(pattern)).map_err(|error| Failure::new(error.to_string()))?;
-    let all = texts(all).into_iter();
+    let all = strings(all).into_iter();
     Ok(all.filter(|one| pattern.is_match(one)).collect())
 }
 
@@ -288,7 +288,7 @@ mod tests {
         container.labels = labels.into();
         container.env = vec!["SERVICE_81_TAGS={{strSlice .ID 0 4}}".to_owned()];
         assert!(has_templates(&container.labels, &container.env));
-        let faults = fill_in(&mut container, &inspected);
+        let faults = render_tags(&mut container, &inspected);
         assert_eq!(faults.len(), 1, "{faults:?}");
         assert!(faults[0].starts_with("SERVICE_80_TAGS: "), "{faults:?}");
         assert_eq!(container.labels["SERVICE_TAGS"], "a,h9,b\\,c");

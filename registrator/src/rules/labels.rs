@@ -56,7 +56,7 @@ pub struct PortLabels {
     /// `NAME`, when given.
     pub name: Option<String>,
     /// Whether the name came from a key of this very port; such a name gets no port suffix.
-    pub name_is_of_port: bool,
+    pub has_port_specific_name: bool,
     /// The label or variable the name came from.
     pub name_origin: Option<String>,
     /// `ID`, when given.
@@ -96,7 +96,7 @@ impl Labels {
                 continue;
             };
             let rest = rest.to_lowercase();
-            let (scope, key) = scoped(&rest).unwrap_or((Scope::All, &rest));
+            let (scope, key) = split_scope(&rest).unwrap_or((Scope::All, &rest));
             if !key.is_empty() {
                 settings.push(Setting {
                     scope,
@@ -149,7 +149,7 @@ impl Labels {
 
     /// The settings that apply to `port`.
     #[must_use]
-    pub fn of_port(&self, port: Port) -> PortLabels {
+    pub fn for_port(&self, port: Port) -> PortLabels {
         let mut merged: BTreeMap<&str, &Setting> = BTreeMap::new();
         for setting in self.settings.iter().filter(|s| s.scope.covers(port)) {
             merged.insert(&setting.key, setting);
@@ -158,7 +158,7 @@ impl Labels {
         let name = take("name");
         let mut labels = PortLabels {
             name: name.map(|setting| setting.value.clone()),
-            name_is_of_port: name.is_some_and(|setting| setting.scope != Scope::All),
+            has_port_specific_name: name.is_some_and(|setting| setting.scope != Scope::All),
             name_origin: name.map(|setting| setting.origin.clone()),
             id: take("id").map(|setting| setting.value.clone()),
             tags: take("tags")
@@ -193,7 +193,7 @@ impl Labels {
 }
 
 /// Splits `80_name` into port 80 and `name`; `None` if there is no port.
-fn scoped(rest: &str) -> Option<(Scope, &str)> {
+fn split_scope(rest: &str) -> Option<(Scope, &str)> {
     let (ports, key) = rest.split_once('_').filter(|(_, key)| !key.is_empty())?;
     let number = |text: &str| {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

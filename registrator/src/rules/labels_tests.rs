@@ -63,9 +63,9 @@ fn precedence() {
         (&[("SERVICE_Name", "mixed")], &[], Some("mixed"), false),
     ];
     for (label, env, name, own) in all {
-        let got = labels(label, env).of_port(tcp(80));
+        let got = labels(label, env).for_port(tcp(80));
         assert_eq!(
-            (got.name.as_deref(), got.name_is_of_port),
+            (got.name.as_deref(), got.has_port_specific_name),
             (*name, *own),
             "{label:?} {env:?}"
         );
@@ -83,7 +83,7 @@ fn ignore_means_what_it_says() {
         ("", false, 0),
         ("please", true, 1),
     ] {
-        let got = labels(&[("SERVICE_IGNORE", text)], &[]).of_port(tcp(80));
+        let got = labels(&[("SERVICE_IGNORE", text)], &[]).for_port(tcp(80));
         assert_eq!(
             (got.ignore.is_some(), got.warnings.len()),
             (ignore, warnings),
@@ -94,8 +94,8 @@ fn ignore_means_what_it_says() {
         &[("SERVICE_IGNORE", "true"), ("SERVICE_80_IGNORE", "false")],
         &[],
     );
-    assert_eq!(got.of_port(tcp(80)).ignore, None);
-    assert_eq!(got.of_port(tcp(81)).ignore.unwrap(), "SERVICE_IGNORE");
+    assert_eq!(got.for_port(tcp(80)).ignore, None);
+    assert_eq!(got.for_port(tcp(81)).ignore.unwrap(), "SERVICE_IGNORE");
 }
 
 #[test]
@@ -110,7 +110,9 @@ fn tags_split_at_commas_that_are_not_escaped() {
         ("a=1;\"x\"\n,z", vec!["a=1;\"x\"", "z"]),
     ] {
         assert_eq!(
-            labels(&[("SERVICE_TAGS", text)], &[]).of_port(tcp(80)).tags,
+            labels(&[("SERVICE_TAGS", text)], &[])
+                .for_port(tcp(80))
+                .tags,
             want,
             "{text:?}"
         );
@@ -133,7 +135,7 @@ fn everything_else_is_an_attribute_of_the_ports_it_names() {
             "SERVICE_X",
         ],
     );
-    let of = |port| found.of_port(tcp(port)).attributes;
+    let of = |port| found.for_port(tcp(port)).attributes;
     assert_eq!(of(80)["region"], "us3");
     assert_eq!(of(80)["check_http"], "/up");
     assert_eq!(of(81)["region"], "us2");
@@ -156,8 +158,8 @@ fn ranges_and_protocols_stand_in_order_of_precedence() {
         &["SERVICE_5010_TAGS=a"],
     );
     let name = |text: &str| {
-        let got = found.of_port(Port::parse(text).unwrap());
-        (got.name.unwrap(), got.name_is_of_port)
+        let got = found.for_port(Port::parse(text).unwrap());
+        (got.name.unwrap(), got.has_port_specific_name)
     };
     for (port, want, own) in [
         ("4999", "all", false),
@@ -169,7 +171,7 @@ fn ranges_and_protocols_stand_in_order_of_precedence() {
     ] {
         assert_eq!(name(port), (want.to_owned(), own), "{port}");
     }
-    assert_eq!(found.of_port(tcp(5010)).tags, ["a"]);
+    assert_eq!(found.for_port(tcp(5010)).tags, ["a"]);
     let udp = Port::parse("5001/udp").unwrap();
     let own: Vec<Port> = found.ports().collect();
     assert_eq!(own, [tcp(5001), tcp(5010), udp]);

@@ -11,7 +11,7 @@ pub(crate) fn unnamed(verdict: &Verdict) -> Option<(&str, &str)> {
         return None;
     };
     let project = record.container.as_ref()?.project.as_deref()?;
-    (verdict.because.first()? == DEFAULT_NAME).then_some((&record.name, project))
+    (verdict.reasons.first()? == DEFAULT_NAME).then_some((&record.name, project))
 }
 
 /// A message for each service that occurs with several projects.

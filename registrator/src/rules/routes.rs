@@ -2,9 +2,9 @@
 //! to ports. An invalid or unsupported label is reported and claims nothing; invalid authentication closes the route.
 
 mod caddy;
+mod native;
 mod nginx_proxy;
 mod overlap;
-mod own;
 pub mod ownership;
 mod rule;
 pub(crate) mod trace;
@@ -16,7 +16,7 @@ use registrator_catalog::record::Proto;
 use registrator_catalog::route::{Auth, Route, RouteError, covers};
 
 use crate::rules::container::{Container, Port};
-pub(crate) use own::{OF_HEADERS, OF_ROUTE};
+pub(crate) use native::{HEADER_LABELS, ROUTE_LABELS};
 
 /// The value that disables routes for a container or a whole agent.
 const NONE: &str = "none";
@@ -60,7 +60,7 @@ enum PortSelector {
 
 /// A port that is registered, with the name that labels give it.
 #[derive(Clone, Copy, Debug)]
-pub struct Offered<'a> {
+pub struct RegisteredPort<'a> {
     /// Name from `muster.ports.<name>.`.
     pub name: Option<&'a str>,
     pub port: Port,
@@ -68,9 +68,9 @@ pub struct Offered<'a> {
 
 /// The routes that containers of one agent may claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Allowed(Vec<Route>);
+pub struct AllowedRoutes(Vec<Route>);
 
-impl Allowed {
+impl AllowedRoutes {
     /// Parses a list such as `shop.example.com,*.internal`. `none` allows no routes.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.trim() == NONE {
@@ -78,7 +78,7 @@ impl Allowed {
         }
         let parts = text.split(',').map(|part| {
             let route = Route::parse(part);
-            route.map_err(|why| format!("{part:?} {why}"))
+            route.map_err(|reason| format!("{part:?} {reason}"))
         });
         parts.collect::<Result<_, _>>().map(Self)
     }
@@ -93,7 +93,7 @@ impl Allowed {
 impl Claims {
     /// Reads the labels and the environment of a container.
     #[must_use]
-    pub fn of(container: &Container) -> Self {
+    pub fn from_container(container: &Container) -> Self {
         Self::new(&container.labels, &container.env)
     }
 
@@ -101,7 +101,7 @@ impl Claims {
     #[must_use]
     pub fn new(labels: &BTreeMap<String, String>, env: &[String]) -> Self {
         let mut found = Self::default();
-        if own::read(labels, &mut found) {
+        if native::read(labels, &mut found) {
             traefik::read(labels, &mut found);
             caddy::read(labels, &mut found);
             nginx_proxy::read(env, &mut found);
@@ -121,11 +121,11 @@ impl Claims {
     /// Assigns the routes to registered ports. Reports routes that match no port or are not allowed.
     pub fn assign(
         &mut self,
-        offered: &[Offered<'_>],
-        allowed: Option<&Allowed>,
+        registered: &[RegisteredPort<'_>],
+        allowed: Option<&AllowedRoutes>,
     ) -> BTreeMap<Port, Vec<Route>> {
         let lacks_port = |claim: &&Claim| {
-            claim.route.options.auth.is_some() && claim.port.among(offered).is_err()
+            claim.route.options.auth.is_some() && claim.port.select(registered).is_err()
         };
         let skipped = self.claims.iter().filter(lacks_port);
         self.restricted
@@ -135,12 +135,16 @@ impl Claims {
         for claim in std::mem::take(&mut self.claims) {
             let Claim { route, port, label } = claim;
             let found = match allowed.is_none_or(|allowed| allowed.covers(&route)) {
-                true => port.among(offered),
+                true => port.select(registered),
                 false => Err("--routes of the agent does not allow it".to_owned()),
             };
             let other = routes
                 .iter()
-                .find(|(_, taken)| taken.iter().any(|taken| taken.place() == route.place()))
+                .find(|(_, taken)| {
+                    taken
+                        .iter()
+                        .any(|taken| taken.match_key() == route.match_key())
+                })
                 .map(|(port, _)| *port);
             match (found, other) {
                 (Ok(port), None) => routes.entry(port).or_default().push(route),
@@ -148,12 +152,13 @@ impl Claims {
                 (Ok(port), Some(other)) if port == other => {
                     let mut taken = routes.entry(port).or_default().iter_mut();
                     // Merge the options: the HTTP router usually only redirects and has none.
-                    if let Some(first) = taken.find(|first| first.place() == route.place()) {
+                    if let Some(first) = taken.find(|first| first.match_key() == route.match_key())
+                    {
                         first.strip |= route.strip;
                         if let Some(auth) = route.options.auth
-                            && let Err(why) = require(&mut first.options.auth, auth)
+                            && let Err(reason) = require(&mut first.options.auth, auth)
                         {
-                            self.closed(&label, why);
+                            self.closed(&label, reason);
                         }
                         first
                             .options
@@ -166,9 +171,9 @@ impl Claims {
                     }
                 }
                 (Ok(_), Some(other)) => {
-                    self.refuse(&label, format!("{route} leads to port {other} already"));
+                    self.reject(&label, format!("{route} leads to port {other} already"));
                 }
-                (Err(why), _) => self.refuse(&label, format!("{route}: {why}")),
+                (Err(reason), _) => self.reject(&label, format!("{route}: {reason}")),
             }
         }
         for route in routes.values_mut().flatten() {
@@ -188,22 +193,22 @@ impl Claims {
     }
 
     /// Reports a label whose route is rejected.
-    fn refuse(&mut self, label: &str, why: impl std::fmt::Display) {
+    fn reject(&mut self, label: &str, reason: impl std::fmt::Display) {
         if label.starts_with(crate::rules::scheme::PREFIX) {
-            self.faults.push(format!("label {label}: {why}"));
+            self.faults.push(format!("label {label}: {reason}"));
         } else {
             self.unsupported
-                .push(format!("no route from {label}: {why}"));
+                .push(format!("no route from {label}: {reason}"));
         }
     }
 
     /// Reports authentication that cannot be applied, and returns the setting that rejects every request.
-    fn closed(&mut self, label: &str, why: impl std::fmt::Display) -> Auth {
+    fn closed(&mut self, label: &str, reason: impl std::fmt::Display) -> Auth {
         let list = match label.starts_with(crate::rules::scheme::PREFIX) {
             true => &mut self.faults,
             false => &mut self.unsupported,
         };
-        let text = format!("label {label} closes the route: {why}");
+        let text = format!("label {label} closes the route: {reason}");
         if !list.contains(&text) {
             list.push(text);
         }
@@ -211,8 +216,8 @@ impl Claims {
     }
 
     /// Reports an ignored option; the route is still claimed.
-    fn ignore(&mut self, label: &str, why: impl std::fmt::Display) {
-        let text = format!("{label} {why}");
+    fn ignore(&mut self, label: &str, reason: impl std::fmt::Display) {
+        let text = format!("{label} {reason}");
         if !self.unsupported.contains(&text) {
             self.unsupported.push(text);
         }
@@ -220,8 +225,8 @@ impl Claims {
 }
 
 impl PortSelector {
-    fn among(&self, offered: &[Offered<'_>]) -> Result<Port, String> {
-        let mut ports: Vec<Port> = offered.iter().map(|one| one.port).collect();
+    fn select(&self, registered: &[RegisteredPort<'_>]) -> Result<Port, String> {
+        let mut ports: Vec<Port> = registered.iter().map(|one| one.port).collect();
         ports.retain(|port| port.proto == Proto::Tcp);
         ports.sort();
         ports.dedup();
@@ -246,7 +251,7 @@ impl PortSelector {
                 ));
             }
             (Self::Named(name), _) => {
-                let port = offered.iter().find(|one| one.name == Some(name));
+                let port = registered.iter().find(|one| one.name == Some(name));
                 port.map(|one| one.port).filter(|port| ports.contains(port))
             }
             (Self::Number(number), _) => ports.iter().find(|port| port.number == *number).copied(),

@@ -18,12 +18,12 @@ fn told_of(ports: &[&str], settings: &[&str], allowed: Option<&str>) -> Vec<Stri
         let (name, port) = text
             .split_once('=')
             .map_or((None, *text), |(name, port)| (Some(name), port));
-        Offered {
+        RegisteredPort {
             name,
             port: Port::parse(port).unwrap(),
         }
     });
-    let allowed = allowed.map(|text| Allowed::parse(text).unwrap());
+    let allowed = allowed.map(|text| AllowedRoutes::parse(text).unwrap());
     let routes = claims.assign(&offered.collect::<Vec<_>>(), allowed.as_ref());
     let routes = routes.iter().flat_map(|(port, routes)| {
         routes.iter().map(|route| {
@@ -114,7 +114,7 @@ fn options_are_in_the_route() {
     ];
     let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut claims = Claims::new(&BTreeMap::from(labels), &[]);
-    let offered = [Offered {
+    let offered = [RegisteredPort {
         name: None,
         port: tcp(80),
     }];
@@ -494,7 +494,7 @@ fn an_agent_limits_what_its_containers_claim() {
         let text = refused.replace("--routes", &format!("{shown}: --routes"));
         assert!(good || found == text, "{found}");
     }
-    assert!(Allowed::parse("a b").is_err() && Allowed::parse("").is_err());
+    assert!(AllowedRoutes::parse("a b").is_err() && AllowedRoutes::parse("").is_err());
 }
 
 proptest! {
@@ -511,7 +511,7 @@ proptest! {
             let labels = labels.map(|(name, value)| (name.to_owned(), value));
             let env = [format!("VIRTUAL_HOST={value}"), format!("VIRTUAL_PATH=/{inner}")];
             let mut claims = Claims::new(&labels.into(), &env);
-            let offered = [Offered { name: None, port: tcp(80) }];
+            let offered = [RegisteredPort { name: None, port: tcp(80) }];
             for route in claims.assign(&offered, None).values().flatten() {
                 prop_assert_eq!(route.check(), Ok(()));
             }

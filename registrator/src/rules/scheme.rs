@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use crate::rules::container::Port;
 use crate::rules::labels::{PortLabels, boolean, split_tags};
-use crate::rules::routes::{OF_HEADERS, OF_ROUTE};
+use crate::rules::routes::{HEADER_LABELS, ROUTE_LABELS};
 use crate::rules::template::TemplateContext;
 
 pub const PREFIX: &str = "muster.";
@@ -58,10 +58,10 @@ pub enum Source {
 }
 
 /// Labels of the container as a whole.
-pub(crate) const OF_CONTAINER: [&str; 5] =
+pub(crate) const CONTAINER_LABELS: [&str; 5] =
     ["enable", "layout", "drain.delay", "gate", "gate.timeout"];
 /// Labels of a port.
-pub(crate) const OF_PORT: [&str; 11] = [
+pub(crate) const PORT_LABELS: [&str; 11] = [
     "port",
     "name",
     "id",
@@ -75,12 +75,12 @@ pub(crate) const OF_PORT: [&str; 11] = [
     "route",
 ];
 /// Labels of a check, below `check.`.
-pub(crate) const OF_CHECK: [&str; 11] = [
+pub(crate) const CHECK_LABELS: [&str; 11] = [
     "http", "https", "tcp", "grpc", "exec", "script", "interval", "timeout", "rise", "fall",
     "grace",
 ];
 /// DNS SRV records have 16 bits for weight and priority.
-const SHARE_MAX: u32 = 65_535;
+const SRV_FIELD_MAX: u32 = 65_535;
 
 impl Scheme {
     /// Reads the labels of a container.
@@ -89,9 +89,9 @@ impl Scheme {
         let mut scheme = Self::default();
         for (label, value) in labels {
             if let Some(key) = label.strip_prefix(PREFIX)
-                && let Err(why) = scheme.take(key, value)
+                && let Err(reason) = scheme.set_label(key, value)
             {
-                scheme.faults.push(format!("label {label}: {why}"));
+                scheme.faults.push(format!("label {label}: {reason}"));
             }
         }
         let nameless =
@@ -113,9 +113,9 @@ impl Scheme {
         scheme
     }
 
-    fn take(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set_label(&mut self, key: &str, value: &str) -> Result<(), String> {
         match key {
-            "enable" => self.enable = Some(yes_or_no(value)?),
+            "enable" => self.enable = Some(parse_bool(value)?),
             "layout" => {
                 let names = value.split(',').map(|name| name.trim().to_owned());
                 self.layouts = Some(names.filter(|name| !name.is_empty()).collect());
@@ -123,7 +123,7 @@ impl Scheme {
             "drain.delay" => {
                 let delay = syntax::duration::setting_ms(value);
                 self.drain_delay_ms =
-                    Some(delay.ok_or_else(|| not(value, "a duration such as 10s"))?);
+                    Some(delay.ok_or_else(|| invalid_value(value, "a duration such as 10s"))?);
             }
             // Parsed in `gate`.
             "gate" | "gate.timeout" => {}
@@ -134,11 +134,11 @@ impl Scheme {
                         return Err("the port has no name".to_owned());
                     }
                     let mut options = self.ports.remove(name).unwrap_or_default();
-                    let taken = options.take(key, value);
+                    let taken = options.set_label(key, value);
                     self.ports.insert(name.to_owned(), options);
                     return taken;
                 }
-                None => return self.all.take(key, value),
+                None => return self.all.set_label(key, value),
             },
         }
         Ok(())
@@ -146,12 +146,12 @@ impl Scheme {
 
     /// Returns the ports that the labels name. If there are any, all other ports are ignored.
     pub fn ports(&self) -> impl Iterator<Item = (Option<&str>, Port)> + '_ {
-        let of_all = self.all.port.map(|port| (None, port));
+        let unnamed = self.all.port.map(|port| (None, port));
         let named = self.ports.iter().filter_map(|(name, options)| {
             let port = options.port?;
             Some((Some(name.as_str()), port))
         });
-        of_all.into_iter().chain(named)
+        unnamed.into_iter().chain(named)
     }
 
     /// Overrides the `SERVICE_*` settings of the port `name` with these labels.
@@ -173,12 +173,12 @@ impl Scheme {
             };
             let render = |key: &str, text: &str| {
                 let filled = subject.render(text);
-                filled.map_err(|why| format!("label {}: {why}", label(key)))
+                filled.map_err(|reason| format!("label {}: {reason}", label(key)))
             };
             if let Some(text) = &options.name {
                 labels.name = Some(render("name", text)?);
                 // An explicit name gets no port suffix; the port is named separately.
-                labels.name_is_of_port = true;
+                labels.has_port_specific_name = true;
                 labels.name_origin = Some(label("name"));
             }
             if let Some(text) = &options.id {
@@ -189,14 +189,14 @@ impl Scheme {
                     match render("tags", text) {
                         Ok(tag) if labels.tags.contains(&tag) => {}
                         Ok(tag) => labels.tags.push(tag),
-                        Err(why) => labels.warnings.push(why),
+                        Err(reason) => labels.warnings.push(reason),
                     }
                 }
             }
             for (key, text) in &options.meta {
                 match render(&format!("meta.{key}"), text) {
                     Ok(value) => drop(labels.attributes.insert(key.clone(), value)),
-                    Err(why) => labels.warnings.push(why),
+                    Err(reason) => labels.warnings.push(reason),
                 }
             }
             labels.source = options.source.clone().or(labels.source);
@@ -208,13 +208,13 @@ impl Scheme {
             }
         }
         labels.port_name = own.map(|(name, _)| name.to_owned());
-        labels.warnings.extend(overruled(&before, &labels));
+        labels.warnings.extend(override_warnings(&before, &labels));
         Ok(labels)
     }
 }
 
 /// Returns a warning for each `SERVICE_*` value that a `muster.*` label overrides.
-fn overruled(before: &PortLabels, after: &PortLabels) -> Vec<String> {
+fn override_warnings(before: &PortLabels, after: &PortLabels) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut compare = |key: &str, origin: &str, old: Option<&String>, new: Option<&String>| {
         if let (Some(old), Some(new)) = (old, new)
@@ -230,14 +230,14 @@ fn overruled(before: &PortLabels, after: &PortLabels) -> Vec<String> {
     compare("id", "SERVICE_ID", before.id.as_ref(), after.id.as_ref());
     for (key, old) in &before.attributes {
         let origin = format!("SERVICE_{}", key.to_uppercase());
-        let key_here = format!("meta.{key}");
-        compare(&key_here, &origin, Some(old), after.attributes.get(key));
+        let meta_key = format!("meta.{key}");
+        compare(&meta_key, &origin, Some(old), after.attributes.get(key));
     }
     warnings
 }
 
 impl PortOptions {
-    fn take(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set_label(&mut self, key: &str, value: &str) -> Result<(), String> {
         let text = || match value.trim() {
             "" => Err("is empty".to_owned()),
             text => Ok(text.to_owned()),
@@ -247,13 +247,14 @@ impl PortOptions {
                 .trim()
                 .parse()
                 .ok()
-                .filter(|number| *number <= SHARE_MAX);
-            number.ok_or_else(|| not(value, "a number from 0 to 65535"))
+                .filter(|number| *number <= SRV_FIELD_MAX);
+            number.ok_or_else(|| invalid_value(value, "a number from 0 to 65535"))
         };
         match key {
             "port" => {
                 let port = Port::parse(value.trim());
-                self.port = Some(port.ok_or_else(|| not(value, "a port such as 80 or 53/udp"))?);
+                self.port =
+                    Some(port.ok_or_else(|| invalid_value(value, "a port such as 80 or 53/udp"))?);
             }
             "name" => self.name = Some(text()?),
             "id" => self.id = Some(text()?),
@@ -263,18 +264,19 @@ impl PortOptions {
             "address" => self.source = Some(literal(value)?),
             "weight" => self.weight = Some(share()?),
             "priority" => self.priority = Some(share()?),
-            "maintenance" => self.maintenance = Some(yes_or_no(value)?),
+            "maintenance" => self.maintenance = Some(parse_bool(value)?),
             // Parsed in `routes`.
             "route" => {}
             _ => match key.split_once('.') {
                 Some(("meta", name)) if !name.is_empty() => {
                     self.meta.insert(name.to_owned(), value.to_owned());
                 }
-                Some(("check", name)) if OF_CHECK.contains(&name) => {
+                Some(("check", name)) if CHECK_LABELS.contains(&name) => {
                     self.check.insert(name.to_owned(), value.to_owned());
                 }
-                Some(("route", name)) if OF_ROUTE.contains(&name) => {}
-                Some(("route", name)) if OF_HEADERS.iter().any(|kind| name.starts_with(kind)) => {}
+                Some(("route", name)) if ROUTE_LABELS.contains(&name) => {}
+                Some(("route", name))
+                    if HEADER_LABELS.iter().any(|kind| name.starts_with(kind)) => {}
                 _ => return Err(unknown(key)),
             },
         }
@@ -289,7 +291,7 @@ fn source(text: &str) -> Result<Source, String> {
         other => match other.strip_prefix("network:") {
             Some(name) if !name.is_empty() => Ok(Source::Network(name.to_owned())),
             _ => literal(other)
-                .map_err(|_| not(text, "host, container, network:<name> or an address")),
+                .map_err(|_| invalid_value(text, "host, container, network:<name> or an address")),
         },
     }
 }
@@ -301,7 +303,12 @@ fn literal(text: &str) -> Result<Source, String> {
         Ok(at) if at.port() > 0 => (at.ip(), Some(at.port())),
         _ => match text.parse::<IpAddr>() {
             Ok(address) => (address, None),
-            Err(_) => return Err(not(text, "an address such as 10.0.0.5 or 10.0.0.5:80")),
+            Err(_) => {
+                return Err(invalid_value(
+                    text,
+                    "an address such as 10.0.0.5 or 10.0.0.5:80",
+                ));
+            }
         },
     };
     if address.is_unspecified() || address.is_multicast() {
@@ -312,24 +319,27 @@ fn literal(text: &str) -> Result<Source, String> {
     Ok(Source::Literal(address, port))
 }
 
-fn yes_or_no(text: &str) -> Result<bool, String> {
-    boolean(text).ok_or_else(|| not(text, "true or false"))
+fn parse_bool(text: &str) -> Result<bool, String> {
+    boolean(text).ok_or_else(|| invalid_value(text, "true or false"))
 }
 
-fn not(text: &str, want: &str) -> String {
-    format!("{text:?} is not {want}")
+fn invalid_value(text: &str, expected: &str) -> String {
+    format!("{text:?} is not {expected}")
 }
 
 /// Returns the message for an unknown key, with a suggestion if one is close.
 fn unknown(key: &str) -> String {
     let last = key.rsplit_once("check.").map_or(key, |(_, last)| last);
-    let known = OF_CONTAINER.iter().chain(&OF_PORT).chain(&OF_CHECK);
+    let known = CONTAINER_LABELS
+        .iter()
+        .chain(&PORT_LABELS)
+        .chain(&CHECK_LABELS);
     match syntax::spelling::nearest(last, known.copied()) {
         Some(name) => format!("is unknown; did you mean {name}?"),
         None => format!(
             "is unknown; expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
-            OF_CONTAINER.join(", "),
-            OF_PORT.join(", ")
+            CONTAINER_LABELS.join(", "),
+            PORT_LABELS.join(", ")
         ),
     }
 }

@@ -57,10 +57,10 @@ pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
             }
             Ok(service) => {
                 let container = container(service);
-                if let Some(twin) = found.insert(container.id.clone(), container) {
+                if let Some(duplicate) = found.insert(container.id.clone(), container) {
                     faults.push(format!(
                         "service {number}: {} is listed twice with the same address and port",
-                        twin.name
+                        duplicate.name
                     ));
                 }
             }
@@ -86,7 +86,7 @@ fn normalize(mut service: Value) -> Value {
             ("name" | "id", Value::Number(number)) => *value = number.to_string().into(),
             ("tags", Value::Sequence(tags)) => {
                 for tag in tags.iter_mut().filter(|tag| tag.is_number()) {
-                    *tag = plain(tag).into();
+                    *tag = scalar_text(tag).into();
                 }
             }
             _ => {}
@@ -101,7 +101,7 @@ fn container(service: Service) -> Container {
         number: service.port,
         proto,
     };
-    let place = format!("{}\n{}\n{port}", service.name, service.address);
+    let identity = format!("{}\n{}\n{port}", service.name, service.address);
     let mut labels = BTreeMap::new();
     let mut set = |key: &str, value: String| labels.insert(format!("muster.{key}"), value);
     set("port", port.to_string());
@@ -125,10 +125,10 @@ fn container(service: Service) -> Container {
         set("tags", tags.join(","));
     }
     for (key, value) in service.meta {
-        set(&format!("meta.{key}"), plain(&value));
+        set(&format!("meta.{key}"), scalar_text(&value));
     }
     for (key, value) in service.check {
-        set(&format!("check.{key}"), plain(&value));
+        set(&format!("check.{key}"), scalar_text(&value));
     }
     if let Some(weight) = service.weight {
         set("weight", weight.to_string());
@@ -146,7 +146,7 @@ fn container(service: Service) -> Container {
     Container {
         agent_tags: Vec::new(),
         agent_tags_fault: None,
-        id: digest(&place),
+        id: digest(&identity),
         name: service.name,
         // An empty image marks a static service; real containers always have one.
         image: String::new(),
@@ -167,19 +167,19 @@ fn container(service: Service) -> Container {
 }
 
 /// A YAML scalar as text.
-fn plain(value: &Value) -> String {
+fn scalar_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
-        Value::Bool(yes) => yes.to_string(),
+        Value::Bool(flag) => flag.to_string(),
         Value::Number(number) => number.to_string(),
         other => serde_json::to_string(other).unwrap_or_default(),
     }
 }
 
 /// Hashes name, address and port into an id that is stable across restarts. 64-bit FNV-1a with a finalizer.
-fn digest(place: &str) -> String {
+fn digest(identity: &str) -> String {
     let mut hash: u64 = 0xCBF2_9CE4_8422_2325;
-    for byte in place.bytes() {
+    for byte in identity.bytes() {
         hash ^= u64::from(byte);
         hash = hash.wrapping_mul(0x0000_0100_0000_01B3);
     }
@@ -231,7 +231,7 @@ mod tests {
             assert_eq!(evaluation.warnings, [""; 0]);
             match &evaluation.verdicts[0].outcome {
                 Outcome::Registered(record) => records.push((**record).clone()),
-                // Its check has not been asked yet.
+                // Its check has not run yet.
                 Outcome::Skipped(why) => {
                     assert!(why.to_string().contains("has not passed yet"), "{why}");
                 }

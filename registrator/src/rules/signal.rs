@@ -14,7 +14,7 @@ const QUIT: i32 = 3;
 /// --signal` (API 1.42) sends any signal, and its event looks like that of `docker kill`. A process that survives is
 /// registered again after its stop timeout.
 #[must_use]
-pub fn ends(signal: i32) -> bool {
+pub fn is_terminating(signal: i32) -> bool {
     matches!(signal, TERM | KILL | INT | QUIT)
 }
 

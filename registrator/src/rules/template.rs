@@ -118,9 +118,9 @@ impl Filter {
     }
 
     /// Whether `subject` matches. Fails if the expression needs a value that the container lacks.
-    pub fn passes(&self, subject: &TemplateContext) -> Result<bool, String> {
-        let answer = Tera::one_off(&self.template, &subject.0, false);
-        answer
+    pub fn matches(&self, subject: &TemplateContext) -> Result<bool, String> {
+        let rendered = Tera::one_off(&self.template, &subject.0, false);
+        rendered
             .map(|text| text == "yes")
             .map_err(|error| error_line(&error))
     }
@@ -202,7 +202,7 @@ mod tests {
             ("swarm.service", false),
         ] {
             let filter = Filter::parse(text).unwrap_or_else(|why| panic!("{text}: {why}"));
-            assert_eq!(filter.passes(&subject()), Ok(want), "{text}");
+            assert_eq!(filter.matches(&subject()), Ok(want), "{text}");
         }
         assert!(Filter::parse("labels.tier ==").is_err());
     }

@@ -3,11 +3,11 @@
 
 mod access;
 mod args;
-mod deciding;
 mod engine;
 mod error;
 mod file;
 mod fork;
+mod rule_settings;
 mod uri;
 pub(crate) mod verbs;
 
@@ -22,20 +22,20 @@ use store_client::endpoint::Endpoint;
 use store_transport::dial::Target;
 
 pub use args::Args;
-pub(crate) use deciding::apply;
-pub use engine::{DOCKER_HOST_DEFAULT, EngineAt, EngineTls};
+pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls};
 pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;
 use file::read_file;
+pub(crate) use rule_settings::apply;
 use uri::Location;
 
 use crate::registry::{consul, zookeeper};
 use crate::rules::address::{Families, Preference};
+use crate::rules::custom_layout::CustomLayout;
 use crate::rules::desired::{Admission, Rules};
 use crate::rules::go_tags::GoTags;
 use crate::rules::labels::split_tags;
-use crate::rules::own_layout::OwnLayout;
-use crate::rules::routes::Allowed;
+use crate::rules::routes::AllowedRoutes;
 use crate::rules::template::{self, Filter};
 
 /// 5 min: longer than a reboot of the owner's host.
@@ -45,11 +45,11 @@ const ROUTE_HOLD_DEFAULT: Duration = Duration::from_secs(300);
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The settings that affect registration, by flag name; published with the agent's status.
-    pub deciding: BTreeMap<String, String>,
+    pub rule_settings: BTreeMap<String, String>,
     /// URL of the first engine.
     pub docker_host: String,
     /// Additional engines. Each has a separate session, lease and node.
-    pub further: Vec<EngineAt>,
+    pub additional_engines: Vec<EngineEndpoint>,
     /// TLS files for `tcp://` and `https://` engines. Without them, `tcp://` is unencrypted.
     pub docker_tls: Option<EngineTls>,
     /// ssh(1) configuration file for `ssh://` engines; `None` uses the user's and the system's.
@@ -125,9 +125,9 @@ impl Config {
     #[must_use]
     pub fn new(endpoints: Vec<Endpoint>) -> Self {
         Self {
-            deciding: BTreeMap::new(),
+            rule_settings: BTreeMap::new(),
             docker_host: DOCKER_HOST_DEFAULT.to_owned(),
-            further: Vec::new(),
+            additional_engines: Vec::new(),
             docker_tls: None,
             docker_ssh_config: None,
             registry: Registry::Etcd,
@@ -153,14 +153,14 @@ impl Config {
     /// Returns one configuration per engine. Only the first has the static services.
     #[must_use]
     pub fn per_engine(&self) -> Vec<Self> {
-        let further = self.further.iter().map(|engine| Self {
+        let additional = self.additional_engines.iter().map(|engine| Self {
             docker_host: engine.host.clone(),
             node: engine.node.clone(),
             services: None,
             ..self.clone()
         });
         let first = self.clone();
-        std::iter::once(first).chain(further).collect()
+        std::iter::once(first).chain(additional).collect()
     }
 
     /// Merges flags and configuration file, validates them, and loads the certificates. Returns the first error.
@@ -170,10 +170,10 @@ impl Config {
             None => flags.clone(),
         };
         let registry = args.registry.as_deref().map(uri::parse).transpose()?;
-        let location = registry.as_ref().map(|registry| &registry.at);
+        let location = registry.as_ref().map(|registry| &registry.location);
         let mut config = Self {
             store: access::store(&args, location)?,
-            deciding: deciding::of(&args),
+            rule_settings: rule_settings::from_args(&args),
             ..Self::new(Vec::new())
         };
         if let Some(location) = location {
@@ -187,9 +187,9 @@ impl Config {
                 config.docker_host = first.host;
                 first_node = first.node;
             }
-            config.further = all.collect();
+            config.additional_engines = all.collect();
         } else {
-            config.docker_host = engine::of_machine();
+            config.docker_host = engine::default_host();
         }
         // Any non-empty value enables it, as in Docker's tools.
         if args
@@ -236,37 +236,37 @@ impl Config {
                 })?;
         }
         let prefix = args.prefix.unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
-        let asked = (!args.layout.is_empty()).then(|| args.layout.join(","));
-        let alone = matches!(
+        let requested = (!args.layout.is_empty()).then(|| args.layout.join(","));
+        let has_fixed_layout = matches!(
             config.registry,
             Registry::Consul(_) | Registry::ZooKeeper(_)
         );
-        if alone && (asked.is_some() || !args.layout_template.is_empty()) {
-            let want = "supported by this registry, which has a fixed layout";
-            return Err(invalid("layout", &asked.unwrap_or_default(), want));
+        if has_fixed_layout && (requested.is_some() || !args.layout_template.is_empty()) {
+            let expected = "supported by this registry, which has a fixed layout";
+            return Err(invalid("layout", &requested.unwrap_or_default(), expected));
         }
-        config.rules.layouts = match (asked, registry) {
+        config.rules.layouts = match (requested, registry) {
             (None, Some(registry)) => vec![registry.layout],
             (text, _) => layouts(text, &prefix)?,
         };
         for text in &args.layout_template {
-            let own = OwnLayout::parse(text).map_err(|why| ConfigError::Template {
+            let own = CustomLayout::parse(text).map_err(|reason| ConfigError::Template {
                 text: text.clone(),
-                why,
+                reason,
             })?;
             let others = config.rules.layouts.iter().map(Layout::root);
             let mut roots = others.chain(
                 config
                     .rules
-                    .own_layouts
+                    .custom_layouts
                     .iter()
                     .map(|own| own.root().to_owned()),
             );
             if roots.any(|root| root.starts_with(own.root()) || own.root().starts_with(&root)) {
-                let want = "separate from the other layouts: choose another key prefix";
-                return Err(invalid("layout-template", text, want));
+                let expected = "separate from the other layouts: choose another key prefix";
+                return Err(invalid("layout-template", text, expected));
             }
-            config.rules.own_layouts.push(own);
+            config.rules.custom_layouts.push(own);
         }
         if let Some(text) = args.gate {
             let policy = text.parse();
@@ -275,14 +275,14 @@ impl Config {
         }
         if let Some(text) = args.gate_timeout {
             let timeout = syntax::duration::setting_ms(&text);
-            let want = "a duration such as 10s";
+            let expected = "a duration such as 10s";
             config.rules.gate.timeout_ms =
-                Some(timeout.ok_or_else(|| invalid("gate-timeout", &text, want))?);
+                Some(timeout.ok_or_else(|| invalid("gate-timeout", &text, expected))?);
         }
         config.node = args.node.filter(|name| !name.is_empty());
         config.node_id = args.node_id.filter(|id| !id.is_empty());
         let one = config.node.as_ref().or(config.node_id.as_ref());
-        if let Some(name) = one.filter(|_| !config.further.is_empty()) {
+        if let Some(name) = one.filter(|_| !config.additional_engines.is_empty()) {
             return Err(invalid(
                 "node",
                 name,
@@ -310,9 +310,9 @@ impl Config {
             explicit: args.explicit,
             filter: match args.filter {
                 None => None,
-                Some(text) => {
-                    Some(Filter::parse(&text).map_err(|why| ConfigError::Filter { text, why })?)
-                }
+                Some(text) => Some(
+                    Filter::parse(&text).map_err(|reason| ConfigError::Filter { text, reason })?,
+                ),
             },
             address_label: args.use_ip_from_label,
         };
@@ -331,9 +331,10 @@ impl Config {
         config.takeover = args.takeover;
         config.cleanup = args.cleanup;
         config.rules.scripts = args.allow_scripts;
-        let want = "host names such as shop.example.com,*.internal, or none";
-        let allowed =
-            |text: String| Allowed::parse(&text).map_err(|_| invalid("routes", &text, want));
+        let expected = "host names such as shop.example.com,*.internal, or none";
+        let allowed = |text: String| {
+            AllowedRoutes::parse(&text).map_err(|_| invalid("routes", &text, expected))
+        };
         config.rules.routes = args.routes.map(allowed).transpose()?;
         if let Some(text) = args.route_hold {
             config.route_hold = syntax::duration::setting(&text)
@@ -368,14 +369,14 @@ impl Config {
 /// Parses tags as plain text or Tera templates. Falls back to one Go template, as gliderlabs registrator uses.
 fn read_tags(text: &str) -> Result<(Vec<String>, Option<GoTags>), ConfigError> {
     let tags = split_tags(text);
-    let Err(why) = tags.iter().try_for_each(|tag| template::parse(tag)) else {
+    let Err(reason) = tags.iter().try_for_each(|tag| template::parse(tag)) else {
         return Ok((tags, None));
     };
     match GoTags::parse(text) {
         Ok(go_tags) => Ok((Vec::new(), Some(go_tags))),
-        Err(in_go) => Err(ConfigError::Tag {
+        Err(go_error) => Err(ConfigError::Tag {
             text: text.to_owned(),
-            why: format!("{why}; and as a Go template: {in_go}"),
+            reason: format!("{reason}; and as a Go template: {go_error}"),
         }),
     }
 }
@@ -392,7 +393,7 @@ fn other_registry(
     let options = |target: &Target| consul::Options {
         target: target.clone(),
         token: args.consul_token.clone().filter(|token| !token.is_empty()),
-        authorities: args.cacert.clone().or_else(|| args.consul_cacert.clone()),
+        ca_file: args.cacert.clone().or_else(|| args.consul_cacert.clone()),
         identity: match (&args.cert, &args.key) {
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
             _ => args.consul_cert.clone().zip(args.consul_key.clone()),
@@ -405,9 +406,9 @@ fn other_registry(
         Location::ConsulKv(target) => Registry::ConsulKv(options(target)),
         Location::ZooKeeper(servers) => {
             if let Some(file) = args.cacert.as_ref().or(args.cert.as_ref()) {
-                let want =
+                let expected =
                     "supported: the ZooKeeper client has no TLS, so put a tunnel in front of it";
-                return Err(invalid("cacert", &file.display().to_string(), want));
+                return Err(invalid("cacert", &file.display().to_string(), expected));
             }
             Registry::ZooKeeper(zookeeper::Options {
                 servers: servers.clone(),
@@ -423,8 +424,9 @@ fn layouts(text: Option<String>, prefix: &str) -> Result<Vec<Layout>, ConfigErro
     for part in text.split(',').map(str::trim) {
         let layout = Layout::parse(part, prefix)?;
         if layouts.iter().any(|other| other.overlaps(&layout)) {
-            let want = "free of overlaps: give each layout a separate prefix with layout=/prefix";
-            return Err(invalid("layout", &text, want));
+            let expected =
+                "free of overlaps: give each layout a separate prefix with layout=/prefix";
+            return Err(invalid("layout", &text, expected));
         }
         layouts.push(layout);
     }
@@ -468,11 +470,11 @@ fn preference(
     Ok(preference)
 }
 
-fn invalid(name: &'static str, text: &str, want: &'static str) -> ConfigError {
+fn invalid(name: &'static str, text: &str, expected: &'static str) -> ConfigError {
     ConfigError::Value {
         name,
         text: text.to_owned(),
-        want,
+        expected,
     }
 }
 

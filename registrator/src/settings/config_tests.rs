@@ -136,7 +136,7 @@ fn words(line: &str) -> Result<Config, String> {
         .map(std::ffi::OsString::from)
         .collect();
     let mut all = vec![std::ffi::OsString::from("registrator")];
-    all.extend(crate::settings::upstream::spelled_out(words));
+    all.extend(crate::settings::upstream::expand_args(words));
     let program =
         <Program as clap::Parser>::try_parse_from(all).map_err(|error| error.to_string())?;
     Config::resolve(&program.args).map_err(|error| error.to_string())
@@ -250,7 +250,7 @@ fn the_file_counts_for_other_registries_too() {
     let Registry::Consul(options) = resolve("consul://127.0.0.1:8500").unwrap().registry else {
         panic!("not Consul")
     };
-    assert_eq!(options.authorities, Some(cacert));
+    assert_eq!(options.ca_file, Some(cacert));
     let refused = resolve("zookeeper://127.0.0.1/services").unwrap_err();
     assert!(refused.to_string().contains("cacert"), "{refused}");
 }

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 mod metabrainz;
 
 /// Flags with a value, and our names for them.
-pub(crate) const VALUES: [(&str, &str); 9] = [
+pub(crate) const VALUE_FLAGS: [(&str, &str); 9] = [
     ("ip", "ip"),
     ("useIpFromLabel", "use-ip-from-label"),
     ("tags", "tags"),
@@ -18,7 +18,7 @@ pub(crate) const VALUES: [(&str, &str); 9] = [
     ("retry-interval", "retry-interval"),
 ];
 /// Boolean flags, and our names for them.
-pub(crate) const SWITCHES: [(&str, &str); 4] = [
+pub(crate) const BOOL_FLAGS: [(&str, &str); 4] = [
     ("internal", "internal"),
     ("explicit", "explicit"),
     ("cleanup", "cleanup"),
@@ -28,7 +28,7 @@ pub(crate) const SWITCHES: [(&str, &str); 4] = [
 
 /// Translates the arguments after the program name.
 #[must_use]
-pub fn spelled_out(args: Vec<OsString>) -> Vec<OsString> {
+pub fn expand_args(args: Vec<OsString>) -> Vec<OsString> {
     let mut out = Vec::with_capacity(args.len());
     let mut args = args.into_iter();
     let mut registry_seen = false;
@@ -41,7 +41,7 @@ pub fn spelled_out(args: Vec<OsString>) -> Vec<OsString> {
         if !text.starts_with('-') {
             let text = &with_slashes(text);
             // A second URI passes through and is rejected as an extra argument.
-            if is_url(text) && !registry_seen && !takes_a_value(out.last()) {
+            if is_url(text) && !registry_seen && !takes_value(out.last()) {
                 registry_seen = true;
                 out.push(OsString::from(format!("--registry={text}")));
             } else {
@@ -59,14 +59,14 @@ pub fn spelled_out(args: Vec<OsString>) -> Vec<OsString> {
             let found = table.iter().find(|(theirs, _)| *theirs == name);
             found.map(|(_, ours)| *ours)
         };
-        if let Some(ours) = known(&SWITCHES) {
+        if let Some(ours) = known(&BOOL_FLAGS) {
             match given.map(|value| (value, boolean(value))) {
                 None | Some((_, Some(true))) => out.push(OsString::from(format!("--{ours}"))),
                 Some((_, Some(false))) => {}
                 // Pass the invalid value on, so that clap reports it.
                 Some((value, None)) => out.push(OsString::from(format!("--{ours}={value}"))),
             }
-        } else if let Some(ours) = known(&VALUES) {
+        } else if let Some(ours) = known(&VALUE_FLAGS) {
             match given.map(OsString::from).or_else(|| args.next()) {
                 Some(value) => {
                     let mut joined = OsString::from(format!("--{ours}="));
@@ -111,7 +111,7 @@ fn is_url(text: &str) -> bool {
 }
 
 /// Whether the previous argument is one of our flags that may take a URL as its value.
-fn takes_a_value(before: Option<&OsString>) -> bool {
+fn takes_value(before: Option<&OsString>) -> bool {
     const URLS: [&str; 4] = ["--docker-host", "--docker", "--endpoints", "--config"];
     before.is_some_and(|arg| URLS.iter().any(|flag| arg == flag))
 }
@@ -189,7 +189,7 @@ mod tests {
             ("", ""),
         ] {
             let args = given.split_whitespace().map(OsString::from).collect();
-            let got: Vec<String> = spelled_out(args)
+            let got: Vec<String> = expand_args(args)
                 .into_iter()
                 .map(|arg| arg.into_string().unwrap())
                 .collect();

@@ -9,7 +9,7 @@ use crate::rules::address::Preference;
 #[must_use]
 pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec<IpAddr> {
     if interface.is_none() && preference.ranges.is_empty() {
-        return of_default_route();
+        return default_route_addresses();
     }
     // Treat a failure as an empty list: each affected port then reports the missing address.
     let all = if_addrs::get_if_addrs().unwrap_or_default();
@@ -24,7 +24,7 @@ pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec
         .collect();
     found.sort_by_key(|address| (address.is_ipv6(), *address));
     if interface.is_none() {
-        found.extend(of_default_route());
+        found.extend(default_route_addresses());
     }
     let mut seen = Vec::new();
     for address in found {
@@ -35,33 +35,33 @@ pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec
     seen
 }
 
-fn of_default_route() -> Vec<IpAddr> {
+fn default_route_addresses() -> Vec<IpAddr> {
     // TEST-NET-1 (RFC 5737) and the documentation prefix (RFC 3849) are never local networks, so only a default route
     // matches. Connecting a UDP socket looks up the route and sends nothing.
-    let beyond = [
+    let remote = [
         SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9)),
         SocketAddr::from((Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9)),
     ];
-    beyond.into_iter().filter_map(source_towards).collect()
+    remote.into_iter().filter_map(source_address_for).collect()
 }
 
-fn source_towards(beyond: SocketAddr) -> Option<IpAddr> {
-    let any: SocketAddr = if beyond.is_ipv4() {
+fn source_address_for(remote: SocketAddr) -> Option<IpAddr> {
+    let any: SocketAddr = if remote.is_ipv4() {
         (Ipv4Addr::UNSPECIFIED, 0).into()
     } else {
         (Ipv6Addr::UNSPECIFIED, 0).into()
     };
     let socket = UdpSocket::bind(any).ok()?;
-    socket.connect(beyond).ok()?;
+    socket.connect(remote).ok()?;
     let address = socket.local_addr().ok()?.ip();
     is_routable(address).then_some(address)
 }
 
 /// Whether the address is neither loopback, unspecified nor link-local.
 fn is_routable(address: IpAddr) -> bool {
-    let of_link = match address {
+    let is_link_local = match address {
         IpAddr::V4(v4) => v4.is_link_local(),
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
     };
-    !address.is_loopback() && !address.is_unspecified() && !of_link
+    !address.is_loopback() && !address.is_unspecified() && !is_link_local
 }

@@ -38,7 +38,7 @@ fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
     let port = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
         let (address, number) = words.next()?.split_once(':')?;
-        (words.nth(1)? == state && !address_of(address)?.is_loopback()).then_some(())?;
+        (words.nth(1)? == state && !parse_address(address)?.is_loopback()).then_some(())?;
         let number = u16::from_str_radix(number, 16)
             .ok()
             .filter(|number| *number > 0)?;
@@ -48,7 +48,7 @@ fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
 }
 
 /// Parses an address written as 32-bit hex words in native byte order.
-fn address_of(hex: &str) -> Option<IpAddr> {
+fn parse_address(hex: &str) -> Option<IpAddr> {
     let word = |at: usize| {
         u32::from_str_radix(hex.get(at..at + 8)?, 16)
             .ok()

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::sshd::Sshd;
 use end_to_end::wait;
-use registrator::settings::config::{EngineAt, EngineTls};
+use registrator::settings::config::{EngineEndpoint, EngineTls};
 use registrator_catalog::record::Record;
 use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::net::{TcpListener, UnixStream};
@@ -77,7 +77,7 @@ fn each_engine_has_its_own_node_and_lease() {
     let mut config = scene.config();
     config.docker_tls = Some(EngineTls::in_folder(folder.path()));
     config.listen = Some(([127, 0, 0, 1], 0).into());
-    config.further = vec![EngineAt {
+    config.additional_engines = vec![EngineEndpoint {
         host: format!("tcp://{}", secured.at),
         node: Some(far.clone()),
     }];
@@ -140,10 +140,10 @@ fn each_engine_has_its_own_node_and_lease() {
     let stranger = Running::start(registrator::Config {
         docker_host: format!("tcp://{}", secured.at),
         node: Some(format!("{}-stranger", scene.service)),
-        further: Vec::new(),
+        additional_engines: Vec::new(),
         listen: None,
         docker_tls: Some(EngineTls {
-            authorities: Some(folder.path().join("ca.pem")),
+            ca_file: Some(folder.path().join("ca.pem")),
             identity: None,
         }),
         ..config

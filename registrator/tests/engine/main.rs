@@ -20,7 +20,7 @@ use std::time::Duration;
 use end_to_end::{http, wait};
 use registrator::{Config, StopPolicy};
 use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::record::{Record, State, same_apart_from_time};
+use registrator_catalog::record::{Record, State, eq_ignoring_time};
 use store_client::endpoint::Endpoint;
 
 use scene::{DEAF, GENTLE, Running, Scene};
@@ -233,7 +233,7 @@ fn what_somebody_else_deletes_or_overwrites_is_put_back() {
     scene.put(&before[1].0, "nonsense");
     wait::until("the same records", wait::LONG, || {
         let same = |(a, b): (&(String, String), &(String, String))| {
-            a.0 == b.0 && same_apart_from_time(a.1.as_bytes(), b.1.as_bytes())
+            a.0 == b.0 && eq_ignoring_time(a.1.as_bytes(), b.1.as_bytes())
         };
         let keys = scene.keys();
         if keys.len() == 2 && keys.iter().zip(&before).all(same) {

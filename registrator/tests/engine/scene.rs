@@ -64,7 +64,8 @@ impl Scene {
         config.ttl_seconds = 3;
         config.rules.internal = true;
         // Each route of any container on this machine would add a lease for its lock.
-        config.rules.routes = Some(registrator::rules::routes::Allowed::parse("none").unwrap());
+        config.rules.routes =
+            Some(registrator::rules::routes::AllowedRoutes::parse("none").unwrap());
         config
     }
 
@@ -284,7 +285,7 @@ impl Running {
     }
 
     pub(crate) fn listening(&self) -> std::net::SocketAddr {
-        self.agent.as_ref().unwrap().listening().unwrap()
+        self.agent.as_ref().unwrap().listen_address().unwrap()
     }
 
     #[track_caller]

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::record::Record;
-use registrator_catalog::route::{ANY_HOST, Auth, Claim, HASH_KINDS, Route, Served, Table, covers};
+use registrator_catalog::route::{
+    ANY_HOST, Auth, Claim, HASH_KINDS, Route, ServedRoute, Table, covers,
+};
 use serde_json::{Map, Value, json};
 
 use crate::render::hash::ContentHash;
@@ -177,10 +179,10 @@ pub(super) fn routes(
         record: &one.record,
     });
     let table = Table::new(claims);
-    for refused in &table.refused {
+    for refused in &table.rejected {
         reader.note(format!(
             "route {} of {} is ignored: {}",
-            refused.route, refused.record.instance, refused.why
+            refused.route, refused.record.instance, refused.reason
         ));
     }
     let folder = |service: &str| format!("{}/{service}/", root.trim_end_matches('/'));
@@ -291,9 +293,10 @@ fn locations(route: &Route) -> Vec<(String, bool)> {
 }
 
 /// For each host, the wildcard routes that receive the requests which the host's own routes do not match.
-fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a Served<'a>)> {
-    let is_pattern =
-        |served: &&Served<'_>| served.route.host == ANY_HOST || served.route.host.starts_with('*');
+fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a ServedRoute<'a>)> {
+    let is_pattern = |served: &&ServedRoute<'_>| {
+        served.route.host == ANY_HOST || served.route.host.starts_with('*')
+    };
     let patterns: Vec<_> = table.routes.iter().filter(is_pattern).collect();
     let mut found = Vec::new();
     for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {

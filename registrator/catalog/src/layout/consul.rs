@@ -92,7 +92,7 @@ pub(super) fn entries(record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> 
     let meta = record
         .meta
         .iter()
-        .filter(|(key, value)| !is_consul_setting(key) && fits(key, value))
+        .filter(|(key, value)| !is_consul_setting(key) && is_valid_meta(key, value))
         .take(META_PAIRS_MAX)
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
@@ -118,23 +118,23 @@ pub(super) fn entries(record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> 
 }
 
 /// Describes the attributes that are omitted because Consul would reject them.
-pub(super) fn left_out(record: &Record) -> Vec<String> {
-    let (fitting, unfit): (Vec<_>, Vec<_>) = record
+pub(super) fn omissions(record: &Record) -> Vec<String> {
+    let (valid, invalid): (Vec<_>, Vec<_>) = record
         .meta
         .iter()
         .filter(|(key, _)| !is_consul_setting(key))
-        .partition(|(key, value)| fits(key, value));
-    let mut faults: Vec<String> = unfit
+        .partition(|(key, value)| is_valid_meta(key, value));
+    let mut faults: Vec<String> = invalid
         .iter()
         .map(|(key, _)| {
             let key: String = key.chars().take(80).collect();
             format!("attribute {key:?}: Consul allows names of up to 128 letters, digits, - and _, and values of up to 512 bytes")
         })
         .collect();
-    if fitting.len() > META_PAIRS_MAX {
-        let more = fitting.len() - META_PAIRS_MAX;
+    if valid.len() > META_PAIRS_MAX {
+        let extra = valid.len() - META_PAIRS_MAX;
         faults.push(format!(
-            "{more} attributes over Consul's limit of {META_PAIRS_MAX}"
+            "{extra} attributes over Consul's limit of {META_PAIRS_MAX}"
         ));
     }
     faults
@@ -145,7 +145,7 @@ fn is_consul_setting(key: &str) -> bool {
     key.starts_with("check_") || key == "enable_tag_override"
 }
 
-fn fits(key: &str, value: &str) -> bool {
+fn is_valid_meta(key: &str, value: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     key.len() <= META_KEY_BYTES_MAX
         && value.len() <= META_VALUE_BYTES_MAX
@@ -370,10 +370,10 @@ mod tests {
             value.contains(r#""HTTP":"http://[fd00::5]:32768/""#),
             "{value}"
         );
-        let faults = Layout::new(Kind::Consul, "").left_out(&record);
+        let faults = Layout::new(Kind::Consul, "").omissions(&record);
         assert_eq!(faults.len(), 2, "{faults:?}");
         record.meta = (0..70).map(|n| (format!("k{n}"), String::new())).collect();
-        let faults = Layout::new(Kind::Consul, "").left_out(&record);
+        let faults = Layout::new(Kind::Consul, "").omissions(&record);
         assert_eq!(faults, ["8 attributes over Consul's limit of 62"]);
     }
 }

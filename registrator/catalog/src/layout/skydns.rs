@@ -39,9 +39,9 @@ pub(super) fn layout(given: &str) -> Result<Layout, LayoutError> {
     let domain = domain.trim_end_matches('.').to_ascii_lowercase();
     if domain.is_empty() || !domain.split('.').all(is_label) {
         return Err(LayoutError::Segment {
-            what: "domain of layout skydns",
+            kind: "domain of layout skydns",
             text: domain.chars().take(80).collect(),
-            why: "is not a DNS name (example: skydns=cluster.local)",
+            reason: "is not a DNS name (example: skydns=cluster.local)",
         });
     }
     let reversed: Vec<&str> = domain.rsplit('.').collect();
@@ -61,18 +61,18 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
     check_segment("instance", instance, false)?;
     if !is_label(instance) {
         return Err(LayoutError::Segment {
-            what: "instance",
+            kind: "instance",
             text: instance.chars().take(80).collect(),
-            why: "is not a DNS label",
+            reason: "is not a DNS label",
         });
     }
     let service: Result<Vec<String>, _> = record.name.split('/').map(service_label).collect();
     let key = format!("{prefix}/{}/{instance}", service?.join("/"));
     if key.len() > NAME_BYTES_MAX {
         return Err(LayoutError::Segment {
-            what: "host name",
+            kind: "host name",
             text: key.chars().take(80).collect(),
-            why: "is longer than 253 bytes",
+            reason: "is longer than 253 bytes",
         });
     }
     let mut hosts: Vec<IpAddr> = Vec::with_capacity(record.addresses.len());

@@ -28,9 +28,9 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
         (Proto::Tcp, Some("h2c")) => ("http", Some("h2c")),
         (_, Some(other)) => {
             return Err(LayoutError::Segment {
-                what: "SERVICE_TRAEFIK",
+                kind: "SERVICE_TRAEFIK",
                 text: other.chars().take(80).collect(),
-                why: "is not valid for this port; use http, https, h2c, tcp, udp or none",
+                reason: "is not valid for this port; use http, https, h2c, tcp, udp or none",
             });
         }
     };
@@ -38,9 +38,9 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
     // Traefik reads a number in a key as a list index.
     if name.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(LayoutError::Segment {
-            what: "service name",
+            kind: "service name",
             text: name,
-            why: "is a number, which Traefik would read as a list index",
+            reason: "is a number, which Traefik would read as a list index",
         });
     }
     check_address(record.address)?;
@@ -58,7 +58,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
         for route in record
             .routes
             .iter()
-            .filter(|route| route.refusal(&record.routes).is_none())
+            .filter(|route| route.rejection_reason(&record.routes).is_none())
         {
             let keys = router::keys(route, &name, (index, scheme, at)).into_iter();
             entries.extend(keys.map(|(key, value)| LayoutEntry {
@@ -71,14 +71,14 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
 }
 
 /// Reports the users whose hashes are not written.
-pub(super) fn left_out(record: &Record) -> Vec<String> {
+pub(super) fn omissions(record: &Record) -> Vec<String> {
     let notes = record.routes.iter().filter_map(|route| {
-        let why = route
+        let reason = route
             .options
             .auth
             .as_ref()?
             .locked_out(&router::HASH_KINDS)?;
-        Some(format!("route {route}: Traefik {why}"))
+        Some(format!("route {route}: Traefik {reason}"))
     });
     notes.collect()
 }

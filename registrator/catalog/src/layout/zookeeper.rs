@@ -29,9 +29,9 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
     check_segment("service name", &record.name, false)?;
     if record.name == "." || record.name == ".." {
         return Err(LayoutError::Segment {
-            what: "service name",
+            kind: "service name",
             text: record.name.clone(),
-            why: "is not a valid ZooKeeper node name",
+            reason: "is not a valid ZooKeeper node name",
         });
     }
     check_address(record.address)?;
@@ -59,12 +59,12 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
 pub(super) fn read(path: &str, value: &[u8]) -> Option<ParsedInstance> {
     let (name, at) = path.split_once('/')?;
     let body: Body = serde_json::from_slice(value).ok()?;
-    let place = SocketAddr::new(body.ip, body.public_port);
-    (body.name == name && at.parse() == Ok(place)).then(|| ParsedInstance {
+    let location = SocketAddr::new(body.ip, body.public_port);
+    (body.name == name && at.parse() == Ok(location)).then(|| ParsedInstance {
         name: body.name,
         id: at.to_owned(),
-        address: place.ip(),
-        port: place.port(),
+        address: location.ip(),
+        port: location.port(),
         record: None,
     })
 }

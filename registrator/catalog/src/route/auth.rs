@@ -33,7 +33,7 @@ impl Auth {
         let entries = text.split([',', '\n']).map(str::trim);
         for (number, entry) in (1..).zip(entries.filter(|entry| !entry.is_empty())) {
             let (name, hash) = entry.split_once(':').unwrap_or(("", ""));
-            let why = if !is_name(name) {
+            let reason = if !is_name(name) {
                 "is not user:hash with a name of letters, digits and ._@+-"
             } else if hash.contains("$$") {
                 "contains $$, which only a Compose file needs"
@@ -46,7 +46,7 @@ impl Auth {
             } else {
                 continue;
             };
-            return Err(format!("entry {number} {why}"));
+            return Err(format!("entry {number} {reason}"));
         }
         match users.is_empty() {
             true => Err("it lists no user".to_owned()),

@@ -33,8 +33,8 @@ pub fn name(route: &Route) -> String {
 /// The layout whose routes are locked; `None` if no layout carries routes.
 #[must_use]
 pub fn layout(layouts: &[Layout]) -> Option<&Layout> {
-    let of = |kind| layouts.iter().find(|layout| layout.kind() == kind);
-    of(Kind::Native).or_else(|| of(Kind::Traefik))
+    let find_layout = |kind| layouts.iter().find(|layout| layout.kind() == kind);
+    find_layout(Kind::Native).or_else(|| find_layout(Kind::Traefik))
 }
 
 /// The prefix of a layout's locks. Registries below different prefixes have different front ends, and so different owners.

@@ -83,7 +83,7 @@ fn check_header(others: usize, name: &str, value: &str) -> Result<(), RouteError
             .bytes()
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     let is_plain = |char: char| (' '..='~').contains(&char) && !"\"\\$%{}".contains(char);
-    let why = if !is_name {
+    let reason = if !is_name {
         "its name must be at most 40 letters, digits and dashes"
     } else if RESERVED.contains(&name) {
         "the proxy sets it"
@@ -96,6 +96,6 @@ fn check_header(others: usize, name: &str, value: &str) -> Result<(), RouteError
     };
     Err(RouteError::Header {
         name: name.to_owned(),
-        why,
+        reason,
     })
 }

@@ -18,13 +18,13 @@ pub struct Claim<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table<'a> {
     /// In matching order: exact hosts before wildcards, long paths before short ones.
-    pub routes: Vec<Served<'a>>,
-    pub refused: Vec<Refused<'a>>,
+    pub routes: Vec<ServedRoute<'a>>,
+    pub rejected: Vec<RejectedClaim<'a>>,
 }
 
 /// A route with the service that owns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Served<'a> {
+pub struct ServedRoute<'a> {
     /// The route with the options of its newest instance; instances with authentication come first.
     pub route: &'a Route,
     /// Name of the service.
@@ -35,33 +35,33 @@ pub struct Served<'a> {
 
 /// A claim that is invalid or lost to another service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused<'a> {
+pub struct RejectedClaim<'a> {
     pub route: &'a Route,
     pub record: &'a Record,
-    pub why: String,
+    pub reason: String,
 }
 
 impl<'a> Table<'a> {
     #[must_use]
     pub fn new(claims: impl IntoIterator<Item = Claim<'a>>) -> Self {
         let mut table = Self::default();
-        let mut places: BTreeMap<_, Vec<(Claim<'a>, &'a Route)>> = BTreeMap::new();
+        let mut claims_by_route: BTreeMap<_, Vec<(Claim<'a>, &'a Route)>> = BTreeMap::new();
         for claim in claims {
             for route in &claim.record.routes {
-                match route.refusal(&claim.record.routes) {
-                    None => places
-                        .entry(route.place())
+                match route.rejection_reason(&claim.record.routes) {
+                    None => claims_by_route
+                        .entry(route.match_key())
                         .or_default()
                         .push((claim, route)),
-                    Some(why) => table.refused.push(Refused {
+                    Some(reason) => table.rejected.push(RejectedClaim {
                         route,
                         record: claim.record,
-                        why,
+                        reason,
                     }),
                 }
             }
         }
-        for mut claims in places.into_values() {
+        for mut claims in claims_by_route.into_values() {
             // Keys from one transaction have the same revision; the name breaks the tie.
             claims.sort_by_key(|(claim, _)| {
                 (claim.since, &claim.record.name, &claim.record.instance)
@@ -71,11 +71,11 @@ impl<'a> Table<'a> {
                 .into_iter()
                 .partition(|(claim, _)| claim.record.name == service);
             table
-                .refused
-                .extend(others.into_iter().map(|(claim, route)| Refused {
+                .rejected
+                .extend(others.into_iter().map(|(claim, route)| RejectedClaim {
                     route,
                     record: claim.record,
-                    why: taken_by(service),
+                    reason: conflict_reason(service),
                 }));
             let latest = own
                 .iter()
@@ -83,7 +83,7 @@ impl<'a> Table<'a> {
                 .max_by_key(|route| route.protection());
             let mut instances: Vec<&Record> = own.iter().map(|(claim, _)| claim.record).collect();
             instances.sort_by_key(|record| &record.instance);
-            table.routes.extend(latest.map(|route| Served {
+            table.routes.extend(latest.map(|route| ServedRoute {
                 route,
                 service,
                 instances,
@@ -94,7 +94,7 @@ impl<'a> Table<'a> {
     }
 }
 
-pub(super) fn taken_by(service: &str) -> String {
+pub(super) fn conflict_reason(service: &str) -> String {
     format!("service {service} had it before")
 }
 
@@ -139,9 +139,9 @@ mod tests {
             let instances = instances.collect::<Vec<_>>().join(",");
             format!("{} {} {instances}", served.route, served.service)
         });
-        let refused = table.refused.iter();
+        let refused = table.rejected.iter();
         let refused =
-            refused.map(|one| format!("{} not {}: {}", one.route, one.record.instance, one.why));
+            refused.map(|one| format!("{} not {}: {}", one.route, one.record.instance, one.reason));
         served.chain(refused).collect()
     }
 
@@ -255,6 +255,6 @@ mod tests {
             record: &new,
         }];
         let table = Table::new(claims);
-        assert_eq!((table.routes.len(), table.refused.len()), (0, 2));
+        assert_eq!((table.routes.len(), table.rejected.len()), (0, 2));
     }
 }

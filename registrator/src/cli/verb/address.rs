@@ -16,7 +16,7 @@ use store_transport::tls::certificate::Certificate;
 use tokio::time::timeout;
 
 use super::inspector::{Inspector, override_store, store};
-use super::{DONE, FAILED, VerbResult, answer, fail, front_ends, running_agent, show};
+use super::{EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, running_agent, show};
 use crate::observe::probe;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome};
@@ -35,20 +35,20 @@ pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
         Err(error) => return Some(fail(2, &error.to_string(), error.hint())),
     };
     if !name.contains(['/', ':'])
-        && let Ok((inspector, container)) = Inspector::of(&config, name).await
+        && let Ok((inspector, container)) = Inspector::find_container(&config, name).await
         // The engine would also match a short name such as `db` as an id prefix.
         && (container.name == name || name.len() >= 12)
     {
-        return Some(answer(
-            Box::pin(of_container(&config, &inspector, &container)).await,
+        return Some(exit_code(
+            Box::pin(explain_container(&config, &inspector, &container)).await,
         ));
     }
     if !name.contains(['.', '/', ':']) && name != "localhost" {
         return None;
     }
     Some(match request(name) {
-        Ok(asked) => answer(Box::pin(of_address(&config, &asked, None)).await),
-        Err(why) => fail(2, &format!("{name:?} {why}"), None),
+        Ok(requested) => exit_code(Box::pin(explain_address(&config, &requested, None)).await),
+        Err(reason) => fail(2, &format!("{name:?} {reason}"), None),
     })
 }
 
@@ -62,25 +62,29 @@ fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
         })
 }
 
-async fn of_container(config: &Config, inspector: &Inspector, container: &Container) -> VerbResult {
+async fn explain_container(
+    config: &Config,
+    inspector: &Inspector,
+    container: &Container,
+) -> VerbResult {
     show::explain(config, &container.id, false).await?;
     let evaluation = inspector.evaluate_healthy(container);
     let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
-    let lacks_route = !has_route && Claims::of(container) != Claims::default();
+    let lacks_route = !has_route && Claims::from_container(container) != Claims::default();
     let mut status = if evaluation.wanted.is_empty() || lacks_route {
         FAILED
     } else {
-        DONE
+        EXIT_SUCCESS
     };
     for record in records(&evaluation) {
         for route in &record.routes {
-            status = status.max(of_address(config, route, Some(&record.name)).await?);
+            status = status.max(explain_address(config, route, Some(&record.name)).await?);
         }
     }
     Ok(status)
 }
 
-async fn of_address(config: &Config, asked: &Route, service: Option<&str>) -> VerbResult {
+async fn explain_address(config: &Config, requested: &Route, service: Option<&str>) -> VerbResult {
     let registry =
         front_ends::registry(config).ok_or("routes need the native layout in a store")?;
     let mut kv = store(config)
@@ -104,23 +108,27 @@ async fn of_address(config: &Config, asked: &Route, service: Option<&str>) -> Ve
     }));
     let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
     let mut trace = Trace::default();
-    follow(&mut trace, config, (asked, service), &table, front_ends).await;
-    print!("{asked}\n{}", trace.text);
-    Ok(if trace.has_failed { FAILED } else { DONE })
+    trace_route(&mut trace, config, (requested, service), &table, front_ends).await;
+    print!("{requested}\n{}", trace.text);
+    Ok(if trace.has_failed {
+        FAILED
+    } else {
+        EXIT_SUCCESS
+    })
 }
 
-async fn follow(
+async fn trace_route(
     trace: &mut Trace,
     config: &Config,
-    (asked, service): (&Route, Option<&str>),
+    (requested, service): (&Route, Option<&str>),
     table: &Table<'_>,
     front_ends: Result<Vec<FrontEnd>, String>,
 ) -> Option<()> {
     let is_served = table
         .routes
         .iter()
-        .any(|served| served.route.matches(&asked.host, &asked.path));
-    for fault in labels(trace, config, asked).await {
+        .any(|served| served.route.matches(&requested.host, &requested.path));
+    for fault in labels(trace, config, requested).await {
         match is_served {
             true => trace.note("label", fault),
             false => trace.fail("label", fault, "`muster explain CONTAINER` has the details")?,
@@ -129,7 +137,7 @@ async fn follow(
     let locks = lock::layout(&config.rules.layouts)
         .map(lock::prefix)
         .unwrap_or_default();
-    let served = trace.route(table, asked, service, &locks)?;
+    let served = trace.route(table, requested, service, &locks)?;
     let front_ends = match front_ends {
         Ok(all) if all.is_empty() => trace.fail(
             "front end",
@@ -137,9 +145,9 @@ async fn follow(
             "start `muster confd --proxy` or `muster up --proxy`",
         )?,
         Ok(all) => all,
-        Err(why) => trace.fail(
+        Err(reason) => trace.fail(
             "front end",
-            why,
+            reason,
             "grant the user read access to /muster/status/",
         )?,
     };
@@ -149,7 +157,7 @@ async fn follow(
                 trace,
                 config,
                 &front_end.proxy,
-                asked,
+                requested,
                 &served.route.options,
             );
             if timeout(RESPONSE_TIMEOUT, response).await.is_err() {
@@ -165,12 +173,12 @@ async fn follow(
 }
 
 /// Looks at the containers of this host. Returns why those that mention the host name have no route for it.
-async fn labels(trace: &mut Trace, config: &Config, asked: &Route) -> Vec<String> {
-    let looked = async {
+async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<String> {
+    let result = async {
         let inspector = Inspector::new(config).await?;
         Ok::<_, String>((inspector.containers().await?, inspector))
     };
-    let Ok((containers, inspector)) = looked.await else {
+    let Ok((containers, inspector)) = result.await else {
         trace.note("label", "not checked: this host's engine is unreachable");
         return Vec::new();
     };
@@ -183,25 +191,25 @@ async fn labels(trace: &mut Trace, config: &Config, asked: &Route) -> Vec<String
         let mut settings = container.labels.values().chain(&container.env);
         if let Some(route) = routes
             .iter()
-            .find(|route| route.matches(&asked.host, &asked.path))
+            .find(|route| route.matches(&requested.host, &requested.path))
         {
             trace.pass(
                 "label",
                 format!("container {} claims {route}", container.name),
             );
-        } else if routes.iter().all(|route| route.host != asked.host)
-            && asked.host != ANY_HOST
-            && settings.any(|value| value.to_lowercase().contains(&asked.host))
+        } else if routes.iter().all(|route| route.host != requested.host)
+            && requested.host != ANY_HOST
+            && settings.any(|value| value.to_lowercase().contains(&requested.host))
         {
             let skipped = evaluation
                 .skipped
                 .iter()
-                .filter(|_| Claims::of(&container) != Claims::default());
+                .filter(|_| Claims::from_container(&container) != Claims::default());
             let reasons = skipped
                 .map(ToString::to_string)
                 .chain(evaluation.warnings)
                 .chain(evaluation.unsupported);
-            faults.extend(reasons.map(|why| format!("container {}: {why}", container.name)));
+            faults.extend(reasons.map(|reason| format!("container {}: {reason}", container.name)));
         }
     }
     faults
@@ -212,7 +220,7 @@ async fn response(
     trace: &mut Trace,
     config: &Config,
     proxy: &Proxy,
-    asked: &Route,
+    requested: &Route,
     options: &Options,
 ) -> Option<()> {
     let Some(http) = proxy.http else {
@@ -222,24 +230,24 @@ async fn response(
         );
         return Some(());
     };
-    let host = asked.host.replace('*', "any");
+    let host = requested.host.replace('*', "any");
     let mut secure = None;
     if let Some(https) = proxy.https {
         let at = reachable(config, https).await;
         // The proxy listens for HTTPS only once it has a certificate.
-        if let Ok(stream) = probe::over_tls(at, Some(&host)).await
+        if let Ok(stream) = probe::connect_tls(at, Some(&host)).await
             && let Some([first, ..]) = stream.get_ref().1.peer_certificates()
             && let Ok(found) = Certificate::parse(first)
-            && is_for(&found, &host)
+            && covers_host(&found, &host)
         {
-            validity(trace, &found)?;
+            check_validity(trace, &found)?;
             secure = Some((stream, at));
         }
     }
     let (url, head) = match secure {
         Some((stream, at)) => (
             format!("https://{at}"),
-            probe::head_of_get(stream, &host, &asked.path).await,
+            probe::get_response_head(stream, &host, &requested.path).await,
         ),
         None if options.tls == Tls::Required => {
             return trace.fail(
@@ -254,15 +262,16 @@ async fn response(
                 "none for this host, so it is served over HTTP",
             );
             let at = reachable(config, http).await;
-            let head =
-                async { probe::head_of_get(probe::connect(at).await?, &host, &asked.path).await };
+            let head = async {
+                probe::get_response_head(probe::connect(at).await?, &host, &requested.path).await
+            };
             (format!("http://{at}"), head.await)
         }
     };
     match head.map(|head| head.status) {
-        Err(why) => trace.fail(
+        Err(reason) => trace.fail(
             "response",
-            why,
+            reason,
             "check --proxy-listen and the firewall of the front end",
         )?,
         Ok(status) if status.is_server_error() => {
@@ -284,7 +293,7 @@ async fn response(
     Some(())
 }
 
-fn is_for(certificate: &Certificate, host: &str) -> bool {
+fn covers_host(certificate: &Certificate, host: &str) -> bool {
     let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
     let mut names = certificate
         .dns_names
@@ -293,10 +302,14 @@ fn is_for(certificate: &Certificate, host: &str) -> bool {
     names.any(|name| name.eq_ignore_ascii_case(host) || Some(name) == pattern.as_ref())
 }
 
-fn validity(trace: &mut Trace, certificate: &Certificate) -> Option<()> {
+fn check_validity(trace: &mut Trace, certificate: &Certificate) -> Option<()> {
     let (from, until) = (certificate.not_before, certificate.not_after);
-    let shown = |seconds: i64| format_millis(u64::try_from(seconds).unwrap_or(0) * 1_000);
-    let text = format!("valid from {} until {}", shown(from), shown(until));
+    let format_time = |seconds: i64| format_millis(u64::try_from(seconds).unwrap_or(0) * 1_000);
+    let text = format!(
+        "valid from {} until {}",
+        format_time(from),
+        format_time(until)
+    );
     match (from..=until).contains(&(wall_nanos() / 1_000_000_000)) {
         true => trace.pass("certificate", text),
         false => trace.fail(

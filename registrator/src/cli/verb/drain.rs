@@ -9,26 +9,26 @@ use registrator_catalog::record::{Record, State};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::inspector::{Inspector, held, override_store};
+use super::inspector::{Inspector, override_store, stored_keys};
 use super::show::print;
-use super::{DONE, VerbResult, front_ends};
+use super::{EXIT_SUCCESS, VerbResult, front_ends};
 use crate::registry::OverrideStore;
-use crate::registry::override_store::now;
+use crate::registry::override_store::read_active;
 use crate::rules::container::Container;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::{Args, Config, Registry};
 
 /// 50 ms between polls: an agent reacts within a few milliseconds.
-const PERIOD: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// 30 s: an agent that has not reacted by then is not running.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// 90 s for requests in flight at the front ends: longer than the built-in proxy waits for a silent service.
-const REQUESTS_DEFAULT: Duration = Duration::from_secs(90);
+const REQUESTS_TIMEOUT_DEFAULT: Duration = Duration::from_secs(90);
 
-/// 60 s for requests under way after the stop signal: as long as the shipped nginx templates let a worker finish
+/// 60 s for requests in flight after the stop signal: as long as the shipped nginx templates let a worker finish
 /// (`worker_shutdown_timeout`). Docker's own default of 10 s cuts slow downloads.
-const FINISH_SECONDS: u64 = 60;
+const STOP_GRACE_SECONDS: u64 = 60;
 
 pub(super) async fn run(
     config: &Config,
@@ -42,10 +42,10 @@ pub(super) async fn run(
         return list(store, args.json).await;
     }
     let found = target(config, &operands[0]).await;
-    if let (Err(why), "undrain") = (&found, verb) {
-        return forget(store, &operands[0], args.json)
+    if let (Err(reason), "undrain") = (&found, verb) {
+        return delete_stale_overrides(store, &operands[0], args.json)
             .await?
-            .ok_or_else(|| why.clone());
+            .ok_or_else(|| reason.clone());
     }
     let (target, inspector) = found?;
     if args
@@ -56,76 +56,89 @@ pub(super) async fn run(
         return Err("--then accepts only stop, and only for a container".to_owned());
     }
     if verb == "undrain" {
-        store.erase(&target.key()).await?;
+        store.delete(&target.key()).await?;
         print(
             args.json,
             &json!({"undrained": target.key()}),
             &format!("{target}: override removed\n"),
         );
-        return Ok(DONE);
+        return Ok(EXIT_SUCCESS);
     }
-    let (stored, _) = now(&store.read().await?);
+    let (stored, _) = read_active(&store.read().await?);
     let stored = stored.iter().find(|(stored, _)| **stored == target);
-    let mut over = stored.map_or_else(Override::default, |(_, over)| over.clone());
+    let mut override_value = stored.map_or_else(Override::default, |(_, override_value)| {
+        override_value.clone()
+    });
     let id = inspector
         .as_ref()
         .map(|(_, container)| container.id.clone());
-    if over.container.is_some() && over.container != id {
+    if override_value.container.is_some() && override_value.container != id {
         // The override belonged to an earlier container with this name.
-        (over.state, over.reason, over.container) = (None, None, None);
+        (
+            override_value.state,
+            override_value.reason,
+            override_value.container,
+        ) = (None, None, None);
     }
     match verb {
         // A drain is bound to the container's id, so that a replacement with the same name gets traffic.
-        "drain" => (over.state, over.container) = (Some(State::Draining), id),
-        "maintenance" => (over.state, over.container) = (Some(State::Maintenance), None),
+        "drain" => (override_value.state, override_value.container) = (Some(State::Draining), id),
+        "maintenance" => {
+            (override_value.state, override_value.container) = (Some(State::Maintenance), None);
+        }
         _ => {
             let weight = operands[1].parse().ok().filter(|weight| *weight <= 65_535);
-            over.weight = Some(
+            override_value.weight = Some(
                 weight
                     .ok_or_else(|| format!("{:?} is not a weight from 0 to 65535", operands[1]))?,
             );
         }
     }
-    over.reason = args.reason.clone().or(over.reason);
+    override_value.reason = args.reason.clone().or(override_value.reason);
     let time = |text: &str| {
         syntax::duration::setting(text)
             .ok_or_else(|| format!("--timeout: {text:?} is not a duration such as 30s"))
     };
     let limit = args.timeout.as_deref().map(time).transpose()?;
-    let began = Instant::now();
-    let lasts = args.expires.as_deref().map(lasting).transpose()?;
-    store.write(&target.key(), &over, lasts).await?;
+    let started = Instant::now();
+    let ttl = args.expires.as_deref().map(parse_ttl).transpose()?;
+    store.write(&target.key(), &override_value, ttl).await?;
     // Leave internal fields out of the output.
-    (over.until, over.container) = (None, None);
+    (override_value.until, override_value.container) = (None, None);
     // The override is already in force, so ignore a failure to read the registrations.
-    let notes = notes(config, store, &target, &over).await;
+    let notes = notes(config, store, &target, &override_value).await;
     for note in notes.unwrap_or_default() {
         eprintln!("note: {note}");
     }
-    let mut text = format!("{target}: {}\n", over.to_json());
+    let mut text = format!("{target}: {}\n", override_value.to_json());
     if args.wait || args.then.is_some() {
         let limit = limit.unwrap_or(WAIT_DEFAULT);
         let keys = inspector
             .as_ref()
             .map(|(inspector, container)| inspector.evaluate_healthy(container).wanted);
         let keys = keys.unwrap_or_default().into_keys().collect();
-        await_gone(config, store, (&target, keys), limit).await?;
+        await_deregistered(config, store, (&target, keys), limit).await?;
         text.push_str(&format!(
             "out of traffic after {} ms\n",
-            began.elapsed().as_millis()
+            started.elapsed().as_millis()
         ));
     }
     let mut unfinished = Vec::new();
     if let (Some(_), Some((inspector, container))) = (&args.then, inspector) {
-        unfinished =
-            await_requests(config, store, &target, limit.unwrap_or(REQUESTS_DEFAULT)).await?;
+        unfinished = await_requests(
+            config,
+            store,
+            &target,
+            limit.unwrap_or(REQUESTS_TIMEOUT_DEFAULT),
+        )
+        .await?;
         text.extend(unfinished.iter().map(|line| format!("{line}\n")));
         let delay = Scheme::new(&container.labels).drain_delay_ms;
         sleep(Duration::from_millis(delay.unwrap_or(0))).await;
-        // Without the label the signal comes at once, so the process needs the time for requests under way afterwards.
+        // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
         let grace = match delay {
             Some(_) => container.stop_timeout_seconds,
-            None => container.stop_timeout_seconds.max(FINISH_SECONDS),
+            None => container.stop_timeout_seconds.max(STOP_GRACE_SECONDS),
         };
         if delay.is_none() {
             eprintln!(
@@ -136,37 +149,40 @@ pub(super) async fn run(
         }
         inspector.engine.stop_now(&container.name, grace).await?;
         // Remove the drain, so that the container gets traffic if it is started again.
-        store.erase(&target.key()).await?;
+        store.delete(&target.key()).await?;
         text.push_str(&format!(
             "stopped after {} ms\n",
-            began.elapsed().as_millis()
+            started.elapsed().as_millis()
         ));
     }
     print(
         args.json,
-        &json!({"target": target.key(), "override": over, "unfinished": unfinished, "ms": began.elapsed().as_millis()}),
+        &json!({"target": target.key(), "override": override_value, "unfinished": unfinished, "ms": started.elapsed().as_millis()}),
         &text,
     );
-    Ok(DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Deletes the overrides of a container that no longer exists. Returns `None` if it has no overrides.
-async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Option<u8>, String> {
+async fn delete_stale_overrides(
+    store: &dyn OverrideStore,
+    name: &str,
+    json: bool,
+) -> Result<Option<u8>, String> {
     let name = name.strip_prefix("container/").unwrap_or(name);
-    let (stored, _) = now(&store.read().await?);
-    let is_it =
-        |target: &&Target| matches!(target, Target::Container { name: of, .. } if of == name);
+    let (stored, _) = read_active(&store.read().await?);
+    let is_match = |target: &&Target| matches!(target, Target::Container { name: container, .. } if container == name);
     let targets: Vec<&Target> = stored
         .iter()
         .map(|(target, _)| target)
-        .filter(is_it)
+        .filter(is_match)
         .collect();
     for target in &targets {
-        store.erase(&target.key()).await?;
+        store.delete(&target.key()).await?;
         let text = format!("{target} no longer exists: override removed\n");
         print(json, &json!({"undrained": target.key()}), &text);
     }
-    Ok((!targets.is_empty()).then_some(DONE))
+    Ok((!targets.is_empty()).then_some(EXIT_SUCCESS))
 }
 
 /// `service/<name>`, `node/<name>`, `container/<name>` or the name of a container, which is on one of the engines.
@@ -189,7 +205,7 @@ async fn target(
         }
     }
     let name = text.strip_prefix("container/").unwrap_or(text);
-    let (inspector, container) = Inspector::of(config, name).await?;
+    let (inspector, container) = Inspector::find_container(config, name).await?;
     let target = Target::Container {
         node: inspector.rules.node.clone(),
         name: container.name.clone(),
@@ -198,13 +214,13 @@ async fn target(
 }
 
 /// Parses the value of `--for`.
-fn lasting(text: &str) -> Result<Duration, String> {
-    let found = syntax::duration::setting(text).filter(|lasts| lasts.as_secs() > 0);
+fn parse_ttl(text: &str) -> Result<Duration, String> {
+    let found = syntax::duration::setting(text).filter(|ttl| ttl.as_secs() > 0);
     found.ok_or_else(|| format!("--for: {text:?} is not a duration such as 10m"))
 }
 
 /// Waits until no layout offers the target. For a container, `keys` are its expected keys.
-async fn await_gone(
+async fn await_deregistered(
     config: &Config,
     store: &dyn OverrideStore,
     (target, keys): (&Target, BTreeSet<String>),
@@ -213,26 +229,26 @@ async fn await_gone(
     let deadline = Instant::now() + limit;
     loop {
         let mut offered = Vec::new();
-        let of_node = match target {
+        let on_node = match target {
             // Consul and ZooKeeper record each entry's owner; in etcd the id shows it.
             Target::Node(node) if config.registry != Registry::Etcd => {
-                held(config, node, &BTreeMap::new()).await?
+                stored_keys(config, node, &BTreeMap::new()).await?
             }
             _ => BTreeMap::new(),
         };
         for layout in &config.rules.layouts {
-            for (key, value) in store.below(&layout.root()).await? {
+            for (key, value) in store.read_prefix(&layout.root()).await? {
                 let Ok(found) = layout.read(&key, &value) else {
                     continue;
                 };
                 let ours = match &found.record {
-                    Some(record) => is_of(record, target) && record.state <= State::Up,
+                    Some(record) => matches_target(record, target) && record.state <= State::Up,
                     // Layouts without states hold only instances that are up. Their ids usually name node and
                     // container.
                     None => match target {
                         Target::Service(name) => *name == found.name,
                         Target::Node(node) => {
-                            of_node.contains_key(&key) || found.id.starts_with(&format!("{node}:"))
+                            on_node.contains_key(&key) || found.id.starts_with(&format!("{node}:"))
                         }
                         Target::Container { node, name } => {
                             keys.contains(&key) || found.id.starts_with(&format!("{node}:{name}:"))
@@ -253,7 +269,7 @@ async fn await_gone(
                 offered.join(" ")
             ));
         }
-        sleep(PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -267,11 +283,12 @@ async fn await_requests(
     let Some(registry) = front_ends::registry(config) else {
         return Ok(Vec::new());
     };
-    let values = store.below(&registry).await?;
+    let values = store.read_prefix(&registry).await?;
     let records = values
         .into_values()
         .filter_map(|value| Record::from_json(&value).ok());
-    let drained = records.filter(|record| is_of(record, target) && record.state != State::Down);
+    let drained =
+        records.filter(|record| matches_target(record, target) && record.state != State::Down);
     let instances: Vec<_> = drained
         .map(|record| (record.address, record.port).into())
         .collect();
@@ -284,24 +301,24 @@ async fn notes(
     config: &Config,
     store: &dyn OverrideStore,
     target: &Target,
-    over: &Override,
+    override_value: &Override,
 ) -> Result<Vec<String>, String> {
     let mut records = Vec::new();
     for layout in &config.rules.layouts {
-        for (key, value) in store.below(&layout.root()).await? {
+        for (key, value) in store.read_prefix(&layout.root()).await? {
             let found = layout.read(&key, &value).ok();
             records.extend(found.and_then(|found| found.record).map(|record| *record));
         }
     }
     let (ours, others): (Vec<Record>, Vec<Record>) = records
         .into_iter()
-        .partition(|record| is_of(record, target));
+        .partition(|record| matches_target(record, target));
     if ours.is_empty() && !others.is_empty() {
         return Ok(vec![format!(
             "no registered instance matches {target}; the override will apply to future ones"
         )]);
     }
-    if over.state.is_none() && over.weight != Some(0) {
+    if override_value.state.is_none() && override_value.weight != Some(0) {
         return Ok(Vec::new());
     }
     let still_up = |name: &str| {
@@ -309,32 +326,36 @@ async fn notes(
         others.any(|record| record.state == State::Up && record.weight > 0)
     };
     let names: BTreeSet<&str> = ours.iter().map(|record| record.name.as_str()).collect();
-    let left = names.into_iter().filter(|name| !still_up(name));
-    Ok(left
+    let remaining = names.into_iter().filter(|name| !still_up(name));
+    Ok(remaining
         .map(|name| format!("no other instance of {name} is up: the service is now unavailable"))
         .collect())
 }
 
-fn is_of(record: &Record, target: &Target) -> bool {
+fn matches_target(record: &Record, target: &Target) -> bool {
     match target {
         Target::Service(name) => record.name == *name,
         Target::Node(node) => record.node == *node,
         Target::Container { node, name } => {
-            record.node == *node && record.container.as_ref().is_some_and(|of| of.name == *name)
+            record.node == *node
+                && record
+                    .container
+                    .as_ref()
+                    .is_some_and(|container| container.name == *name)
         }
     }
 }
 
 async fn list(store: &dyn OverrideStore, json: bool) -> VerbResult {
-    let (all, _) = now(&store.read().await?);
+    let (all, _) = read_active(&store.read().await?);
     let rows: Vec<_> = all
         .iter()
-        .map(|(target, over)| json!({"target": target.to_string(), "override": over}))
+        .map(|(target, override_value)| json!({"target": target.to_string(), "override": override_value}))
         .collect();
     let lines: Vec<String> = all
         .iter()
-        .map(|(target, over)| format!("{target}: {}\n", over.to_json()))
+        .map(|(target, override_value)| format!("{target}: {}\n", override_value.to_json()))
         .collect();
     print(json, &rows, &lines.concat());
-    Ok(DONE)
+    Ok(EXIT_SUCCESS)
 }

@@ -12,7 +12,7 @@ use crate::registry::OverrideStore;
 use crate::settings::config::{Config, Registry};
 
 /// 200 ms between polls: confd announces a change within seconds.
-const PERIOD: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the prefix of the records that front ends read; `None` without a native layout in etcd.
 pub(super) fn registry(config: &Config) -> Option<String> {
@@ -30,10 +30,10 @@ pub(super) async fn read(
     store: &dyn OverrideStore,
     registry: &str,
 ) -> Result<Vec<FrontEnd>, String> {
-    let values = store.below(CONFD_PREFIX).await?;
+    let values = store.read_prefix(CONFD_PREFIX).await?;
     Ok(values
         .into_values()
-        .flat_map(|value| FrontEnd::all_in(&value, registry))
+        .flat_map(|value| FrontEnd::from_status(&value, registry))
         .collect())
 }
 
@@ -47,26 +47,26 @@ pub(super) async fn await_idle(
     let deadline = Instant::now() + limit;
     let mut was_read = false;
     loop {
-        let left = match read(store, registry).await {
+        let remaining = match read(store, registry).await {
             Ok(all) => {
                 was_read = true;
                 all.iter()
-                    .filter_map(|one| unfinished(one, instances))
+                    .filter_map(|one| pending_requests(one, instances))
                     .collect()
             }
-            Err(why) => vec![format!(
-                "requests in flight may be cut: read {CONFD_PREFIX}: {why}"
+            Err(reason) => vec![format!(
+                "requests in flight may be cut: read {CONFD_PREFIX}: {reason}"
             )],
         };
         // The store has just responded, so a failing first read means a missing permission.
-        if left.is_empty() || !was_read || Instant::now() >= deadline {
-            return left;
+        if remaining.is_empty() || !was_read || Instant::now() >= deadline {
+            return remaining;
         }
-        sleep(PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn unfinished(front_end: &FrontEnd, instances: &[SocketAddr]) -> Option<String> {
+fn pending_requests(front_end: &FrontEnd, instances: &[SocketAddr]) -> Option<String> {
     let name = &front_end.name;
     let counts = instances
         .iter()

@@ -12,7 +12,7 @@ use store_client::connect::Connector;
 
 use crate::daemon::run::{backend, rules};
 use crate::observe::docker::Engine;
-use crate::registry::override_store::now;
+use crate::registry::override_store::read_active;
 use crate::registry::{Backend, LockTable, OverrideStore};
 use crate::rules::check::{Check, CheckResult, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Run};
@@ -32,9 +32,9 @@ impl Inspector {
         let (inputs, _) = tokio::sync::mpsc::unbounded_channel();
         let engine = Engine::new(config, inputs);
         let name = engine
-            .once()
+            .connect_once()
             .await
-            .map_err(|why| format!("ask the engine at {}: {why}", config.docker_host))?;
+            .map_err(|reason| format!("ask the engine at {}: {reason}", config.docker_host))?;
         let node = config
             .node
             .clone()
@@ -47,30 +47,33 @@ impl Inspector {
     }
 
     /// Finds a container by name or id on the first engine that has it.
-    pub(super) async fn of(config: &Config, name: &str) -> Result<(Self, Container), String> {
-        let mut whys = Vec::new();
+    pub(super) async fn find_container(
+        config: &Config,
+        name: &str,
+    ) -> Result<(Self, Container), String> {
+        let mut reasons = Vec::new();
         for engine in config.per_engine() {
             let found = match Self::new(&engine).await {
                 Ok(inspector) => inspector
                     .container(name)
                     .await
                     .map(|container| (inspector, container)),
-                Err(why) => Err(why),
+                Err(reason) => Err(reason),
             };
             match found {
                 Ok(found) => return Ok(found),
-                Err(why) if !whys.contains(&why) => whys.push(why),
+                Err(reason) if !reasons.contains(&reason) => reasons.push(reason),
                 Err(_) => {}
             }
         }
-        Err(whys.join("; "))
+        Err(reasons.join("; "))
     }
 
     /// Inspects a container and resolves a shared network.
     async fn container(&self, name: &str) -> Result<Container, String> {
         let found = self.engine.inspect_now(name).await?;
         let container = found.ok_or_else(|| format!("there is no container {name}"))?;
-        self.attached(container).await
+        self.with_shared_network(container).await
     }
 
     /// Inspects all running containers.
@@ -79,13 +82,13 @@ impl Inspector {
         for summary in self.engine.list_now().await? {
             // Skip containers that were removed after the listing.
             if let Some(container) = self.engine.inspect_now(&summary.id).await? {
-                found.push(self.attached(container).await?);
+                found.push(self.with_shared_network(container).await?);
             }
         }
         Ok(found)
     }
 
-    async fn attached(&self, container: Container) -> Result<Container, String> {
+    async fn with_shared_network(&self, container: Container) -> Result<Container, String> {
         let NetworkMode::Container(owner) = &container.network_mode else {
             return Ok(container);
         };
@@ -109,17 +112,17 @@ impl Inspector {
             .map(|one| self.evaluate_healthy(one))
             .collect();
         let keys = best.iter().flat_map(|evaluation| evaluation.wanted.clone());
-        let held = self.held(config, &keys.collect()).await;
-        let nothing = BTreeMap::new();
-        let known = held.as_ref().unwrap_or(&nothing);
+        let stored = self.stored_keys(config, &keys.collect()).await;
+        let empty = BTreeMap::new();
+        let known = stored.as_ref().unwrap_or(&empty);
         let decided = containers.iter().zip(best).map(|(container, best)| {
             if best.checks.is_empty() {
                 best
             } else {
-                self.decide(container, &found(&best.checks, known))
+                self.decide(container, &stored_check_results(&best.checks, known))
             }
         });
-        (decided.collect(), held)
+        (decided.collect(), stored)
     }
 
     /// Evaluates a container as if all its checks passed, which yields all its keys.
@@ -131,7 +134,7 @@ impl Inspector {
         let up = CheckResult {
             state: State::Up,
             since: String::new(),
-            why: String::new(),
+            reason: String::new(),
         };
         let checks = first.checks.iter();
         let check_results = checks.map(|check| (check.instance.clone(), up.clone()));
@@ -149,9 +152,9 @@ impl Inspector {
             updated_at: &stamp,
         };
         let mut evaluation = evaluate_at(container, &self.rules, conditions);
-        if let (Some(why), None) = (gate.closed, &evaluation.skipped) {
+        if let (Some(reason), None) = (gate.blocked_reason, &evaluation.skipped) {
             evaluation = Evaluation {
-                skipped: Some(why.to_owned().into()),
+                skipped: Some(reason.to_owned().into()),
                 ..Evaluation::default()
             };
         }
@@ -161,7 +164,7 @@ impl Inspector {
 
     /// Loads the overrides and route owners from the registry.
     pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
-        self.rules.overrides = now(&override_store(config).await?.read().await?).0;
+        self.rules.overrides = read_active(&override_store(config).await?.read().await?).0;
         Box::pin(self.read_owners(config)).await;
         Ok(())
     }
@@ -177,20 +180,20 @@ impl Inspector {
     }
 
     /// Reads this node's keys, and the keys in `wanted`.
-    pub(super) async fn held(
+    pub(super) async fn stored_keys(
         &self,
         config: &Config,
         wanted: &BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, Vec<u8>>, String> {
-        held(config, &self.rules.node, wanted).await
+        stored_keys(config, &self.rules.node, wanted).await
     }
 }
 
 /// Derives check results from the stored records.
-fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> CheckResults {
+fn stored_check_results(checks: &[Check], stored: &BTreeMap<String, Vec<u8>>) -> CheckResults {
     let mut check_results = CheckResults::new();
     for check in checks {
-        for (_, value) in held.iter().filter(|(key, _)| check.is_about(key)) {
+        for (_, value) in stored.iter().filter(|(key, _)| check.matches_key(key)) {
             let (state, since) = match Record::from_json(value) {
                 Ok(record) => match record.health {
                     Some(health) if record.state == State::Down => (State::Down, health.since),
@@ -201,22 +204,29 @@ fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> CheckResults {
                 Err(_) if check_results.contains_key(&check.instance) => continue,
                 Err(_) => (State::Up, String::new()),
             };
-            let why = String::new();
-            check_results.insert(check.instance.clone(), CheckResult { state, since, why });
+            let reason = String::new();
+            check_results.insert(
+                check.instance.clone(),
+                CheckResult {
+                    state,
+                    since,
+                    reason,
+                },
+            );
         }
     }
     check_results
 }
 
 /// Reads the keys of `node`, and the keys in `wanted`.
-pub(super) async fn held(
+pub(super) async fn stored_keys(
     config: &Config,
     node: &str,
     wanted: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, Vec<u8>>, String> {
     let own = config
         .rules
-        .own_layouts
+        .custom_layouts
         .iter()
         .map(|own| own.root().to_owned());
     let roots: Vec<String> = config
@@ -257,9 +267,9 @@ pub(super) async fn values(
 ) -> Result<BTreeMap<String, Vec<u8>>, String> {
     let mut found = BTreeMap::new();
     for key in keys {
-        let answer = client.kv_client().get(key.as_str(), None).await;
-        let answer = answer.map_err(|error| format!("read {key}: {error}"))?;
-        if let Some(kv) = answer.kvs().first() {
+        let response = client.kv_client().get(key.as_str(), None).await;
+        let response = response.map_err(|error| format!("read {key}: {error}"))?;
+        if let Some(kv) = response.kvs().first() {
             found.insert(key.clone(), kv.value().to_vec());
         }
     }

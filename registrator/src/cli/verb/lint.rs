@@ -10,7 +10,7 @@ use serde_yaml::Value;
 
 use super::inspector::Inspector;
 use super::show::print;
-use super::{DONE, FAILED, VerbResult};
+use super::{EXIT_SUCCESS, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
 use crate::rules::projects;
@@ -39,7 +39,7 @@ fn faults(labels: &BTreeMap<String, String>, env: &[String], ports: &[Port]) -> 
     all.sort();
     all.dedup();
     for port in all {
-        let own = settings.of_port(port);
+        let own = settings.for_port(port);
         faults.extend(
             own.warnings
                 .iter()
@@ -64,12 +64,12 @@ fn report(found: &BTreeMap<String, Vec<String>>, json: bool) -> u8 {
         text.push_str("nothing is wrong\n");
     }
     print(json, &json!(found), &text);
-    if clean { DONE } else { FAILED }
+    if clean { EXIT_SUCCESS } else { FAILED }
 }
 
 /// Lints a container's labels.
 pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbResult {
-    let (mut inspector, container) = Inspector::of(config, name).await?;
+    let (mut inspector, container) = Inspector::find_container(config, name).await?;
     inspector.read_owners(config).await;
     let ports: Vec<Port> = container
         .exposed
@@ -122,7 +122,7 @@ pub(super) fn file(path: &str, json: bool) -> VerbResult {
     let text = text.map_err(|error| format!("read {path}: {error}"))?;
     compose(&text)
         .map(|found| report(&found, json))
-        .map_err(|why| format!("{path}: {why}"))
+        .map_err(|reason| format!("{path}: {reason}"))
 }
 
 /// Faults by service of a Compose file.
@@ -134,14 +134,14 @@ fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
         .ok_or("it has no services")?;
     let mut found = BTreeMap::new();
     for (name, service) in services {
-        let name = plain(name).unwrap_or_default();
+        let name = scalar_text(name).unwrap_or_default();
         let mut labels = pairs(service.get("labels"));
         let unescaped = unescape(&mut labels);
         let env: Vec<String> = pairs(service.get("environment"))
             .iter()
             .map(|(k, v)| format!("{k}={v}"))
             .collect();
-        let ports: Vec<Port> = listed(service.get("expose"))
+        let ports: Vec<Port> = string_list(service.get("expose"))
             .iter()
             .filter_map(|text| Port::parse(text))
             .collect();
@@ -169,9 +169,11 @@ fn pairs(value: Option<&Value>) -> BTreeMap<String, String> {
     match value {
         Some(Value::Mapping(map)) => map
             .iter()
-            .filter_map(|(key, value)| Some((plain(key)?, plain(value).unwrap_or_default())))
+            .filter_map(|(key, value)| {
+                Some((scalar_text(key)?, scalar_text(value).unwrap_or_default()))
+            })
             .collect(),
-        other => listed(other)
+        other => string_list(other)
             .iter()
             .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -179,17 +181,21 @@ fn pairs(value: Option<&Value>) -> BTreeMap<String, String> {
     }
 }
 
-fn listed(value: Option<&Value>) -> Vec<String> {
+fn string_list(value: Option<&Value>) -> Vec<String> {
     let items = value.and_then(Value::as_sequence);
-    items.into_iter().flatten().filter_map(plain).collect()
+    items
+        .into_iter()
+        .flatten()
+        .filter_map(scalar_text)
+        .collect()
 }
 
 /// A text, number or boolean as Compose reads it.
-fn plain(value: &Value) -> Option<String> {
+fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
-        Value::Bool(yes) => Some(yes.to_string()),
+        Value::Bool(flag) => Some(flag.to_string()),
         _ => None,
     }
 }

@@ -3,86 +3,98 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::record::same_apart_from_time;
+use registrator_catalog::record::eq_ignoring_time;
 use serde_json::json;
 
 use super::inspector::{Inspector, override_store};
 use super::show::print;
-use super::{DONE, VerbResult, WOULD_CHANGE};
+use super::{EXIT_SUCCESS, EXIT_WOULD_CHANGE, VerbResult};
 use crate::settings::config::{Config, Registry};
 
 /// Longest piece of a value that is shown.
-const SHOWN_CHARS_MAX: usize = 60;
+const DISPLAY_CHARS_MAX: usize = 60;
 
-type Held = BTreeMap<String, Vec<u8>>;
+type StoredKeys = BTreeMap<String, Vec<u8>>;
 
 /// The planned change of one key, with the reason.
 #[derive(Debug, PartialEq, Eq)]
 struct Row {
     result: &'static str,
     key: String,
-    why: String,
+    reason: String,
 }
 
 pub(super) async fn run(config: &Config, json: bool) -> VerbResult {
-    let (mut wanted, mut held, mut left) = (BTreeMap::new(), Held::new(), Held::new());
+    let (mut wanted, mut stored, mut leftovers) =
+        (BTreeMap::new(), StoredKeys::new(), StoredKeys::new());
     for config in config.per_engine() {
         let mut inspector = Inspector::new(&config).await?;
         inspector.read_overrides(&config).await?;
-        let (decided, of_node) = inspector
+        let (decided, on_node) = inspector
             .decisions(&config, &inspector.containers().await?)
             .await;
-        held.extend(of_node?);
-        left.extend(of_others(&config, &inspector.rules.node).await?);
+        stored.extend(on_node?);
+        leftovers.extend(read_node_keys(&config, &inspector.rules.node).await?);
         wanted.extend(decided.into_iter().flat_map(|evaluation| evaluation.wanted));
     }
-    let rows = rows(&wanted, &held, &left);
+    let rows = rows(&wanted, &stored, &leftovers);
     let output: Vec<_> = rows
         .iter()
-        .map(|row| json!({"result": row.result, "key": row.key, "why": row.why}))
+        .map(|row| json!({"result": row.result, "key": row.key, "why": row.reason}))
         .collect();
     print(json, &output, &table(&rows));
     let changes = rows
         .iter()
         .any(|row| !matches!(row.result, "same" | "stays"));
-    Ok(if changes { WOULD_CHANGE } else { DONE })
+    Ok(if changes {
+        EXIT_WOULD_CHANGE
+    } else {
+        EXIT_SUCCESS
+    })
 }
 
 /// Reads all etcd keys with this node's ids, regardless of their writer. Other backends track ownership themselves.
-async fn of_others(config: &Config, node: &str) -> Result<Held, String> {
+async fn read_node_keys(config: &Config, node: &str) -> Result<StoredKeys, String> {
     if config.registry != Registry::Etcd {
-        return Ok(Held::new());
+        return Ok(StoredKeys::new());
     }
-    let mut found = Held::new();
+    let mut found = StoredKeys::new();
     for layout in &config.rules.layouts {
-        let all = override_store(config).await?.below(&layout.root()).await?;
-        let of_node = |key: &str, value: &[u8]| {
+        let all = override_store(config)
+            .await?
+            .read_prefix(&layout.root())
+            .await?;
+        let on_node = |key: &str, value: &[u8]| {
             let read = layout.read(key, value);
             read.is_ok_and(|read| read.id.starts_with(&format!("{node}:")))
         };
-        found.extend(all.into_iter().filter(|(key, value)| of_node(key, value)));
+        found.extend(all.into_iter().filter(|(key, value)| on_node(key, value)));
     }
     Ok(found)
 }
 
-fn rows(wanted: &BTreeMap<String, String>, held: &Held, left: &Held) -> Vec<Row> {
+fn rows(
+    wanted: &BTreeMap<String, String>,
+    stored: &StoredKeys,
+    leftovers: &StoredKeys,
+) -> Vec<Row> {
     let keys: BTreeSet<&String> = wanted
         .keys()
-        .chain(held.keys())
-        .chain(left.keys())
+        .chain(stored.keys())
+        .chain(leftovers.keys())
         .collect();
     let row = |key: &String| {
-        let old = held.get(key).or_else(|| left.get(key));
-        let (result, why) = match (wanted.get(key), old) {
-            (Some(new), Some(old)) if same_apart_from_time(old, new.as_bytes()) => {
+        let old = stored.get(key).or_else(|| leftovers.get(key));
+        let (result, reason) = match (wanted.get(key), old) {
+            (Some(new), Some(old)) if eq_ignoring_time(old, new.as_bytes()) => {
                 ("same", String::new())
             }
             (Some(new), Some(old)) => {
                 let old = String::from_utf8_lossy(old);
-                ("changes", format!("{} becomes {}", short(&old), short(new)))
+                ("changes", format!("{} becomes {}", truncate(&old), truncate(new)))
             }
-            (Some(new), None) => ("new", short(new)),
-            (None, _) if held.contains_key(key) => {
+            (Some(new), None) => ("new", truncate(new)),
+            (None, _) if stored.contains_key(key) => {
                 ("removed", "no running container has this key".to_owned())
             }
             (None, _) => (
@@ -94,14 +106,14 @@ fn rows(wanted: &BTreeMap<String, String>, held: &Held, left: &Held) -> Vec<Row>
         Row {
             result,
             key: key.clone(),
-            why,
+            reason,
         }
     };
     keys.into_iter().map(row).collect()
 }
 
-fn short(text: &str) -> String {
-    let short: String = text.chars().take(SHOWN_CHARS_MAX).collect();
+fn truncate(text: &str) -> String {
+    let short: String = text.chars().take(DISPLAY_CHARS_MAX).collect();
     match short.len() < text.len() {
         true => short + "…",
         false => short,
@@ -112,8 +124,13 @@ fn table(rows: &[Row]) -> String {
     let widths = rows.iter().map(|row| row.key.chars().count());
     let width = widths.max().unwrap_or_default().max("key".len());
     let mut text = format!("result   {:<width$}  why\n", "key");
-    for Row { result, key, why } in rows {
-        let line = format!("{result:<8} {key:<width$}  {why}");
+    for Row {
+        result,
+        key,
+        reason,
+    } in rows
+    {
+        let line = format!("{result:<8} {key:<width$}  {reason}");
         text.push_str(line.trim_end());
         text.push('\n');
     }
@@ -130,7 +147,7 @@ mod tests {
 
     #[test]
     fn each_key_is_told_with_what_becomes_of_it() {
-        let held = |pairs: &[(&str, &str)]| -> Held {
+        let held = |pairs: &[(&str, &str)]| -> StoredKeys {
             let pairs = pairs.iter();
             pairs
                 .map(|(key, value)| ((*key).to_owned(), value.as_bytes().to_vec()))

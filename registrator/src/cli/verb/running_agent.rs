@@ -19,13 +19,13 @@ pub(super) async fn with_agent_settings(args: &Args, config: Config) -> Config {
         return config;
     }
     // Boxed: it holds the set-up of a connection to the engine and one to the store.
-    match timeout(LOOKUP_TIMEOUT, Box::pin(of_agent(args, &config))).await {
+    match timeout(LOOKUP_TIMEOUT, Box::pin(agent_config(args, &config))).await {
         Ok(Some(with_agent_settings)) => with_agent_settings,
         _ => config,
     }
 }
 
-async fn of_agent(args: &Args, config: &Config) -> Option<Config> {
+async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     let node = match &config.node_id {
         Some(id) => id.clone(),
         None => Inspector::new(config).await.ok()?.rules.node,
@@ -36,14 +36,16 @@ async fn of_agent(args: &Args, config: &Config) -> Option<Config> {
         return None;
     };
     let mut args = args.clone();
-    let taken = apply(&mut args, &stored.settings);
+    let applied = apply(&mut args, &stored.settings);
     // Keep the endpoints just used, even if the agent's registry URI names others.
     let endpoints = config.store.endpoints.iter().map(ToString::to_string);
     args.endpoints = Some(endpoints.collect::<Vec<_>>().join(","));
-    let with_agent_settings = Config::resolve(&args).ok().filter(|_| !taken.is_empty())?;
+    let with_agent_settings = Config::resolve(&args)
+        .ok()
+        .filter(|_| !applied.is_empty())?;
     eprintln!(
         "note: using the running agent's settings: {}",
-        taken.join(" ")
+        applied.join(" ")
     );
     Some(with_agent_settings)
 }

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::record::same_apart_from_time;
+use registrator_catalog::record::eq_ignoring_time;
 use serde_json::json;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
-use super::inspector::{Inspector, held, override_store, store, values};
-use super::{DONE, FAILED, VerbResult, WOULD_CHANGE};
+use super::inspector::{Inspector, override_store, store, stored_keys, values};
+use super::{EXIT_SUCCESS, EXIT_WOULD_CHANGE, FAILED, VerbResult};
 use crate::decide::agent::Input;
 use crate::observe::docker::Engine;
 use crate::rules::desired::Outcome;
@@ -18,49 +18,49 @@ use crate::settings::config::{Config, Registry};
 
 /// Prints every decision about one container.
 pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResult {
-    let (mut inspector, container) = Inspector::of(config, name).await?;
+    let (mut inspector, container) = Inspector::find_container(config, name).await?;
     let ready = inspector.read_overrides(config).await;
     let (evaluations, stored) = inspector
         .decisions(config, std::slice::from_ref(&container))
         .await;
     let evaluation = evaluations.into_iter().next().unwrap_or_default();
     let stored = ready.and(stored);
-    let held = stored.as_ref().cloned().unwrap_or_default();
-    let mut explanation = Explanation::new(&container.name, &container.id, &evaluation, &held);
+    let current = stored.as_ref().cloned().unwrap_or_default();
+    let mut explanation = Explanation::new(&container.name, &container.id, &evaluation, &current);
     explanation.last_error = stored.err();
     print(json, &explanation, &explanation.to_text());
-    Ok(DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// The difference between what the store holds on the nodes' leases and what an agent would write.
 pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
     let mut wanted = BTreeMap::new();
-    let mut held = BTreeMap::new();
+    let mut stored = BTreeMap::new();
     for config in config.per_engine() {
         let mut inspector = Inspector::new(&config).await?;
         inspector.read_overrides(&config).await?;
         let containers = inspector.containers().await?;
-        let (decided, of_node) = inspector.decisions(&config, &containers).await;
-        held.extend(of_node?);
+        let (decided, on_node) = inspector.decisions(&config, &containers).await;
+        stored.extend(on_node?);
         for (container, evaluation) in containers.iter().zip(decided) {
             // Warnings go to stderr, because programs parse stdout.
             for fault in evaluation.warnings.iter().chain(&evaluation.unsupported) {
                 eprintln!("{}: {fault}", container.name);
             }
             for verdict in &evaluation.verdicts {
-                if matches!(&verdict.outcome, Outcome::Skipped(why) if why.is_invalid()) {
+                if matches!(&verdict.outcome, Outcome::Skipped(reason) if reason.is_invalid()) {
                     eprintln!("{}: {verdict}", container.name);
                 }
             }
             wanted.extend(evaluation.wanted);
         }
     }
-    let keys: BTreeSet<String> = wanted.keys().chain(held.keys()).cloned().collect();
+    let keys: BTreeSet<String> = wanted.keys().chain(stored.keys()).cloned().collect();
     let mut changes = Vec::new();
     let mut text = String::new();
     for key in keys {
-        let (sign, what) = match (wanted.get(&key), held.get(&key)) {
-            (Some(new), Some(old)) if same_apart_from_time(old, new.as_bytes()) => continue,
+        let (sign, what) = match (wanted.get(&key), stored.get(&key)) {
+            (Some(new), Some(old)) if eq_ignoring_time(old, new.as_bytes()) => continue,
             (Some(_), Some(_)) => ('~', "change"),
             (Some(_), None) => ('+', "put"),
             (None, Some(_)) => ('-', "delete"),
@@ -71,15 +71,15 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
             "{sign} {key}{}\n",
             new.map(|new| format!(" = {new}")).unwrap_or_default()
         ));
-        let old = held
+        let old = stored
             .get(&key)
             .map(|old| String::from_utf8_lossy(old).into_owned());
         changes.push(json!({"change": what, "key": key, "old": old, "new": new}));
     }
     let status = if changes.is_empty() {
-        DONE
+        EXIT_SUCCESS
     } else {
-        WOULD_CHANGE
+        EXIT_WOULD_CHANGE
     };
     if changes.is_empty() {
         text.push_str("nothing would change\n");
@@ -98,12 +98,15 @@ pub(super) async fn list(config: &Config, json: bool) -> VerbResult {
     for layout in &config.rules.layouts {
         let mut all = BTreeMap::new();
         if config.registry == Registry::Etcd {
-            all = override_store(config).await?.below(&layout.root()).await?;
+            all = override_store(config)
+                .await?
+                .read_prefix(&layout.root())
+                .await?;
         } else {
             // Consul and ZooKeeper are read per node.
             for config in &engines {
                 let node = Inspector::new(config).await?.rules.node;
-                all.extend(held(config, &node, &BTreeMap::new()).await?);
+                all.extend(stored_keys(config, &node, &BTreeMap::new()).await?);
             }
         }
         for (key, value) in all {
@@ -128,7 +131,7 @@ pub(super) async fn list(config: &Config, json: bool) -> VerbResult {
         }
     }
     print(json, &rows, &text);
-    Ok(DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Every event of every engine, until interrupted.
@@ -153,19 +156,19 @@ pub(super) async fn events(config: &Config, json: bool) -> VerbResult {
         _ = futures::future::join_all(follow) => {}
         _ = tokio::signal::ctrl_c() => {}
     }
-    Ok(DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Prints an engine's events, followed by `host` if given.
 async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, json: bool) {
-    let behind = host.map(|host| format!(" {host}")).unwrap_or_default();
+    let suffix = host.map(|host| format!(" {host}")).unwrap_or_default();
     while let Some(input) = inbox.recv().await {
         match input {
-            Input::EngineUp => eprintln!("the event stream is open{behind}"),
-            Input::EngineDown { why } => {
-                eprintln!("not reachable, trying again{behind}: {why}");
+            Input::EngineUp => eprintln!("the event stream is open{suffix}"),
+            Input::EngineDown { reason } => {
+                eprintln!("not reachable, trying again{suffix}: {reason}");
             }
-            Input::Happened(event) => {
+            Input::Event(event) => {
                 let action = event.action.name();
                 let ms = u64::try_from(event.time_nanos / 1_000_000).unwrap_or(0);
                 let at = registrator_catalog::timestamp::format_millis(ms);
@@ -174,7 +177,7 @@ async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, js
                 if let Some(host) = host {
                     output["engine"] = json!(host);
                 }
-                print(json, &output, &format!("{at} {id} {action}{behind}\n"));
+                print(json, &output, &format!("{at} {id} {action}{suffix}\n"));
             }
             _ => {}
         }
@@ -189,31 +192,32 @@ pub(super) async fn doctor(config: &Config, json: bool) -> VerbResult {
     let mut lines: Vec<Line> = Vec::new();
     let mut nodes = Vec::new();
     for config in config.per_engine() {
-        nodes.extend(doctor_of_engine(&config, &mut lines).await);
+        nodes.extend(check_engine(&config, &mut lines).await);
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     if config.registry != Registry::Etcd {
         for node in &nodes {
-            let found = held(config, node, &BTreeMap::new()).await;
-            let took = begun.elapsed().as_millis();
-            let found = found.map(|all| format!("{} of node {node}, read in {took} ms", all.len()));
+            let found = stored_keys(config, node, &BTreeMap::new()).await;
+            let elapsed = started.elapsed().as_millis();
+            let found =
+                found.map(|all| format!("{} of node {node}, read in {elapsed} ms", all.len()));
             lines.push(("registry", found));
         }
         return print_checks(&lines, json);
     }
     match store(config).await {
         Ok(client) => {
-            let connected = begun.elapsed();
-            let begun = Instant::now();
+            let connected = started.elapsed();
+            let started = Instant::now();
             let read = client.kv_client().get("/muster/doctor", None).await;
-            let took = begun.elapsed();
+            let elapsed = started.elapsed();
             lines.push((
                 "store",
                 match read {
                     Ok(_) => Ok(format!(
                         "connected in {} ms, a read takes {} µs",
                         connected.as_millis(),
-                        took.as_micros()
+                        elapsed.as_micros()
                     )),
                     Err(error) => Err(error.to_string()),
                 },
@@ -231,7 +235,7 @@ pub(super) async fn doctor(config: &Config, json: bool) -> VerbResult {
                 ));
             }
         }
-        Err(why) => lines.push(("store", Err(why))),
+        Err(reason) => lines.push(("store", Err(reason))),
     }
     print_checks(&lines, json)
 }
@@ -242,43 +246,43 @@ fn print_checks(lines: &[Line], json: bool) -> VerbResult {
     for (what, found) in lines {
         match found {
             Ok(found) => text.push_str(&format!("ok     {what:<10} {found}\n")),
-            Err(why) => text.push_str(&format!("WRONG  {what:<10} {why}\n")),
+            Err(reason) => text.push_str(&format!("WRONG  {what:<10} {reason}\n")),
         }
     }
     let all: Vec<_> = lines
         .iter()
-        .map(|(what, found)| json!({"what": what, "ok": found.is_ok(), "detail": found.as_ref().unwrap_or_else(|why| why)}))
+        .map(|(what, found)| json!({"what": what, "ok": found.is_ok(), "detail": found.as_ref().unwrap_or_else(|reason| reason)}))
         .collect();
     print(json, &all, &text);
     Ok(if lines.iter().all(|(_, found)| found.is_ok()) {
-        DONE
+        EXIT_SUCCESS
     } else {
         FAILED
     })
 }
 
 /// Checks one engine and returns its node's name.
-async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> {
-    let looked = Inspector::new(config).await;
+async fn check_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> {
+    let result = Inspector::new(config).await;
     let (inputs, _) = tokio::sync::mpsc::unbounded_channel();
     let version = Engine::new(config, inputs).version().await;
     lines.push((
         "engine",
         version.map(|version| format!("{} at {}", version, config.docker_host)),
     ));
-    let inspector = match looked {
+    let inspector = match result {
         Ok(inspector) => inspector,
-        Err(why) => {
-            lines.push(("node", Err(why)));
+        Err(reason) => {
+            lines.push(("node", Err(reason)));
             return None;
         }
     };
     lines.push(("node", Ok(inspector.rules.node.clone())));
     let host = &inspector.rules.host;
-    let (all, how) = if host.configured.is_empty() {
+    let (all, origin) = if host.configured.is_empty() {
         (&host.detected, "found")
     } else {
-        (&host.configured, "told")
+        (&host.configured, "configured")
     };
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
     lines.push((
@@ -286,15 +290,15 @@ async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<Stri
         match (all.is_empty(), config.rules.internal) {
             (true, false) => Err("no address of this host is known: set one with --ip".to_owned()),
             (true, true) => Ok("containers' own".to_owned()),
-            (false, _) => Ok(format!("{} ({how})", all.join(", "))),
+            (false, _) => Ok(format!("{} ({origin})", all.join(", "))),
         },
     ));
-    let begun = Instant::now();
+    let started = Instant::now();
     let running = inspector.engine.list_now().await;
-    let took = begun.elapsed().as_micros();
+    let elapsed = started.elapsed().as_micros();
     lines.push((
         "list",
-        running.map(|all| format!("{} containers in {took} µs", all.len())),
+        running.map(|all| format!("{} containers in {elapsed} µs", all.len())),
     ));
     Some(inspector.rules.node)
 }

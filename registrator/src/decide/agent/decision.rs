@@ -7,8 +7,8 @@ use registrator_catalog::record::State;
 use registrator_catalog::route::lock::Owners;
 
 use super::Agent;
+use super::compact_evaluation::CompactEvaluation;
 use super::damping::{Damping, DampingState};
-use super::decided::CompactEvaluation;
 use super::effect::{Effect, Level};
 use super::input::Now;
 use super::notes::{log_changes, note};
@@ -18,8 +18,8 @@ use crate::rules::container::{Container, NetworkMode, Run};
 use crate::rules::desired::{Conditions, SkipReason, evaluate_at, labelled_ports};
 
 /// 1 s, during the first minute: most servers listen within a second of their start.
-const LISTENER_MS: u64 = 1_000;
-const YOUNG_NANOS: i64 = 60_000_000_000;
+const LISTENER_POLL_MS: u64 = 1_000;
+const STARTUP_NANOS: i64 = 60_000_000_000;
 
 impl Agent {
     pub(super) fn evaluate_all(&mut self, now: Now, effects: &mut Vec<Effect>) {
@@ -34,7 +34,7 @@ impl Agent {
         let before = std::mem::replace(&mut self.rules.owners, owners);
         let differs = |(lock, _): (&str, &str)| before.get(lock) != self.rules.owners.get(lock);
         let all = self.containers.iter();
-        let affected = all.filter(|(_, tracked)| tracked.decided.claimed_locks().any(differs));
+        let affected = all.filter(|(_, tracked)| tracked.evaluation.claimed_locks().any(differs));
         for id in affected.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
             self.evaluate(now, &id, effects);
         }
@@ -46,7 +46,7 @@ impl Agent {
         let checks = self
             .containers
             .get(id)
-            .map(|tracked| tracked.decided.checks.clone());
+            .map(|tracked| tracked.evaluation.checks.clone());
         if self.monitor(now, id, &checks.unwrap_or_default()) {
             // A check took over its result from an earlier agent process.
             self.evaluate_one(now, id, effects);
@@ -55,10 +55,10 @@ impl Agent {
             return;
         };
         let followers: Vec<String> = self
-            .followers
+            .network_dependents
             .iter()
             .filter(|(follower, owner)| {
-                follower.as_str() != id && (tracked.is_called(owner) || owner.as_str() == id)
+                follower.as_str() != id && (tracked.matches_name(owner) || owner.as_str() == id)
             })
             .map(|(follower, _)| follower.clone())
             .collect();
@@ -69,35 +69,38 @@ impl Agent {
 
     /// Returns the container with the network of `owner`, or unchanged if the owner is not running. Returns `None` if
     /// the owner is unknown and the first sync is incomplete.
-    fn attached(&self, seen: &Container, owner: &str) -> Option<Container> {
+    fn with_shared_network(&self, inspected: &Container, owner: &str) -> Option<Container> {
         let mut all = self.containers.values();
-        let owner = all.find(|other| other.runs() && other.is_called(owner));
-        let owner = owner.and_then(|owner| owner.seen.as_ref()?.container());
+        let owner = all.find(|other| other.is_running() && other.matches_name(owner));
+        let owner = owner.and_then(|owner| owner.inspected.as_ref()?.container());
         match owner {
-            Some(owner) => Some(seen.on_network_of(&owner, &labelled_ports(seen))),
-            None => self.synced.then(|| seen.clone()),
+            Some(owner) => Some(inspected.on_network_of(&owner, &labelled_ports(inspected))),
+            None => self.synced.then(|| inspected.clone()),
         }
     }
 
     /// Evaluates one container and queues its writes.
     fn evaluate_one(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
-        let seen = self.containers.get(id);
-        let mut seen = seen.and_then(|tracked| tracked.seen.as_ref()?.container());
-        match seen.as_ref().map(|seen| (seen, &seen.network_mode)) {
+        let inspected = self.containers.get(id);
+        let mut inspected = inspected.and_then(|tracked| tracked.inspected.as_ref()?.container());
+        match inspected
+            .as_ref()
+            .map(|inspected| (inspected, &inspected.network_mode))
+        {
             Some((own, NetworkMode::Container(owner))) => {
-                self.followers.insert(id.to_owned(), owner.clone());
-                seen = self.attached(own, owner);
+                self.network_dependents.insert(id.to_owned(), owner.clone());
+                inspected = self.with_shared_network(own, owner);
             }
-            _ => drop(self.followers.remove(id)),
+            _ => drop(self.network_dependents.remove(id)),
         }
         let check_results = self.check_results(id);
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
-        let again = Timer::Reevaluate(id.to_owned());
+        let reevaluate = Timer::Reevaluate(id.to_owned());
         if let Some(until_ms) = tracked.kept_until_ms {
             if until_ms > now.mono_ms {
-                self.timers.set(again, until_ms);
+                self.timers.set(reevaluate, until_ms);
                 return;
             }
             tracked.kept_until_ms = None;
@@ -105,80 +108,92 @@ impl Agent {
         }
         let mut again_ms = None;
         let mut waits = false;
-        let decided = match (&seen, tracked.halted) {
-            (_, Some(why)) => CompactEvaluation::skipped(&why.to_string()),
+        let compact = match (&inspected, tracked.halted) {
+            (_, Some(reason)) => CompactEvaluation::skipped(&reason.to_string()),
             (None, None) => return,
-            (Some(_), None) if tracked.leaves_by_ms().is_some_and(|by| by > now.mono_ms) => {
+            (Some(_), None)
+                if tracked
+                    .exit_deadline_ms()
+                    .is_some_and(|deadline| deadline > now.mono_ms) =>
+            {
                 CompactEvaluation::skipped("it was told to stop")
             }
-            (Some(seen), None) => {
+            (Some(inspected), None) => {
                 let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
                 let stamp = registrator_catalog::timestamp::format_millis(wall_ms);
-                let gate = self.rules.gate.evaluate(seen, now.wall_nanos);
-                again_ms = gate.again_ms;
+                let gate = self.rules.gate.evaluate(inspected, now.wall_nanos);
+                again_ms = gate.reevaluate_ms;
                 let conditions = Conditions {
                     state: gate.state,
                     check_results: &check_results,
                     updated_at: &stamp,
                 };
-                let evaluation = evaluate_at(seen, &self.rules, conditions);
-                let standing = match seen.run {
-                    Run::Running => tracked.damping.standing(seen, now.wall_nanos),
-                    _ => DampingState::Free,
+                let evaluation = evaluate_at(inspected, &self.rules, conditions);
+                let damping_state = match inspected.run {
+                    Run::Running => tracked.damping.update(inspected, now.wall_nanos),
+                    _ => DampingState::Stable,
                 };
-                if standing == DampingState::Freed {
+                if damping_state == DampingState::Released {
                     let text = "has run long enough, no longer held back".to_owned();
                     note(effects, Level::Info, &tracked.name, text);
                 }
                 let mut warnings = gate.warnings;
-                let mut decided = match (standing, gate.closed) {
+                let mut compact = match (damping_state, gate.blocked_reason) {
                     _ if evaluation.skipped.is_some() => evaluation.into(),
-                    (DampingState::Held(left_ms), _) => {
+                    (DampingState::Suppressed(left_ms), _) => {
                         again_ms = Some(left_ms);
                         CompactEvaluation::skipped(&Damping::reason())
                     }
-                    (_, Some(why)) if gate.state == State::Down => {
-                        CompactEvaluation::left_out(SkipReason::Unhealthy(why.to_owned()))
+                    (_, Some(reason)) if gate.state == State::Down => {
+                        CompactEvaluation::from_skip_reason(SkipReason::Unhealthy(
+                            reason.to_owned(),
+                        ))
                     }
-                    (_, Some(why)) => CompactEvaluation::skipped(why),
+                    (_, Some(reason)) => CompactEvaluation::skipped(reason),
                     (_, None) => {
                         waits = evaluation.waits_for_listener();
                         CompactEvaluation::from(evaluation)
                     }
                 };
-                warnings.extend(decided.warnings);
-                decided.warnings = warnings.into();
-                decided
+                warnings.extend(compact.warnings);
+                compact.warnings = warnings.into();
+                compact
             }
         };
         match again_ms {
-            Some(wait_ms) => self.timers.set(again, now.mono_ms.saturating_add(wait_ms)),
-            None => self.timers.clear(&again),
+            Some(wait_ms) => self
+                .timers
+                .set(reevaluate, now.mono_ms.saturating_add(wait_ms)),
+            None => self.timers.clear(&reevaluate),
         }
-        let relook = Timer::Reinspect(id.to_owned());
+        let reinspect = Timer::Reinspect(id.to_owned());
         if waits {
-            let young = tracked.seen.as_ref().and_then(|seen| seen.started_nanos);
-            let ran_nanos = now.wall_nanos.saturating_sub(young.unwrap_or(0));
-            let wait_ms = if ran_nanos < YOUNG_NANOS {
-                LISTENER_MS
+            let started_nanos = tracked
+                .inspected
+                .as_ref()
+                .and_then(|inspected| inspected.started_nanos);
+            let ran_nanos = now.wall_nanos.saturating_sub(started_nanos.unwrap_or(0));
+            let wait_ms = if ran_nanos < STARTUP_NANOS {
+                LISTENER_POLL_MS
             } else {
                 self.settings.resync_ms
             };
-            self.timers.set(relook, now.mono_ms.saturating_add(wait_ms));
+            self.timers
+                .set(reinspect, now.mono_ms.saturating_add(wait_ms));
         } else {
-            self.timers.clear(&relook);
+            self.timers.clear(&reinspect);
         }
-        if tracked.runs() {
-            log_changes(&tracked.name, &tracked.decided, &decided, effects);
+        if tracked.is_running() {
+            log_changes(&tracked.name, &tracked.evaluation, &compact, effects);
         }
-        let was_invalid = tracked.decided.is_invalid();
-        let is_invalid = decided.is_invalid();
-        tracked.decided = decided;
+        let was_invalid = tracked.evaluation.is_invalid();
+        let is_invalid = compact.is_invalid();
+        tracked.evaluation = compact;
         self.claim(id);
         self.queue_write(id);
         if was_invalid && !is_invalid && self.synced {
             // Keys that were kept because they might belong to this container can be cleaned up now.
-            self.claim_left_over();
+            self.claim_leftovers();
         }
     }
 }

@@ -33,7 +33,7 @@ pub enum Effect {
 pub enum RegistryRequest {
     /// Commit one transaction, every put on the agent's lease.
     Commit { token: Token, txn: Txn },
-    /// List the keys on the lease; answered by [`super::Input::OnLease`].
+    /// List the keys on the lease; answered by [`super::Input::LeaseKeys`].
     ListKeys,
     /// Read everything on the lease again; answered by [`super::Input::Leased`].
     Reload,
@@ -67,7 +67,7 @@ impl fmt::Display for Effect {
                 write!(
                     f,
                     "probe #{token} {} by {name} at {}",
-                    check.instance, check.at
+                    check.instance, check.address
                 )
             }
             Self::Registry(RegistryRequest::Reload) => write!(f, "reload"),

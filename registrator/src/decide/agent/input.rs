@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use registrator_catalog::overrides::Overrides;
 use registrator_catalog::route::lock::Owners;
 
-use crate::decide::plan::Held;
+use crate::decide::plan::StoredKey;
 use crate::rules::container::Container;
 
 /// The current time on both clocks.
@@ -27,7 +27,7 @@ pub enum Input {
     EngineUp,
     /// The event stream ended or could not be opened.
     EngineDown {
-        why: String,
+        reason: String,
     },
     /// Containers that run, are paused or wait to be restarted, as the engine listed them.
     Listed {
@@ -36,24 +36,24 @@ pub enum Input {
     },
     ListFailed {
         token: Token,
-        why: String,
+        reason: String,
     },
     Inspected {
         token: Token,
         /// Full id of the container.
         id: String,
-        answer: Inspected,
+        result: Inspected,
     },
     /// An event from the engine.
-    Happened(Event),
+    Event(Event),
     /// All manual overrides in the store. Replaces the previous set.
     Overrides(Overrides),
     /// The owners of all routes, as the store has them.
     Owners(Owners),
     /// The registry denies read access, or may be filtering its response. The last known data stays valid.
     ReadDenied {
-        what: Restricted,
-        why: String,
+        data: Restricted,
+        reason: String,
     },
     /// The host's addresses, detected from its routing table.
     HostAddresses(Vec<IpAddr>),
@@ -63,13 +63,13 @@ pub enum Input {
         /// Whether the lease existed before this session.
         adopted: bool,
         /// Every key on the lease with its value, in key order.
-        held: Vec<(String, Held)>,
+        stored: Vec<(String, StoredKey)>,
     },
     /// The keys currently attached to the lease, in any order.
-    OnLease(Vec<String>),
+    LeaseKeys(Vec<String>),
     /// The store is unreachable or the lease is lost. [`Input::Leased`] follows after recovery.
     StoreDown {
-        why: String,
+        reason: String,
         /// Whether the cause is that another agent has this node.
         standby: bool,
     },
@@ -82,19 +82,19 @@ pub enum Input {
     Conflicted {
         token: Token,
         /// The current state of the transaction's keys; `None` for an absent key.
-        actual: Vec<(String, Option<Held>)>,
+        actual: Vec<(String, Option<StoredKey>)>,
     },
     /// The request failed; the transaction may still have been committed.
     CommitFailed {
         token: Token,
-        why: String,
+        reason: String,
     },
     /// The result of a health check.
     Probed {
         token: Token,
         instance: String,
         /// The error is a one-line description of the failure.
-        answer: Result<(), String>,
+        result: Result<(), String>,
     },
     /// The deadline of [`super::Agent::next_deadline`] passed.
     Tick,
@@ -128,7 +128,7 @@ pub struct Summary {
     /// Whether its process runs and is not paused.
     pub running: bool,
     /// Ports and addresses as text. Equal texts lead to equal registrations.
-    pub shape: String,
+    pub fingerprint: String,
 }
 
 /// The result of an inspection.
@@ -136,7 +136,7 @@ pub struct Summary {
 pub enum Inspected {
     Found(Box<Container>),
     /// There is no such container.
-    Gone,
+    NotFound,
     Failed(String),
 }
 

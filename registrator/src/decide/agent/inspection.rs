@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use super::decided::CompactEvaluation;
+use super::compact_container::CompactContainer;
+use super::compact_evaluation::CompactEvaluation;
 use super::effect::{Effect, Level};
 use super::input::{Inspected, Now, Token};
-use super::seen::CompactContainer;
 use super::timers::Timer;
 use super::tracked::{Halted, Inspection, Tracked};
 use super::{Agent, millis, note};
@@ -19,7 +19,7 @@ const INSPECTS_MAX: usize = 16;
 /// is accepted.
 const CONTRADICTIONS_MAX: u8 = 3;
 
-/// What about a container may have changed.
+/// The aspect of a container that may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     /// The process state: results of earlier requests are stale.
@@ -29,47 +29,47 @@ pub(super) enum Change {
 }
 
 impl Agent {
-    pub(super) fn inspected(
+    pub(super) fn on_inspected(
         &mut self,
         now: Now,
         token: Token,
         id: &str,
-        answer: Inspected,
+        result: Inspected,
         effects: &mut Vec<Effect>,
     ) {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
-        let (nanos, stale, again) = match tracked.inspection {
+        let (nanos, stale, repeat) = match tracked.inspection {
             Inspection::InFlight {
-                token: asked,
+                token: pending,
                 nanos,
                 stale,
-                again,
-            } if asked == token => (nanos, stale, again),
+                repeat,
+            } if pending == token => (nanos, stale, repeat),
             _ => return,
         };
-        self.asked -= 1;
+        self.inspections_in_flight -= 1;
         tracked.inspection = Inspection::Idle;
-        match answer {
-            Inspected::Failed(why) => {
+        match result {
+            Inspected::Failed(reason) => {
                 tracked.inspection = Inspection::Waiting;
                 let wait = millis(tracked.backoff.delay());
-                if tracked.fault.as_ref() != Some(&why) {
+                if tracked.fault.as_ref() != Some(&reason) {
                     note(
                         effects,
                         Level::Warn,
                         &tracked.name,
-                        format!("inspect: {why}"),
+                        format!("inspect: {reason}"),
                     );
-                    tracked.fault = Some(why);
+                    tracked.fault = Some(reason);
                 }
                 self.retry_in(now, id, wait);
             }
-            Inspected::Gone => {
+            Inspected::NotFound => {
                 tracked.kept_until_ms = None;
                 tracked.halted = Some(Halted::Removed);
-                tracked.seen = None;
+                tracked.inspected = None;
                 self.evaluate(now, id, effects);
                 self.mark_inspected(id);
             }
@@ -93,14 +93,14 @@ impl Agent {
                 tracked.fault = None;
                 tracked.halted = None;
                 tracked.name.clone_from(&container.name);
-                tracked.seen = Some(CompactContainer::new(&container));
-                tracked.seen_nanos = nanos;
-                if let Some(by_ms) = tracked.leaves_by_ms() {
-                    self.timers.set(Timer::Drained(id.to_owned()), by_ms);
+                tracked.inspected = Some(CompactContainer::new(&container));
+                tracked.inspected_nanos = nanos;
+                if let Some(deadline_ms) = tracked.exit_deadline_ms() {
+                    self.timers.set(Timer::Drained(id.to_owned()), deadline_ms);
                 }
                 self.evaluate(now, id, effects);
                 self.mark_inspected(id);
-                if again {
+                if repeat {
                     self.queue_inspection(id, Change::Content);
                 }
             }
@@ -122,8 +122,8 @@ impl Agent {
         };
         match &mut tracked.inspection {
             Inspection::Queued => {}
-            Inspection::InFlight { stale, again, .. } => {
-                *again = true;
+            Inspection::InFlight { stale, repeat, .. } => {
+                *repeat = true;
                 *stale |= change == Change::Process;
             }
             Inspection::Idle | Inspection::Waiting => {
@@ -134,7 +134,7 @@ impl Agent {
     }
 
     pub(super) fn start_inspections(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        while self.engine_down.is_none() && self.asked < INSPECTS_MAX {
+        while self.engine_down.is_none() && self.inspections_in_flight < INSPECTS_MAX {
             let Some(id) = self.to_inspect.pop_front() else {
                 return;
             };
@@ -146,9 +146,9 @@ impl Agent {
                 token,
                 nanos: now.wall_nanos,
                 stale: false,
-                again: false,
+                repeat: false,
             };
-            self.asked += 1;
+            self.inspections_in_flight += 1;
             self.counts.inspects += 1;
             let id = id.to_string();
             effects.push(Effect::Inspect { token, id });
@@ -157,7 +157,7 @@ impl Agent {
 
     /// Marks a container of the first listing as inspected. The agent is in sync after the last one.
     pub(super) fn mark_inspected(&mut self, id: &str) {
-        let Some(unseen) = &mut self.unseen else {
+        let Some(unseen) = &mut self.uninspected else {
             return;
         };
         unseen.remove(id);
@@ -167,13 +167,18 @@ impl Agent {
             // running.
             let undecided = |id: &&String| {
                 let tracked = self.containers.get(id.as_str());
-                tracked.is_some_and(|tracked| tracked.decided == CompactEvaluation::default())
+                tracked.is_some_and(|tracked| tracked.evaluation == CompactEvaluation::default())
             };
-            let followers: Vec<String> = self.followers.keys().filter(undecided).cloned().collect();
+            let followers: Vec<String> = self
+                .network_dependents
+                .keys()
+                .filter(undecided)
+                .cloned()
+                .collect();
             for follower in followers {
                 self.queue_inspection(&follower, Change::Content);
             }
-            self.claim_left_over();
+            self.claim_leftovers();
         }
     }
 }

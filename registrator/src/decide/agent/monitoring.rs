@@ -19,29 +19,30 @@ pub(super) struct Monitor {
     check: Check,
     streak: Streak,
     since: String,
-    why: String,
+    reason: String,
     /// The probe in flight.
-    asked: Option<Token>,
+    in_flight: Option<Token>,
     /// Whether any probe has completed.
-    answered: bool,
+    has_result: bool,
 }
 
 impl Agent {
     /// Returns the check results of one container.
     pub(super) fn check_results(&self, container: &str) -> CheckResults {
-        let of = self
+        let matching = self
             .monitors
             .iter()
             .filter(|(_, monitor)| monitor.check.container == container);
-        of.map(|(instance, monitor)| {
-            let result = CheckResult {
-                state: monitor.streak.state(),
-                since: monitor.since.clone(),
-                why: monitor.why.clone(),
-            };
-            (instance.clone(), result)
-        })
-        .collect()
+        matching
+            .map(|(instance, monitor)| {
+                let result = CheckResult {
+                    state: monitor.streak.state(),
+                    since: monitor.since.clone(),
+                    reason: monitor.reason.clone(),
+                };
+                (instance.clone(), result)
+            })
+            .collect()
     }
 
     /// Starts new checks and stops those no longer wanted. Returns true if a check took over a result from the store,
@@ -69,7 +70,7 @@ impl Agent {
             if self.monitors.contains_key(instance) {
                 continue;
             }
-            let offered = self.offered_since(check);
+            let offered = self.registered_since(check);
             known |= offered.is_some();
             let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
             let monitor = Monitor {
@@ -82,9 +83,9 @@ impl Agent {
                 since: offered
                     .filter(|since| !since.is_empty())
                     .unwrap_or_else(|| timestamp::format_millis(wall_ms)),
-                why: String::new(),
-                asked: None,
-                answered: false,
+                reason: String::new(),
+                in_flight: None,
+                has_result: false,
             };
             self.monitors.insert(instance.to_owned(), monitor);
             self.timers
@@ -95,13 +96,13 @@ impl Agent {
 
     /// If an earlier agent process registered the instance as healthy, returns since when. The string is empty if the
     /// layout stores no time.
-    fn offered_since(&self, check: &Check) -> Option<String> {
+    fn registered_since(&self, check: &Check) -> Option<String> {
         let mut since = None;
-        for (key, held) in self.held.iter().filter(|(_, held)| held.leased) {
-            if !check.is_about(key) {
+        for (key, stored) in self.stored.iter().filter(|(_, stored)| stored.leased) {
+            if !check.matches_key(key) {
                 continue;
             }
-            match Record::from_json(&held.value) {
+            match Record::from_json(&stored.value) {
                 Ok(record) if record.state != State::Up => return None,
                 Ok(record) => {
                     return Some(record.health.map(|health| health.since).unwrap_or_default());
@@ -117,11 +118,11 @@ impl Agent {
         let unknown: Vec<(String, Check)> = self
             .monitors
             .iter()
-            .filter(|(_, monitor)| !monitor.answered && monitor.streak.state() == State::Starting)
+            .filter(|(_, monitor)| !monitor.has_result && monitor.streak.state() == State::Starting)
             .map(|(instance, monitor)| (instance.clone(), monitor.check.clone()))
             .collect();
         for (instance, check) in unknown {
-            if let Some(since) = self.offered_since(&check)
+            if let Some(since) = self.registered_since(&check)
                 && let Some(monitor) = self.monitors.get_mut(&instance)
             {
                 monitor.streak = Streak::up();
@@ -139,7 +140,7 @@ impl Agent {
         let Some(monitor) = self.monitors.get_mut(instance) else {
             return;
         };
-        monitor.asked = Some(token);
+        monitor.in_flight = Some(token);
         effects.push(Effect::Probe {
             token,
             check: Box::new(monitor.check.clone()),
@@ -154,37 +155,37 @@ impl Agent {
     }
 
     /// Applies a probe result and schedules the next probe.
-    pub(super) fn probed(
+    pub(super) fn on_probed(
         &mut self,
         now: Now,
         token: Token,
         instance: &str,
-        answer: Result<(), String>,
+        result: Result<(), String>,
         effects: &mut Vec<Effect>,
     ) {
         let Some(monitor) = self
             .monitors
             .get_mut(instance)
-            .filter(|m| m.asked == Some(token))
+            .filter(|m| m.in_flight == Some(token))
         else {
             return;
         };
-        monitor.asked = None;
-        monitor.answered = true;
+        monitor.in_flight = None;
+        monitor.has_result = true;
         let spec = &monitor.check.spec;
         let ran_nanos = now
             .wall_nanos
             .saturating_sub(monitor.check.started_nanos.unwrap_or(i64::MIN));
         let in_grace = u64::try_from(ran_nanos / 1_000_000).unwrap_or(0) < spec.grace_ms;
-        let changed = monitor.streak.take(answer.is_ok(), spec, in_grace);
-        monitor.why = answer.err().unwrap_or_default();
+        let changed = monitor.streak.record(result.is_ok(), spec, in_grace);
+        monitor.reason = result.err().unwrap_or_default();
         // Jitter of a tenth of the interval, derived from the token, spreads checks that started together.
         let spread = spec.interval_ms / 10;
         let jitter = token.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33;
         let wait_ms = spec.interval_ms - spread / 2 + jitter % (spread + 1);
         let container = monitor.check.container.clone();
         let name = spec.probe.name();
-        let (state, why) = (monitor.streak.state(), monitor.why.clone());
+        let (state, reason) = (monitor.streak.state(), monitor.reason.clone());
         if changed {
             monitor.since =
                 timestamp::format_millis(u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0));
@@ -200,7 +201,7 @@ impl Agent {
                 .map_or(instance, |tracked| tracked.name.as_str());
             let (level, text) = match state {
                 State::Up => (Level::Info, format!("its {name} check passes")),
-                _ => (Level::Warn, format!("its {name} check fails: {why}")),
+                _ => (Level::Warn, format!("its {name} check fails: {reason}")),
             };
             note(effects, level, subject, text);
             self.evaluate(now, &container, effects);

@@ -1,7 +1,7 @@
 //! Log lines about the agent's decisions.
 //! A warning or skip reason is logged only when it first appears.
 
-use super::decided::{CompactEvaluation, CompactOutcome};
+use super::compact_evaluation::{CompactEvaluation, CompactOutcome};
 use super::effect::{Effect, Level, Note};
 use crate::rules::desired::SkipReason;
 
@@ -13,14 +13,15 @@ pub(super) fn log_changes(
     effects: &mut Vec<Effect>,
 ) {
     // For a registered container, the deregistration logs the same reason.
-    let known =
-        |why: &&SkipReason| before.skipped.as_ref() == Some(*why) || !before.wanted.is_empty();
-    if let Some(why) = after.skipped.as_ref().filter(|why| !known(why)) {
+    let known = |reason: &&SkipReason| {
+        before.skipped.as_ref() == Some(*reason) || !before.wanted.is_empty()
+    };
+    if let Some(reason) = after.skipped.as_ref().filter(|reason| !known(reason)) {
         note(
             effects,
-            level_of(why),
+            level_of(reason),
             name,
-            format!("not registered: {why}"),
+            format!("not registered: {reason}"),
         );
     }
     for warning in &after.warnings {
@@ -28,35 +29,35 @@ pub(super) fn log_changes(
             note(effects, Level::Warn, name, warning.clone());
         }
     }
-    for ruling in after
+    for verdict in after
         .verdicts
         .iter()
-        .filter(|ruling| !before.verdicts.contains(ruling))
+        .filter(|verdict| !before.verdicts.contains(verdict))
     {
-        if let CompactOutcome::Skipped(why) = &ruling.outcome {
-            let text = format!("port {}: skipped, {why}", ruling.port);
-            note(effects, level_of(why), name, text);
+        if let CompactOutcome::Skipped(reason) = &verdict.outcome {
+            let text = format!("port {}: skipped, {reason}", verdict.port);
+            note(effects, level_of(reason), name, text);
         }
         let logged = |warning| {
-            let mut of_port = before
+            let mut port_verdicts = before
                 .verdicts
                 .iter()
-                .filter(|known| known.port == ruling.port);
-            of_port.any(|known| known.warnings.contains(warning))
+                .filter(|known| known.port == verdict.port);
+            port_verdicts.any(|known| known.warnings.contains(warning))
         };
-        for warning in ruling.warnings.iter().filter(|warning| !logged(warning)) {
+        for warning in verdict.warnings.iter().filter(|warning| !logged(warning)) {
             note(
                 effects,
                 Level::Warn,
                 name,
-                format!("port {}: {warning}", ruling.port),
+                format!("port {}: {warning}", verdict.port),
             );
         }
     }
 }
 
-fn level_of(why: &SkipReason) -> Level {
-    if why.is_fault() {
+fn level_of(reason: &SkipReason) -> Level {
+    if reason.is_fault() {
         Level::Warn
     } else {
         Level::Info

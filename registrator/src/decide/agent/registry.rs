@@ -1,22 +1,22 @@
 //! The agent's writes: which container owns which key, and one guarded transaction per container at a time. Every
-//! failed guard corrects the cached keys (`held`), so a stale cache costs a round trip and never loses a key.
+//! failed guard corrects the cached keys (`stored`), so a stale cache costs a round trip and never loses a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::decided::CompactEvaluation;
+use super::compact_evaluation::CompactEvaluation;
 use super::effect::{Effect, Level, RegistryRequest};
 use super::input::{Now, Restricted, Token};
-use super::stored::Stored;
+use super::stored::CompactStoredKey;
 use super::timers::Timer;
 use super::tracked::{Halted, Inspection, Tracked};
 use super::{Agent, COMMITS_MAX, millis, note};
-use crate::decide::plan::{Held, Txn, plan};
+use crate::decide::plan::{StoredKey, Txn, plan};
 use crate::rules::container::Run;
 
 /// Id of the placeholder container that owns keys left on our lease by an earlier process. No real container has an
 /// empty id.
-const LEFT_OVER: &str = "";
+const LEFTOVER: &str = "";
 
 /// 20 s: longer than a store keeps a proposal pending (etcd: 5 s plus two election timeouts), so the outcome of a
 /// failed request is visible by then.
@@ -28,93 +28,105 @@ pub(super) struct PendingCommit {
     container: String,
     txn: Txn,
     /// The reason to log for deleted keys.
-    why: String,
+    reason: String,
 }
 
 impl Agent {
-    pub(super) fn leased(
+    pub(super) fn on_leased(
         &mut self,
         now: Now,
         lease: i64,
         adopted: bool,
-        held: Vec<(String, Held)>,
+        stored: Vec<(String, StoredKey)>,
         effects: &mut Vec<Effect>,
     ) {
         if !std::mem::take(&mut self.reloading) {
             self.counts.sessions += 1;
-            let how = if adopted { "adopted" } else { "granted" };
-            let keys = held.len();
+            let action = if adopted { "adopted" } else { "granted" };
+            let keys = stored.len();
             note(
                 effects,
                 Level::Info,
                 "store",
-                format!("lease {lease:x} {how}, {keys} keys on it"),
+                format!("lease {lease:x} {action}, {keys} keys on it"),
             );
         }
         self.reload_due = false;
         self.lease = Some(lease);
-        let held = held.into_iter();
-        self.held = held.map(|(key, held)| (key.into(), held.into())).collect();
+        let stored = stored.into_iter();
+        self.stored = stored
+            .map(|(key, stored)| (key.into(), stored.into()))
+            .collect();
         self.abandon_commits();
         let owners = std::mem::take(&mut self.owners);
         for (key, id) in owners {
             let wanted = |id: &Arc<str>| {
                 self.containers
                     .get(id)
-                    .is_some_and(|tracked| tracked.decided.wanted.contains_key(&key))
+                    .is_some_and(|tracked| tracked.evaluation.wanted.contains_key(&key))
             };
-            if wanted(&id) || self.held.contains_key(&key) {
+            if wanted(&id) || self.stored.contains_key(&key) {
                 self.owners.insert(key, id);
             } else if let Some(tracked) = self.containers.get_mut(&id) {
                 tracked.claims.remove(&key);
             }
         }
         if self.synced {
-            self.claim_left_over();
+            self.claim_leftovers();
         }
         self.adopt_check_results(now, effects);
         let ids: Vec<Arc<str>> = self.containers.keys().cloned().collect();
         for id in ids {
             self.queue_write(&id);
         }
-        if std::mem::take(&mut self.unsure) {
+        if std::mem::take(&mut self.has_unknown_outcome) {
             self.timers
                 .set(Timer::Recheck, now.mono_ms.saturating_add(RECHECK_MS));
         }
     }
 
     /// Handles a denied read. The last known data is kept: a denial does not mean that the data is gone.
-    pub(super) fn read_denied(&mut self, what: Restricted, why: String, effects: &mut Vec<Effect>) {
-        if what == Restricted::Keys {
-            self.checking = None;
+    pub(super) fn on_read_denied(
+        &mut self,
+        data: Restricted,
+        reason: String,
+        effects: &mut Vec<Effect>,
+    ) {
+        if data == Restricted::Keys {
+            self.list_keys_mark = None;
             self.reloading = false;
         }
-        if self.denied.get(&what) != Some(&why) {
+        if self.denied.get(&data) != Some(&reason) {
             // If the user never had access, that may be intended.
-            let level = match what == Restricted::Keys || self.knows_overrides {
+            let level = match data == Restricted::Keys || self.overrides_loaded {
                 true => Level::Warn,
                 false => Level::Info,
             };
-            let text = format!("{what} cannot be read, keeping the last known state: {why}");
+            let text = format!("{data} cannot be read, keeping the last known state: {reason}");
             note(effects, level, "store", text);
-            self.denied.insert(what, why);
+            self.denied.insert(data, reason);
         }
     }
 
-    pub(super) fn store_is_down(&mut self, why: String, standby: bool, effects: &mut Vec<Effect>) {
-        if self.lease.take().is_some() || self.store_down != why {
+    pub(super) fn on_store_down(
+        &mut self,
+        reason: String,
+        standby: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.lease.take().is_some() || self.store_down != reason {
             note(
                 effects,
                 Level::Warn,
                 "store",
-                format!("not reachable, trying again: {why}"),
+                format!("not reachable, trying again: {reason}"),
             );
         }
-        self.store_down = why;
+        self.store_down = reason;
         self.standby = standby;
-        self.checking = None;
+        self.list_keys_mark = None;
         self.reloading = false;
-        self.unsure |= !self.in_flight.is_empty();
+        self.has_unknown_outcome |= !self.in_flight.is_empty();
         self.abandon_commits();
     }
 
@@ -143,25 +155,25 @@ impl Agent {
         };
         #[cfg(test)]
         {
-            self.claims_tried += 1;
+            self.claim_attempts += 1;
         }
         let own = Arc::clone(&tracked.id);
-        let keys: Vec<Arc<str>> = tracked.decided.wanted.keys().cloned().collect();
+        let keys: Vec<Arc<str>> = tracked.evaluation.wanted.keys().cloned().collect();
         let mut contested = BTreeSet::new();
         for key in keys {
             let taken = match self.owners.get(&key) {
                 Some(owner) if *owner == own => continue,
                 None => false,
                 Some(owner) => self.containers.get(owner).is_some_and(|other| {
-                    other.commit.is_some() || other.decided.wanted.contains_key(&key)
+                    other.commit.is_some() || other.evaluation.wanted.contains_key(&key)
                 }),
             };
             if taken {
                 contested.insert(key);
                 continue;
             }
-            if let Some(former) = self.owners.insert(Arc::clone(&key), Arc::clone(&own))
-                && let Some(other) = self.containers.get_mut(&former)
+            if let Some(previous) = self.owners.insert(Arc::clone(&key), Arc::clone(&own))
+                && let Some(other) = self.containers.get_mut(&previous)
             {
                 other.claims.remove(&key);
             }
@@ -192,36 +204,36 @@ impl Agent {
                 }
             }
             // This container may have been first in the queue.
-            self.wake(key);
+            self.wake_contender(key);
         }
     }
 
     /// Assigns the lease's unowned keys to the placeholder container, which deletes them.
-    pub(super) fn claim_left_over(&mut self) {
-        let unclear: Vec<&Tracked> = self
+    pub(super) fn claim_leftovers(&mut self) {
+        let invalid: Vec<&Tracked> = self
             .containers
             .values()
-            .filter(|tracked| tracked.decided.is_invalid())
+            .filter(|tracked| tracked.evaluation.is_invalid())
             .map(|tracked| &**tracked)
             .collect();
         let free: Vec<Arc<str>> = self
-            .held
+            .stored
             .iter()
             .filter(|(key, _)| !self.owners.contains_key(*key))
-            .filter(|(key, held)| {
-                !unclear
+            .filter(|(key, stored)| {
+                !invalid
                     .iter()
-                    .any(|tracked| names(key, &held.value, tracked))
+                    .any(|tracked| names(key, &stored.value, tracked))
             })
             .map(|(key, _)| Arc::clone(key))
             .collect();
         if free.is_empty() {
             return;
         }
-        let tracked = self.track(LEFT_OVER);
+        let tracked = self.track(LEFTOVER);
         "left over".clone_into(&mut tracked.name);
-        tracked.halted = Some(Halted::LeftOver);
-        tracked.decided = CompactEvaluation::skipped(&Halted::LeftOver.to_string());
+        tracked.halted = Some(Halted::Leftover);
+        tracked.evaluation = CompactEvaluation::skipped(&Halted::Leftover.to_string());
         let own = Arc::clone(&tracked.id);
         tracked
             .claims
@@ -229,26 +241,26 @@ impl Agent {
         for key in free {
             self.owners.insert(key, Arc::clone(&own));
         }
-        self.queue_write(LEFT_OVER);
+        self.queue_write(LEFTOVER);
     }
 
     /// Requests the lease's key list, to detect keys that another client deleted or overwrote. Costs one lease call per
     /// resync and no range read.
     pub(super) fn check_lease(&mut self, effects: &mut Vec<Effect>) {
         if self.lease.is_some() && self.in_flight.is_empty() && !self.reloading {
-            self.checking = Some(self.ordered);
+            self.list_keys_mark = Some(self.commits_started);
             effects.push(Effect::Registry(RegistryRequest::ListKeys));
         }
     }
 
-    pub(super) fn on_lease(&mut self, keys: &[String]) {
+    pub(super) fn on_lease_keys(&mut self, keys: &[String]) {
         self.denied.remove(&Restricted::Keys);
-        let asked = self.checking.take();
-        if asked != Some(self.ordered) || !self.in_flight.is_empty() {
+        let mark = self.list_keys_mark.take();
+        if mark != Some(self.commits_started) || !self.in_flight.is_empty() {
             return; // A transaction overlapped the request; wait for the next check.
         }
         let found: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
-        let known = self.held.iter().filter(|(_, held)| held.leased);
+        let known = self.stored.iter().filter(|(_, stored)| stored.leased);
         let known: BTreeSet<&str> = known.map(|(key, _)| &**key).collect();
         self.reload_due |= found != known;
     }
@@ -286,28 +298,29 @@ impl Agent {
             return;
         };
         // Delete nothing while a setting is invalid: the keys may still be wanted.
-        let stays =
-            |key: &str| tracked.decided.is_invalid() && !tracked.decided.wanted.contains_key(key);
-        let held: BTreeMap<String, Held> = tracked
+        let is_retained = |key: &str| {
+            tracked.evaluation.is_invalid() && !tracked.evaluation.wanted.contains_key(key)
+        };
+        let stored: BTreeMap<String, StoredKey> = tracked
             .claims
             .keys()
-            .filter(|key| !stays(key))
-            .filter_map(|key| Some((key.to_string(), self.held.get(key)?.held())))
+            .filter(|key| !is_retained(key))
+            .filter_map(|key| Some((key.to_string(), self.stored.get(key)?.expand())))
             .collect();
-        let Some(txn) = plan(&tracked.wanted(), &held).into_iter().next() else {
-            self.settle(now, id);
+        let Some(txn) = plan(&tracked.wanted(), &stored).into_iter().next() else {
+            self.on_synced(now, id);
             return;
         };
-        let why = tracked.decided.deletion_reason();
+        let reason = tracked.evaluation.deletion_reason();
         let token = self.token();
-        self.ordered += 1;
+        self.commits_started += 1;
         if let Some(tracked) = self.containers.get_mut(id) {
             tracked.commit = Some(token);
         }
         let flight = PendingCommit {
             container: id.to_owned(),
             txn: txn.clone(),
-            why,
+            reason,
         };
         self.in_flight.insert(token, flight);
         effects.push(Effect::Registry(RegistryRequest::Commit { token, txn }));
@@ -315,17 +328,17 @@ impl Agent {
 
     /// Called when the store is up to date for a container. Releases unused keys, and forgets the container if it has
     /// stopped.
-    fn settle(&mut self, now: Now, id: &str) {
+    fn on_synced(&mut self, now: Now, id: &str) {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
-        share(&mut tracked.decided, &mut self.held);
-        let wanted = &tracked.decided.wanted;
+        share_values(&mut tracked.evaluation, &mut self.stored);
+        let wanted = &tracked.evaluation.wanted;
         let free: Vec<Arc<str>> = tracked
             .claims
             .keys()
             .filter(|key| {
-                let ours = self.held.get(*key).is_some_and(|held| held.leased);
+                let ours = self.stored.get(*key).is_some_and(|stored| stored.leased);
                 !wanted.contains_key(*key) && !ours
             })
             .cloned()
@@ -333,45 +346,45 @@ impl Agent {
         for key in &free {
             tracked.claims.remove(key);
             self.owners.remove(key);
-            self.held.remove(key);
+            self.stored.remove(key);
         }
-        let at_rest = tracked.inspection == Inspection::Idle;
-        if at_rest {
+        let is_idle = tracked.inspection == Inspection::Idle;
+        if is_idle {
             tracked.started_nanos = None;
-            let leaving = tracked
-                .leaves_by_ms()
-                .is_some_and(|by_ms| by_ms > now.mono_ms);
+            let is_stopping = tracked
+                .exit_deadline_ms()
+                .is_some_and(|deadline_ms| deadline_ms > now.mono_ms);
             let ended = tracked.kept_until_ms.is_none()
                 && (tracked.halted == Some(Halted::Removed)
-                    || id == LEFT_OVER
+                    || id == LEFTOVER
                     || tracked
-                        .seen
+                        .inspected
                         .as_ref()
-                        .is_none_or(|seen| seen.run == Run::Stopped));
-            if ended && !leaving && tracked.claims.is_empty() {
+                        .is_none_or(|inspected| inspected.run == Run::Stopped));
+            if ended && !is_stopping && tracked.claims.is_empty() {
                 self.containers.remove(id);
                 self.timers.clear(&Timer::Drained(id.to_owned()));
                 self.timers.clear(&Timer::Retry(id.to_owned()));
                 self.timers.clear(&Timer::Reevaluate(id.to_owned()));
                 self.timers.clear(&Timer::Reinspect(id.to_owned()));
-                self.followers.remove(id);
+                self.network_dependents.remove(id);
             }
         }
         for key in &free {
-            self.wake(key);
+            self.wake_contender(key);
         }
     }
 
     /// Queues the first container that waits for `key`, after the key was released or its owner's transaction ended.
     /// That container wakes the next one when it releases the key.
-    fn wake(&mut self, key: &str) {
+    fn wake_contender(&mut self, key: &str) {
         let first = self.contenders.get(key).and_then(|waiting| waiting.first());
         if let Some(first) = first.cloned() {
             self.queue_write(&first);
         }
     }
 
-    pub(super) fn committed(
+    pub(super) fn on_committed(
         &mut self,
         now: Now,
         token: Token,
@@ -387,12 +400,12 @@ impl Agent {
         for write in flight.txn.writes {
             match write.value {
                 Some(value) => {
-                    let stored = Stored::written(value.into_bytes().into(), revision);
-                    self.held.insert(write.key.as_str().into(), stored);
+                    let stored = CompactStoredKey::written(value.into_bytes().into(), revision);
+                    self.stored.insert(write.key.as_str().into(), stored);
                     put.push(write.key);
                 }
                 None => {
-                    self.held.remove(write.key.as_str());
+                    self.stored.remove(write.key.as_str());
                     deleted.push(write.key);
                 }
             }
@@ -405,24 +418,24 @@ impl Agent {
             if !put.is_empty() {
                 let mut text = format!("registered {}", put.join(" "));
                 if let Some(started) = tracked.started_nanos.take() {
-                    let took = now.wall_nanos.saturating_sub(started);
-                    self.latency.record(took);
-                    text = format!("{text}, {} ms after its start", took.max(0) / 1_000_000);
+                    let elapsed = now.wall_nanos.saturating_sub(started);
+                    self.latency.record(elapsed);
+                    text = format!("{text}, {} ms after its start", elapsed.max(0) / 1_000_000);
                 }
                 note(effects, Level::Info, &tracked.name, text);
             }
             if !deleted.is_empty() {
-                let text = format!("deregistered {}: {}", deleted.join(" "), flight.why);
+                let text = format!("deregistered {}: {}", deleted.join(" "), flight.reason);
                 note(effects, Level::Info, &tracked.name, text);
             }
         }
         self.queue_write(&flight.container);
     }
 
-    pub(super) fn conflicted(
+    pub(super) fn on_conflicted(
         &mut self,
         token: Token,
-        actual: Vec<(String, Option<Held>)>,
+        actual: Vec<(String, Option<StoredKey>)>,
         effects: &mut Vec<Effect>,
     ) {
         let Some(flight) = self.finish_commit(token) else {
@@ -432,35 +445,35 @@ impl Agent {
         let wanted = |key: &String| {
             self.containers
                 .get(flight.container.as_str())
-                .is_some_and(|tracked| tracked.decided.wanted.contains_key(key.as_str()))
+                .is_some_and(|tracked| tracked.evaluation.wanted.contains_key(key.as_str()))
         };
         for (key, found) in actual {
             match found {
                 None => {
-                    self.held.remove(key.as_str());
+                    self.stored.remove(key.as_str());
                 }
-                Some(held) if held.leased => {
-                    self.held.insert(key.into(), held.into());
+                Some(stored) if stored.leased => {
+                    self.stored.insert(key.into(), stored.into());
                 }
                 // The key belongs to another writer. Overwrite it only if one of our containers wants it.
-                Some(held) if wanted(&key) => {
+                Some(stored) if wanted(&key) => {
                     let text = format!("{key} was written by another client, taking it over");
                     note(effects, Level::Warn, &flight.container, text);
-                    self.held.insert(key.into(), held.into());
+                    self.stored.insert(key.into(), stored.into());
                 }
                 Some(_) => {
-                    self.held.remove(key.as_str());
+                    self.stored.remove(key.as_str());
                 }
             }
         }
         self.queue_write(&flight.container);
     }
 
-    pub(super) fn commit_failed(
+    pub(super) fn on_commit_failed(
         &mut self,
         now: Now,
         token: Token,
-        why: String,
+        reason: String,
         effects: &mut Vec<Effect>,
     ) {
         let Some(flight) = self.finish_commit(token) else {
@@ -472,14 +485,14 @@ impl Agent {
             .set(Timer::Recheck, now.mono_ms.saturating_add(RECHECK_MS));
         if let Some(tracked) = self.containers.get_mut(flight.container.as_str()) {
             let wait = millis(tracked.backoff.delay());
-            if tracked.fault.as_ref() != Some(&why) {
+            if tracked.fault.as_ref() != Some(&reason) {
                 note(
                     effects,
                     Level::Warn,
                     &tracked.name,
-                    format!("write to the store: {why}"),
+                    format!("write to the store: {reason}"),
                 );
-                tracked.fault = Some(why);
+                tracked.fault = Some(reason);
             }
             self.retry_in(now, &flight.container, wait);
         }
@@ -491,7 +504,7 @@ impl Agent {
             tracked.commit = None;
         }
         for write in &flight.txn.writes {
-            self.wake(&write.key);
+            self.wake_contender(&write.key);
         }
         Some(flight)
     }
@@ -501,27 +514,30 @@ impl Agent {
 /// as the ids of gliderlabs registrator do.
 fn names(key: &str, value: &[u8], tracked: &Tracked) -> bool {
     let short_id = tracked.id.get(..12).unwrap_or(&tracked.id);
-    let of_registrator = format!(":{}:", tracked.name);
+    let registrator_infix = format!(":{}:", tracked.name);
     let value = String::from_utf8_lossy(value);
     [key, &value]
         .iter()
-        .any(|text| text.contains(short_id) || text.contains(&of_registrator))
+        .any(|text| text.contains(short_id) || text.contains(&registrator_infix))
 }
 
 /// Makes equal wanted and stored values share one allocation. They are equal for most of a container's life.
-fn share(decided: &mut CompactEvaluation, held: &mut BTreeMap<Arc<str>, Stored>) {
-    let keys: Vec<Arc<str>> = decided.wanted.keys().cloned().collect();
+fn share_values(
+    evaluation: &mut CompactEvaluation,
+    current: &mut BTreeMap<Arc<str>, CompactStoredKey>,
+) {
+    let keys: Vec<Arc<str>> = evaluation.wanted.keys().cloned().collect();
     for key in keys {
-        let Some((_, stored)) = held.get_key_value(&key) else {
+        let Some((_, stored)) = current.get_key_value(&key) else {
             continue;
         };
-        let same = decided.same(&key, &stored.value);
+        let same = evaluation.equivalent_value(&key, &stored.value);
         if same.is_none_or(|value| Arc::ptr_eq(value, &stored.value)) {
             continue;
         }
-        decided.agree(&key, &stored.value);
-        if let Some(stored) = held.remove(&key) {
-            held.insert(key, stored);
+        evaluation.adopt_stored(&key, &stored.value);
+        if let Some(stored) = current.remove(&key) {
+            current.insert(key, stored);
         }
     }
 }

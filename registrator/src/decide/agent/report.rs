@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use super::compact_evaluation::CompactOutcome;
 use super::damping::Damping;
-use super::decided::CompactOutcome;
 use super::tracked::Tracked;
 use super::{Agent, Restricted};
 use crate::decide::status::{Fault, Instance, Link, Skipped, Status};
@@ -20,7 +20,7 @@ impl Agent {
     pub fn status(&self) -> Status {
         let mut status = Status {
             node: self.rules.node.clone(),
-            addresses: self.rules.host.of_host().to_vec(),
+            addresses: self.rules.host.host_addresses().to_vec(),
             engine: Link {
                 up: self.engine_down.is_none(),
                 detail: self
@@ -31,7 +31,7 @@ impl Agent {
             store: Link {
                 up: self.lease.is_some(),
                 detail: match self.lease {
-                    Some(lease) => format!("lease {lease:x}, {} keys", self.held.len()),
+                    Some(lease) => format!("lease {lease:x}, {} keys", self.stored.len()),
                     None => self.store_down.clone(),
                 },
             },
@@ -71,13 +71,13 @@ impl Agent {
                 });
             }
         }
-        for (what, why) in &self.denied {
-            if *what == Restricted::Overrides && !self.knows_overrides {
+        for (data, reason) in &self.denied {
+            if *data == Restricted::Overrides && !self.overrides_loaded {
                 continue;
             }
             status.faults.push(Fault {
                 subject: "store".to_owned(),
-                text: format!("{what} cannot be read: {why}"),
+                text: format!("{data} cannot be read: {reason}"),
                 hint: Some(
                     "grant the user read access; the last known state is kept until then"
                         .to_owned(),
@@ -95,7 +95,7 @@ impl Agent {
         let unnamed = self
             .containers
             .values()
-            .flat_map(|one| one.decided.unnamed());
+            .flat_map(|one| one.evaluation.unnamed());
         status.notes = projects::merged(unnamed).into_values().collect();
         status.claimants = self.claimants();
         let is_refused = |one: &&Claimant| {
@@ -112,10 +112,13 @@ impl Agent {
     fn claimants(&self) -> Vec<Claimant> {
         let mut all = Vec::new();
         for tracked in self.containers.values() {
-            let started = tracked.seen.as_ref().and_then(|seen| seen.started_nanos);
+            let started = tracked
+                .inspected
+                .as_ref()
+                .and_then(|inspected| inspected.started_nanos);
             all.extend(
                 tracked
-                    .decided
+                    .evaluation
                     .claimed_locks()
                     .map(|claim| (started, claim)),
             );
@@ -131,18 +134,18 @@ impl Agent {
     /// Explains the container with this name, id or id prefix.
     #[must_use]
     pub fn explain(&self, name: &str) -> Option<Explanation> {
-        let called = |id: &str, tracked: &Tracked| {
+        let is_match = |id: &str, tracked: &Tracked| {
             !id.is_empty()
                 && (tracked.name == name
                     || id == name
                     || (name.len() >= 12 && id.starts_with(name)))
         };
         let mut all = self.containers.iter();
-        let (id, tracked) = all.find(|(id, tracked)| called(id, tracked))?;
-        let stored = tracked.decided.wanted.keys();
+        let (id, tracked) = all.find(|(id, tracked)| is_match(id, tracked))?;
+        let stored = tracked.evaluation.wanted.keys();
         let stored =
-            stored.filter_map(|key| Some((key.to_string(), self.held.get(key)?.value.to_vec())));
-        let evaluation = tracked.decided.evaluation();
+            stored.filter_map(|key| Some((key.to_string(), self.stored.get(key)?.value.to_vec())));
+        let evaluation = tracked.evaluation.expand();
         let mut explanation = Explanation::new(&tracked.name, id, &evaluation, &stored.collect());
         explanation.last_error.clone_from(&tracked.fault);
         for key in &tracked.contested {
@@ -162,7 +165,7 @@ impl Agent {
         if let Some(text) = &tracked.fault {
             status.faults.push(fault(text.clone(), None));
         }
-        if tracked.damping.is_held() {
+        if tracked.damping.is_suppressed() {
             let hint = "run `docker logs` to see why it exits";
             status.faults.push(fault(Damping::reason(), Some(hint)));
         }
@@ -174,62 +177,63 @@ impl Agent {
                 Some("give the containers different SERVICE_ID labels"),
             ));
         }
-        let skipped = |port, why: &SkipReason| Skipped {
+        let skipped = |port, reason: &SkipReason| Skipped {
             container: tracked.name.clone(),
             port,
-            why: why.to_string(),
+            why: reason.to_string(),
         };
-        let fault_of = |why: &SkipReason, port: Option<Port>| {
+        let fault_of = |reason: &SkipReason, port: Option<Port>| {
             let port = port.map_or(String::new(), |port| format!("port {port} "));
-            let hint = match why {
+            let hint = match reason {
                 SkipReason::Unhealthy(_) => {
                     "run `docker inspect` or `docker logs` to see the output of the check"
                 }
                 _ => "correct the setting; existing keys are kept until then",
             };
-            why.is_fault()
-                .then(|| fault(format!("{port}not registered: {why}"), Some(hint)))
+            reason
+                .is_fault()
+                .then(|| fault(format!("{port}not registered: {reason}"), Some(hint)))
         };
-        for warning in &tracked.decided.warnings {
+        for warning in &tracked.evaluation.warnings {
             status.faults.push(fault(warning.clone(), None));
         }
-        if let Some(why) = &tracked.decided.skipped {
-            status.skipped.push(skipped(None, why));
-            status.faults.extend(fault_of(why, None));
+        if let Some(reason) = &tracked.evaluation.skipped {
+            status.skipped.push(skipped(None, reason));
+            status.faults.extend(fault_of(reason, None));
         }
         let stored = tracked.commit.is_none()
             && !tracked.queued
             && tracked
-                .decided
+                .evaluation
                 .wanted
                 .keys()
-                .all(|key| self.held.contains_key(key));
-        for ruling in &tracked.decided.verdicts {
-            match &ruling.outcome {
-                CompactOutcome::Skipped(why) => {
-                    status.faults.extend(fault_of(why, Some(ruling.port)));
+                .all(|key| self.stored.contains_key(key));
+        for verdict in &tracked.evaluation.verdicts {
+            match &verdict.outcome {
+                CompactOutcome::Skipped(reason) => {
+                    status.faults.extend(fault_of(reason, Some(verdict.port)));
                     status
                         .skipped
-                        .push(skipped(Some(ruling.port.to_string()), why));
+                        .push(skipped(Some(verdict.port.to_string()), reason));
                 }
-                CompactOutcome::Offered(offer) => {
-                    status.records.push(Arc::clone(&offer.record));
+                CompactOutcome::Registered(registered) => {
+                    status.records.push(Arc::clone(&registered.record));
                     let instance = Instance {
                         container: tracked.name.clone(),
-                        instance: offer.instance.to_string(),
-                        address: offer.address,
-                        port: offer.port,
-                        state: offer.state,
+                        instance: registered.instance.to_string(),
+                        address: registered.address,
+                        port: registered.port,
+                        state: registered.state,
                         stored,
                     };
                     status
                         .services
-                        .entry(offer.name.to_string())
+                        .entry(registered.name.to_string())
                         .or_default()
                         .push(instance);
                 }
             }
-            for warning in &ruling.warnings {
+            for warning in &verdict.warnings {
                 status.faults.push(fault(warning.clone(), None));
             }
         }

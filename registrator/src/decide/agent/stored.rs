@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
-use crate::decide::plan::Held;
+use crate::decide::plan::StoredKey;
 
-/// Compact form of [`Held`].
+/// Compact form of [`StoredKey`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Stored {
+pub(super) struct CompactStoredKey {
     pub(super) value: Arc<[u8]>,
     mod_revision: i64,
     /// Whether the key is attached to our lease.
     pub(super) leased: bool,
 }
 
-impl Stored {
+impl CompactStoredKey {
     /// A value that this agent wrote at `mod_revision`.
     pub(super) fn written(value: Arc<[u8]>, mod_revision: i64) -> Self {
         Self {
@@ -24,8 +24,8 @@ impl Stored {
         }
     }
 
-    pub(super) fn held(&self) -> Held {
-        Held {
+    pub(super) fn expand(&self) -> StoredKey {
+        StoredKey {
             value: self.value.to_vec(),
             mod_revision: self.mod_revision,
             leased: self.leased,
@@ -33,12 +33,12 @@ impl Stored {
     }
 }
 
-impl From<Held> for Stored {
-    fn from(held: Held) -> Self {
+impl From<StoredKey> for CompactStoredKey {
+    fn from(stored: StoredKey) -> Self {
         Self {
-            value: held.value.into(),
-            mod_revision: held.mod_revision,
-            leased: held.leased,
+            value: stored.value.into(),
+            mod_revision: stored.mod_revision,
+            leased: stored.leased,
         }
     }
 }

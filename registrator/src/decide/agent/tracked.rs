@@ -8,16 +8,16 @@ use std::time::Duration;
 use litemap::LiteMap;
 use store_client::backoff::Backoff;
 
+use super::compact_container::CompactContainer;
+use super::compact_evaluation::CompactEvaluation;
 use super::damping::Damping;
-use super::decided::CompactEvaluation;
 use super::input::Token;
-use super::seen::CompactContainer;
 use crate::rules::container::{self, Run};
 use crate::rules::signal;
 
 /// 200 ms, 30 s: most failures succeed on the first retry; a lasting one is retried twice a minute.
-const RETRY_FLOOR: Duration = Duration::from_millis(200);
-const RETRY_CEILING: Duration = Duration::from_secs(30);
+const RETRY_MIN: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug)]
 pub(super) struct Tracked {
@@ -27,13 +27,13 @@ pub(super) struct Tracked {
     pub(super) name: String,
     pub(super) inspection: Inspection,
     /// The last accepted inspection.
-    pub(super) seen: Option<CompactContainer>,
+    pub(super) inspected: Option<CompactContainer>,
     /// Wall time at which that inspection was requested.
-    pub(super) seen_nanos: i64,
+    pub(super) inspected_nanos: i64,
     /// Hash of its last list entry.
-    pub(super) shape: u64,
+    pub(super) fingerprint: u64,
     /// Time of the latest event that changed its process; older ones are replays.
-    pub(super) mark_nanos: i64,
+    pub(super) changed_nanos: i64,
     /// Its latest deaths, and whether they hold it back.
     pub(super) damping: Damping,
     /// Time of the last `die` event.
@@ -47,12 +47,12 @@ pub(super) struct Tracked {
     /// Consecutive inspections that contradicted an event.
     pub(super) contradictions: u8,
     /// The keys it should have in the store, with the reasons.
-    pub(super) decided: CompactEvaluation,
+    pub(super) evaluation: CompactEvaluation,
     /// Keys that this container owns. Invariant: matches `Agent::owners`.
     pub(super) claims: LiteMap<Arc<str>, ()>,
     /// Wanted keys that another container owns.
     pub(super) contested: BTreeSet<Arc<str>>,
-    /// The transaction under way.
+    /// The transaction in flight.
     pub(super) commit: Option<Token>,
     /// Whether it is in the write queue.
     pub(super) queued: bool,
@@ -67,7 +67,7 @@ pub(super) struct Tracked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Halted {
     /// Its process ended.
-    Ended,
+    Exited,
     /// Its process failed, and the time for which it stayed registered is over.
     Failed,
     /// Its process is frozen.
@@ -75,17 +75,17 @@ pub(super) enum Halted {
     /// The engine has removed it.
     Removed,
     /// The placeholder for keys left by an earlier agent process.
-    LeftOver,
+    Leftover,
 }
 
 impl std::fmt::Display for Halted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::Ended => "it ended",
+            Self::Exited => "it ended",
             Self::Failed => "it failed",
             Self::Paused => "it is paused",
             Self::Removed => "it was removed",
-            Self::LeftOver => "no container of this host has it any more",
+            Self::Leftover => "no container of this host has it any more",
         })
     }
 }
@@ -102,7 +102,7 @@ pub(super) enum Inspection {
         /// The process state changed after the request, so the result is dropped.
         stale: bool,
         /// Something else changed after the request: the result is used, and another inspection follows.
-        again: bool,
+        repeat: bool,
     },
     /// Failed; a timer will queue it again.
     Waiting,
@@ -124,60 +124,61 @@ impl Tracked {
             id: Arc::clone(id),
             name: id.get(..12).unwrap_or(id).to_owned(),
             inspection: Inspection::Idle,
-            seen: None,
-            seen_nanos: i64::MIN,
-            shape: 0,
-            mark_nanos: i64::MIN,
+            inspected: None,
+            inspected_nanos: i64::MIN,
+            fingerprint: 0,
+            changed_nanos: i64::MIN,
             damping: Damping::default(),
             died_nanos: None,
             halted: None,
             last_signal: None,
             kept_until_ms: None,
             contradictions: 0,
-            decided: CompactEvaluation::default(),
+            evaluation: CompactEvaluation::default(),
             claims: LiteMap::new(),
             contested: BTreeSet::new(),
             commit: None,
             queued: false,
             started_nanos: None,
             fault: None,
-            backoff: Backoff::new(RETRY_FLOOR, RETRY_CEILING, seed),
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX, seed),
         }
     }
 
     /// Returns the wanted keys and values, except keys that another container owns.
     pub(super) fn wanted(&self) -> BTreeMap<String, String> {
-        self.decided.texts(|key| !self.contested.contains(key))
+        self.evaluation
+            .wanted_entries(|key| !self.contested.contains(key))
     }
 
     /// Whether the container has been inspected and has this name, id or id prefix.
-    pub(super) fn is_called(&self, name: &str) -> bool {
-        self.seen.is_some() && container::is_called((&self.id, &self.name), name)
+    pub(super) fn matches_name(&self, name: &str) -> bool {
+        self.inspected.is_some() && container::matches_name((&self.id, &self.name), name)
     }
 
     /// Whether, as far as is known, its process runs.
-    pub(super) fn runs(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.halted.is_none()
             && self
-                .seen
+                .inspected
                 .as_ref()
-                .is_some_and(|seen| seen.run == Run::Running)
+                .is_some_and(|inspected| inspected.run == Run::Running)
     }
 
     /// Whether the last inspection was requested after `time_nanos` (engine clock), and so reflects an event at that
     /// time. If the engine's clock lags ours, the error lasts only until the inspection that every event triggers.
-    pub(super) fn seen_after(&self, time_nanos: i64) -> bool {
-        self.seen.is_some() && time_nanos < self.seen_nanos
+    pub(super) fn inspected_after(&self, time_nanos: i64) -> bool {
+        self.inspected.is_some() && time_nanos < self.inspected_nanos
     }
 
     /// Records a signal. A signal that does not stop the container never replaces an earlier one.
     pub(super) fn record_signal(&mut self, last_signal: StopSignal) {
         let before = self.last_signal.replace(last_signal);
         let stop_signal = self
-            .seen
+            .inspected
             .as_ref()
-            .map_or(signal::TERM, |seen| seen.stop_signal);
-        if !signal::ends(last_signal.signal)
+            .map_or(signal::TERM, |inspected| inspected.stop_signal);
+        if !signal::is_terminating(last_signal.signal)
             && last_signal.signal != stop_signal
             && before.is_some()
         {
@@ -186,18 +187,19 @@ impl Tracked {
     }
 
     /// Returns the monotonic time by which the container must have exited; `None` if this run got no stop signal.
-    pub(super) fn leaves_by_ms(&self) -> Option<u64> {
+    pub(super) fn exit_deadline_ms(&self) -> Option<u64> {
         let last_signal = self.last_signal?;
-        let seen = self.seen.as_ref()?;
-        let of_this_run = seen
+        let inspected = self.inspected.as_ref()?;
+        let is_current_run = inspected
             .started_nanos
             .is_none_or(|started| last_signal.time_nanos > started);
-        let ends_it = signal::ends(last_signal.signal) || last_signal.signal == seen.stop_signal;
-        let grace_ms = seen
+        let is_terminating = signal::is_terminating(last_signal.signal)
+            || last_signal.signal == inspected.stop_signal;
+        let grace_ms = inspected
             .stop_timeout_seconds
             .saturating_mul(1_000)
             .saturating_add(MARGIN_MS);
-        (of_this_run && ends_it).then(|| last_signal.received_ms.saturating_add(grace_ms))
+        (is_current_run && is_terminating).then(|| last_signal.received_ms.saturating_add(grace_ms))
     }
 }
 

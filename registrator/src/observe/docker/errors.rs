@@ -12,7 +12,7 @@ use super::one_line;
 const API_MIN: (u32, u32) = (1, 41);
 
 /// Returns the connection error with a remedy, if one is known.
-pub(super) fn explained(host: &str, error: &Error) -> String {
+pub(super) fn with_hint(host: &str, error: &Error) -> String {
     let kind = match error {
         Error::SocketNotFoundError(_) => Some(ErrorKind::NotFound),
         Error::IOError { err } => Some(err.kind()),
@@ -74,8 +74,8 @@ fn was_replaced(path: &str) -> bool {
 fn is_deleted_mount(mounts: &str, path: &str) -> bool {
     mounts.lines().any(|line| {
         let mut fields = line.split(' ').skip(3);
-        let (root, place) = (fields.next(), fields.next());
-        place == Some(path) && root.is_some_and(|root| root.ends_with("//deleted"))
+        let (root, mount_point) = (fields.next(), fields.next());
+        mount_point == Some(path) && root.is_some_and(|root| root.ends_with("//deleted"))
     })
 }
 
@@ -97,14 +97,14 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let gid = file.as_file().metadata().unwrap().gid();
         let host = format!("unix://{}", file.path().display());
-        let told = explained(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
+        let told = with_hint(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
         assert!(told.contains(&format!("--group-add {gid}")), "{told}");
-        let told = explained(
+        let told = with_hint(
             "unix:///nowhere",
             &Error::SocketNotFoundError("/nowhere".to_owned()),
         );
         assert!(told.contains("--docker-host"), "{told}");
-        assert_eq!(explained(&host, &io::Error::other("busy").into()), "busy");
+        assert_eq!(with_hint(&host, &io::Error::other("busy").into()), "busy");
     }
 
     #[tokio::test]
@@ -115,11 +115,11 @@ mod tests {
         drop(file);
         let error = client.ping().await.unwrap_err();
         assert!(
-            explained(&host, &error).contains("no such socket"),
+            with_hint(&host, &error).contains("no such socket"),
             "{error}"
         );
         assert_eq!(
-            explained("tcp://h:1", &error),
+            with_hint("tcp://h:1", &error),
             "tcp://h:1: No such file or directory (os error 2)"
         );
     }

@@ -18,15 +18,15 @@ use crate::rules::container::{
 use crate::rules::signal;
 
 /// Treats an empty id as missing.
-fn named(id: Option<String>) -> Option<String> {
+fn non_empty(id: Option<String>) -> Option<String> {
     id.filter(|id| !id.is_empty())
 }
 
 /// Returns the image of a container in a Podman pod. For those, Podman 4.3 omits the exposed ports and reports only the
 /// pod's published ones.
-pub(super) fn image_of_pod_member(answer: &ContainerInspectResponse) -> Option<String> {
-    let config = answer.config.as_ref()?;
-    let mode = answer.host_config.as_ref()?.network_mode.as_ref()?;
+pub(super) fn image_of_pod_member(response: &ContainerInspectResponse) -> Option<String> {
+    let config = response.config.as_ref()?;
+    let mode = response.host_config.as_ref()?.network_mode.as_ref()?;
     // Podman sets it in every container (podman-run(1), "Environment").
     let is_podman = config
         .env
@@ -35,15 +35,15 @@ pub(super) fn image_of_pod_member(answer: &ContainerInspectResponse) -> Option<S
         .any(|pair| pair == "container=podman");
     let is_silent = config.exposed_ports.as_ref().is_none_or(Vec::is_empty);
     let is_member = is_podman && is_silent && mode.starts_with("container:");
-    answer.image.clone().filter(|_| is_member)
+    response.image.clone().filter(|_| is_member)
 }
 
 /// Converts an inspected container; `None` when the engine left out its id.
-pub(super) fn container(answer: ContainerInspectResponse) -> Option<Container> {
-    let config = answer.config.unwrap_or_default();
-    let host = answer.host_config.unwrap_or_default();
-    let network = answer.network_settings.unwrap_or_default();
-    let state = answer.state.unwrap_or_default();
+pub(super) fn container(response: ContainerInspectResponse) -> Option<Container> {
+    let config = response.config.unwrap_or_default();
+    let host = response.host_config.unwrap_or_default();
+    let network = response.network_settings.unwrap_or_default();
+    let state = response.state.unwrap_or_default();
     let started_at = state
         .started_at
         .clone()
@@ -69,8 +69,8 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Option<Container> {
     Some(Container {
         agent_tags: Vec::new(),
         agent_tags_fault: None,
-        id: named(answer.id)?,
-        name: answer
+        id: non_empty(response.id)?,
+        name: response
             .name
             .unwrap_or_default()
             .trim_start_matches('/')
@@ -79,7 +79,9 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Option<Container> {
         labels: config.labels.unwrap_or_default().into_iter().collect(),
         env: config.env.unwrap_or_default(),
         run: run(&state),
-        health: state.health.and_then(|health| result(health.status?)),
+        health: state
+            .health
+            .and_then(|health| health_status(health.status?)),
         started_nanos: timestamp::parse_nanos(&started_at),
         started_at,
         exposed: config
@@ -122,7 +124,7 @@ fn run(state: &ContainerState) -> Run {
     }
 }
 
-fn result(status: HealthStatusEnum) -> Option<Health> {
+fn health_status(status: HealthStatusEnum) -> Option<Health> {
     match status {
         HealthStatusEnum::STARTING => Some(Health::Starting),
         HealthStatusEnum::HEALTHY => Some(Health::Healthy),
@@ -205,12 +207,12 @@ pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
     let status = entry.status.unwrap_or_default();
     let health = status.split_once('(').map_or("", |(_, health)| health);
     Some(Summary {
-        id: named(entry.id)?,
+        id: non_empty(entry.id)?,
         name: own
             .map(|name| name.trim_start_matches('/').to_owned())
             .unwrap_or_default(),
         running: entry.state == Some(ContainerSummaryStateEnum::RUNNING),
-        shape: format!("{ports:?}{networks:?}{health}"),
+        fingerprint: format!("{ports:?}{networks:?}{health}"),
     })
 }
 
@@ -225,7 +227,7 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
     if message.typ == Some(EventMessageTypeEnum::NETWORK) {
         return Some(Event {
             time_nanos,
-            id: named(attributes.get("container").cloned())?,
+            id: non_empty(attributes.get("container").cloned())?,
             action: match action.as_str() {
                 "connect" | "disconnect" => Action::Update,
                 _ => return None,
@@ -234,7 +236,7 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
     }
     Some(Event {
         time_nanos,
-        id: named(actor.id)?,
+        id: non_empty(actor.id)?,
         action: match action.as_str() {
             "start" => Action::Start,
             // Podman wrote "died" for a while.

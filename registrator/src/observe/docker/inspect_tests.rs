@@ -171,14 +171,14 @@ fn list_entries() {
     // The order of the engine's lists means nothing; what they say does.
     let mut turned = entry.clone();
     turned["Ports"].as_array_mut().unwrap().reverse();
-    assert_eq!(of(turned).unwrap().shape, found.shape);
+    assert_eq!(of(turned).unwrap().fingerprint, found.fingerprint);
     let mut moved = entry;
     moved["NetworkSettings"]["Networks"]["bridge"]["IPAddress"] = json!("172.17.0.3");
-    assert_ne!(of(moved).unwrap().shape, found.shape);
+    assert_ne!(of(moved).unwrap().fingerprint, found.fingerprint);
     assert!(!of(json!({"Id": "x", "State": "paused"})).unwrap().running);
     let shape = |status: &str| {
         of(json!({"Id": "x", "Status": status}))
-            .map(|found| found.shape)
+            .map(|found| found.fingerprint)
             .unwrap()
     };
     let healthy = shape("Up 5 minutes (healthy)");

@@ -43,31 +43,31 @@ pub(super) fn client(
     tls: Option<&EngineTls>,
     ssh_config: Option<&Path>,
 ) -> Result<Docker, String> {
-    let invalid = |why| format!("{host}: {why}");
+    let invalid = |reason| format!("{host}: {reason}");
     let transport = if let Some(destination) = host.strip_prefix("ssh://") {
-        Transport::Shell {
+        Transport::Command {
             program: "ssh",
             args: ssh(destination, ssh_config).map_err(invalid)?,
         }
     } else if host.starts_with("https://") || (tls.is_some() && host.starts_with("tcp://")) {
-        let (_, place) = host.split_once("://").unwrap_or(("", host));
-        let target = Target::parse(place).map_err(|error| format!("{host}: {error}"))?;
+        let (_, authority) = host.split_once("://").unwrap_or(("", host));
+        let target = Target::parse(authority).map_err(|error| format!("{host}: {error}"))?;
         Transport::Tls {
             target,
-            config: material(tls).map_err(invalid)?,
+            config: tls_config(tls).map_err(invalid)?,
         }
     } else {
         return Docker::connect_with_host(host)
-            .map_err(|error| super::errors::explained(host, &error));
+            .map_err(|error| super::errors::with_hint(host, &error));
     };
-    over(transport)
+    client_with_transport(transport)
 }
 
 /// Creates a client that uses a custom transport.
-fn over(transport: Transport) -> Result<Docker, String> {
+fn client_with_transport(transport: Transport) -> Result<Docker, String> {
     let pool = Arc::new(Pool::new(transport));
     // The URL is a placeholder; the transport determines the destination.
-    let made = Docker::connect_with_custom_transport(
+    let created = Docker::connect_with_custom_transport(
         move |request: BollardRequest| {
             let pool = Arc::clone(&pool);
             async move { pool.send(request).await }
@@ -76,13 +76,13 @@ fn over(transport: Transport) -> Result<Docker, String> {
         RESPONSE_TIMEOUT.as_secs(),
         API_DEFAULT_VERSION,
     );
-    made.map_err(|error| super::one_line(&error))
+    created.map_err(|error| super::one_line(&error))
 }
 
 /// How a connection is made.
 enum Transport {
     /// The stdin and stdout of a child process.
-    Shell {
+    Command {
         program: &'static str,
         args: Vec<String>,
     },
@@ -96,19 +96,19 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// A new connection, and the task that collects the stderr of its child process.
-struct Dialled {
+struct Connection {
     stream: Box<dyn Stream>,
     stderr: Option<JoinHandle<String>>,
 }
 
 impl Transport {
-    async fn dial(&self) -> Result<Dialled, Error> {
+    async fn dial(&self) -> Result<Connection, Error> {
         match self {
-            Self::Shell { program, args } => Ok(shell(program, args)?),
+            Self::Command { program, args } => Ok(spawn_command(program, args)?),
             Self::Tls { target, config } => {
                 let config = Arc::clone(config);
                 let stream = dial::secure(&target.destination, None, config, None).await?;
-                Ok(Dialled {
+                Ok(Connection {
                     stream: Box::new(stream),
                     stderr: None,
                 })
@@ -139,13 +139,13 @@ where
     }
 
     async fn send(&self, request: Request<B>) -> Result<Response<Incoming>, Error> {
-        let mut request = relative(request)?;
+        let mut request = to_origin_form(request)?;
         loop {
-            match self.waiting() {
-                Some(sender) => match self.sent(sender, request).await {
-                    Ok(answer) => return Ok(answer),
+            match self.take_idle() {
+                Some(sender) => match self.send_and_release(sender, request).await {
+                    Ok(response) => return Ok(response),
                     // The other side closed the connection before it took the request.
-                    Err((_, Some(back))) => request = back,
+                    Err((_, Some(unsent))) => request = unsent,
                     Err((error, None)) => return Err(error.into()),
                 },
                 None => {
@@ -158,10 +158,10 @@ where
                     let (sender, connection) = handshake(TokioIo::new(dialled.stream)).await?;
                     // The task ends when the sender is dropped or the connection is upgraded.
                     tokio::spawn(connection.with_upgrades());
-                    return match (self.sent(sender, request).await, dialled.stderr) {
-                        (Ok(answer), _) => Ok(answer),
+                    return match (self.send_and_release(sender, request).await, dialled.stderr) {
+                        (Ok(response), _) => Ok(response),
                         (Err((error, _)), None) => Err(error.into()),
-                        (Err((error, _)), Some(stderr)) => Err(explained(error, stderr).await),
+                        (Err((error, _)), Some(stderr)) => Err(with_stderr(error, stderr).await),
                     };
                 }
             }
@@ -169,25 +169,25 @@ where
     }
 
     /// Sends a request and returns the connection to the pool. An error includes the request if it was not sent.
-    async fn sent(
+    async fn send_and_release(
         &self,
         mut sender: SendRequest<B>,
         request: Request<B>,
     ) -> Result<Response<Incoming>, (hyper::Error, Option<Request<B>>)> {
         match sender.try_send_request(request).await {
-            Ok(answer) => {
+            Ok(response) => {
                 self.lock().push(sender);
-                Ok(answer)
+                Ok(response)
             }
             Err(mut error) => {
-                let back = error.take_message();
-                Err((error.into_error(), back))
+                let unsent = error.take_message();
+                Err((error.into_error(), unsent))
             }
         }
     }
 
     /// Takes an idle connection. Drops closed ones, and idle ones beyond [`IDLE_MAX`].
-    fn waiting(&self) -> Option<SendRequest<B>> {
+    fn take_idle(&self) -> Option<SendRequest<B>> {
         let mut senders = self.lock();
         let mut idle = 0;
         senders.retain(|sender| {
@@ -204,7 +204,7 @@ where
 }
 
 /// Replaces the error with the child process's stderr, if it wrote any.
-async fn explained(error: hyper::Error, stderr: JoinHandle<String>) -> Error {
+async fn with_stderr(error: hyper::Error, stderr: JoinHandle<String>) -> Error {
     match timeout(STDERR_TIMEOUT, stderr).await {
         Ok(Ok(output)) if !output.is_empty() => std::io::Error::other(output).into(),
         _ => error.into(),
@@ -212,7 +212,7 @@ async fn explained(error: hyper::Error, stderr: JoinHandle<String>) -> Error {
 }
 
 /// Rewrites the URI to origin form and sets `Host`.
-fn relative<B>(request: Request<B>) -> Result<Request<B>, Error> {
+fn to_origin_form<B>(request: Request<B>) -> Result<Request<B>, Error> {
     let (mut parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     parts.uri = path
@@ -224,12 +224,12 @@ fn relative<B>(request: Request<B>) -> Result<Request<B>, Error> {
     Ok(Request::from_parts(parts, body))
 }
 
-fn material(tls: Option<&EngineTls>) -> Result<Arc<ClientConfig>, String> {
+fn tls_config(tls: Option<&EngineTls>) -> Result<Arc<ClientConfig>, String> {
     let settings = Settings {
         client_certificate: tls
             .and_then(|tls| tls.identity.clone())
             .map(|(certificate, key)| CertificateFiles { certificate, key }),
-        authorities: tls.and_then(|tls| tls.authorities.clone()),
+        authorities: tls.and_then(|tls| tls.ca_file.clone()),
         outbound: true,
         ..Settings::default()
     };
@@ -265,7 +265,7 @@ fn ssh(destination: &str, config: Option<&Path>) -> Result<Vec<String>, String> 
 }
 
 /// Spawns the child process that carries a connection. It exits when the stream is closed.
-fn shell(program: &str, args: &[String]) -> Result<Dialled, std::io::Error> {
+fn spawn_command(program: &str, args: &[String]) -> Result<Connection, std::io::Error> {
     let mut child = Command::new(program)
         .args(args)
         .stdin(Stdio::piped())
@@ -292,7 +292,7 @@ fn shell(program: &str, args: &[String]) -> Result<Dialled, std::io::Error> {
     });
     // Reap the child, so that it does not become a zombie.
     tokio::spawn(async move { child.wait().await });
-    Ok(Dialled {
+    Ok(Connection {
         stream: Box::new(tokio::io::join(output, input)),
         stderr: Some(stderr),
     })
@@ -331,7 +331,7 @@ mod tests {
     /// A client through a shell on this machine.
     fn by(script: &str) -> Docker {
         let args = ["-c", script].map(str::to_owned).into();
-        over(Transport::Shell {
+        client_with_transport(Transport::Command {
             program: "sh",
             args,
         })
@@ -340,7 +340,7 @@ mod tests {
 
     #[tokio::test]
     async fn requests_go_through_one_shell() {
-        // Answers as often as it is asked, with how often it was.
+        // Responds to each request with the number of requests so far.
         let docker = by(
             "n=0; while n=$((n+1)); do while read -r line && [ ${#line} -gt 1 ]; do :; done; \
              [ -n \"$line\" ] || exit; printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 1\\r\\n\\r\\n%d' $n; done",

@@ -65,7 +65,7 @@ impl Api {
     /// Fails if the certificates or the token are invalid.
     pub(super) fn new(options: &Options) -> Result<Self, RegistryError> {
         let files = TlsFiles {
-            authorities: options.authorities.clone(),
+            authorities: options.ca_file.clone(),
             identity: options.identity.clone(),
         };
         let mut headers = HeaderMap::new();
@@ -94,7 +94,8 @@ impl Api {
         path: &str,
         limit: Duration,
     ) -> Result<Response, RegistryError> {
-        self.within(limit, Method::GET, path, Bytes::new()).await
+        self.call_with_timeout(limit, Method::GET, path, Bytes::new())
+            .await
     }
 
     pub(super) async fn delete(&self, path: &str) -> Result<Response, RegistryError> {
@@ -116,23 +117,24 @@ impl Api {
         path: &str,
         body: Bytes,
     ) -> Result<Response, RegistryError> {
-        self.within(CALL_TIMEOUT, method, path, body).await
+        self.call_with_timeout(CALL_TIMEOUT, method, path, body)
+            .await
     }
 
-    async fn within(
+    async fn call_with_timeout(
         &self,
         limit: Duration,
         method: Method,
         path: &str,
         body: Bytes,
     ) -> Result<Response, RegistryError> {
-        let failed = |why: &dyn std::fmt::Display| {
-            RegistryError::Failed(format!("Consul: {method} {path}: {why}"))
+        let failed = |reason: &dyn std::fmt::Display| {
+            RegistryError::Failed(format!("Consul: {method} {path}: {reason}"))
         };
         match timeout(limit, self.send(&method, path, body)).await {
-            Ok(response) => response.map_err(|why| failed(&why)),
-            Err(_) => Err(failed(&match self.rate_limit.left() {
-                Some(left) => format!("429, too many requests: retrying in {left:.0?}"),
+            Ok(response) => response.map_err(|reason| failed(&reason)),
+            Err(_) => Err(failed(&match self.rate_limit.remaining() {
+                Some(remaining) => format!("429, too many requests: retrying in {remaining:.0?}"),
                 None => format!("no answer within {limit:?}"),
             })),
         }
@@ -147,15 +149,16 @@ impl Api {
     ) -> Result<Response, RequestError> {
         let headers = HeaderMap::new();
         loop {
-            if let Some(left) = self.rate_limit.left() {
-                sleep(left).await;
+            if let Some(remaining) = self.rate_limit.remaining() {
+                sleep(remaining).await;
             }
             let response = self
                 .client
                 .send(method.clone(), path, &headers, body.clone())
                 .await?;
             if response.status == StatusCode::TOO_MANY_REQUESTS {
-                self.rate_limit.reached(&response.headers, rand_seed());
+                self.rate_limit
+                    .record_rejection(&response.headers, rand_seed());
                 continue;
             }
             let index = response.header(INDEX).and_then(|text| text.parse().ok());

@@ -20,12 +20,12 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::api::Api;
 use super::override_store::ConsulOverrides;
 use super::pair::KvPair;
-use super::{Options, RenewError, stay_alive};
+use super::{Options, RenewError, renew_until_expired};
 use crate::decide::agent::{Input, Token};
-use crate::decide::plan::{Held, Txn, Write};
-use crate::registry::backend::{Backend, Opened, Outcome, Session};
+use crate::decide::plan::{StoredKey, Txn, Write};
+use crate::registry::backend::{Backend, OpenedSession, Outcome, Session};
 use crate::registry::identity::{Identity, PREFIX};
-use crate::registry::override_store::{self, hold_with_overrides, keys_denied};
+use crate::registry::override_store::{self, keep_alive_with_overrides, keys_denied};
 use crate::registry::{OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 
 /// Consul allows 64 operations per transaction: two for each write, and one for the presence key.
@@ -38,7 +38,7 @@ const NAME: &str = "muster-registrator/";
 pub(crate) struct ConsulKv {
     options: Options,
     node_id: String,
-    own: Identity,
+    identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
     ttl: Duration,
@@ -61,7 +61,7 @@ impl ConsulKv {
         Self {
             options,
             node_id: node_id.to_owned(),
-            own: Identity::own(nonce),
+            identity: Identity::current(nonce),
             takeover,
             ttl: ttl.max(TTL_MIN),
             roots,
@@ -82,7 +82,7 @@ impl ConsulKv {
         Self { owners, ..self }
     }
 
-    async fn begin(&mut self) -> Result<Opened, RegistryError> {
+    async fn open_session(&mut self) -> Result<OpenedSession, RegistryError> {
         let api = Api::new(&self.options)?;
         let override_store = ConsulOverrides::new(&self.options, false)?;
         let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
@@ -91,34 +91,37 @@ impl ConsulKv {
             None => (None, 0),
             Some(found) => {
                 let other: Option<Identity> = serde_json::from_slice(&found.value()).ok();
-                if let Some(other) = other.filter(|other| *other != self.own) {
-                    let own = &self.own;
-                    own.follow(&other, &self.node_id, &mut self.takeover, self.ttl)?;
+                if let Some(other) = other.filter(|other| *other != self.identity) {
+                    let own = &self.identity;
+                    own.may_replace(&other, &self.node_id, &mut self.takeover, self.ttl)?;
                 }
                 (found.session.clone(), found.modify_index)
             }
         };
-        let (id, adopted) = self.take(&api, earlier).await?;
+        let (id, adopted) = self.acquire(&api, earlier).await?;
         let session = self.session(api, override_store, id, presence);
-        let present = session.claim_node(&self.own, guard).await?;
-        let session = KvSession { present, ..session };
-        let overrides = override_store::begin(&session.override_store).await?;
+        let presence_index = session.claim_node(&self.identity, guard).await?;
+        let session = KvSession {
+            presence_index,
+            ..session
+        };
+        let overrides = override_store::read_initial(&session.override_store).await?;
         if let Some(owners) = &self.owners {
             owners.observe(&session.override_store).await?;
         }
         // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the session stays
         // alive.
-        let mut held = match session.read().await {
+        let mut leased = match session.read().await {
             Err(RegistryError::Denied(_)) => session.leased(Vec::new()),
             read => read?,
         };
-        if let Input::Leased { adopted: found, .. } = &mut held {
+        if let Input::Leased { adopted: found, .. } = &mut leased {
             *found = adopted;
         }
-        Ok(Opened {
+        Ok(OpenedSession {
             session: Arc::new(session),
             overrides,
-            held,
+            leased,
         })
     }
 
@@ -138,7 +141,7 @@ impl ConsulKv {
             upstreams: self.upstreams.clone(),
             owners: self.owners.clone(),
             presence,
-            present: 0,
+            presence_index: 0,
         }
     }
 
@@ -147,7 +150,7 @@ impl ConsulKv {
     }
 
     /// Finds the id of this node's session by its name.
-    async fn named(&self, api: &Api) -> Result<Option<String>, RegistryError> {
+    async fn find_session(&self, api: &Api) -> Result<Option<String>, RegistryError> {
         const PATH: &str = "/v1/session/list";
         let response = api.get(PATH).await?.error_for_status(PATH)?;
         let all: Vec<SessionInfo> = response.json(PATH)?;
@@ -157,14 +160,14 @@ impl ConsulKv {
     }
 
     /// Adopts an earlier agent's session or creates one. Returns its id and whether it was adopted.
-    async fn take(
+    async fn acquire(
         &self,
         api: &Api,
         earlier: Option<String>,
     ) -> Result<(String, bool), RegistryError> {
         let earlier = match earlier {
             Some(id) => Some(id),
-            None => self.named(api).await?,
+            None => self.find_session(api).await?,
         };
         if let Some(id) = earlier {
             let path = format!("/v1/session/renew/{id}");
@@ -192,8 +195,8 @@ impl ConsulKv {
 }
 
 impl Backend for ConsulKv {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
-        self.begin().boxed()
+    fn open(&mut self) -> BoxFuture<'_, Result<OpenedSession, RegistryError>> {
+        self.open_session().boxed()
     }
 
     fn read_node<'a>(
@@ -203,18 +206,18 @@ impl Backend for ConsulKv {
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let api = Api::new(&self.options)?;
-            let Some(id) = self.named(&api).await? else {
+            let Some(id) = self.find_session(&api).await? else {
                 return Ok(BTreeMap::new());
             };
             let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
             let override_store = ConsulOverrides::new(&self.options, false)?;
-            let held = self
+            let stored = self
                 .session(api, override_store, id, presence)
-                .ours()
+                .read_owned()
                 .await?;
-            Ok(held
+            Ok(stored
                 .into_iter()
-                .map(|(key, held)| (key, held.value))
+                .map(|(key, stored)| (key, stored.value))
                 .collect())
         }
         .boxed()
@@ -283,7 +286,10 @@ async fn read(api: &Api, key: &str) -> Result<Option<KvPair>, RegistryError> {
 /// A listing omits keys that the token may not read (404 if that is all of them), and only Consul 1.11 and later report
 /// that (Consul API, "Filtered results by ACLs"). So read access is verified separately: a `check-index` transaction is
 /// denied without it, whether or not the key exists.
-pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<KvPair>, u64), RegistryError> {
+pub(super) async fn read_prefix(
+    api: &Api,
+    prefix: &str,
+) -> Result<(Vec<KvPair>, u64), RegistryError> {
     let path = format!("/v1/kv/{}?recurse", percent::path(key_of(prefix)));
     let response = api.get(&path).await?;
     let (index, is_filtered) = (response.index, response.is_filtered);
@@ -294,8 +300,8 @@ pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<KvPair>, u64),
     };
     let folder = format!("{}/", key_of(prefix).trim_end_matches('/'));
     if is_filtered || !may_read(api, &folder).await? {
-        let why = format!("{path}: Consul does not let this token read all keys below {prefix}");
-        return Err(RegistryError::Denied(why));
+        let reason = format!("{path}: Consul does not let this token read all keys below {prefix}");
+        return Err(RegistryError::Denied(reason));
     }
     Ok((found, index))
 }
@@ -327,16 +333,16 @@ struct KvSession {
     /// The presence key.
     presence: String,
     /// The index at which this process wrote it.
-    present: i64,
+    presence_index: i64,
 }
 
 /// The outcome of a transaction that got a response.
 enum TxnOutcome {
     /// The index of what it wrote; 0 when it only deleted.
-    Done(i64),
+    Committed(i64),
     /// A guard failed.
     Conflict,
-    Refused(String),
+    Rejected(String),
 }
 
 impl KvSession {
@@ -350,9 +356,9 @@ impl KvSession {
             guard,
         };
         match self.transact(self.operations(&write)).await? {
-            TxnOutcome::Done(index) => Ok(index),
+            TxnOutcome::Committed(index) => Ok(index),
             TxnOutcome::Conflict => Err(RegistryError::ConcurrentClaim),
-            TxnOutcome::Refused(why) => Err(RegistryError::Rejected(why)),
+            TxnOutcome::Rejected(reason) => Err(RegistryError::Rejected(reason)),
         }
     }
 
@@ -384,7 +390,7 @@ impl KvSession {
             status if status.is_server_error() => {
                 return Err(RegistryError::Failed(response.error_line(PATH)));
             }
-            _ => return Ok(TxnOutcome::Refused(response.error_line(PATH))),
+            _ => return Ok(TxnOutcome::Rejected(response.error_line(PATH))),
         }
         let body: TxnResponse = response.json(PATH)?;
         let errors = body.errors.unwrap_or_default();
@@ -396,47 +402,47 @@ impl KvSession {
         }
         // Observed with Consul 1.8.7: a denied permission is also reported as an operation error.
         if let Some(error) = errors.iter().find(|c| c.what.contains("Permission denied")) {
-            return Ok(TxnOutcome::Refused(format!("{PATH}: {}", error.what)));
+            return Ok(TxnOutcome::Rejected(format!("{PATH}: {}", error.what)));
         }
         if !errors.is_empty() {
             return Ok(TxnOutcome::Conflict);
         }
         let results = body.results.unwrap_or_default();
         let written = results.iter().filter_map(|result| result.kv.as_ref());
-        Ok(TxnOutcome::Done(
+        Ok(TxnOutcome::Committed(
             written.map(|kv| kv.modify_index).max().unwrap_or(0),
         ))
     }
 
     /// Reads the session's keys, except the presence key, and the leftovers to adopt.
-    async fn ours(&self) -> Result<Vec<(String, Held)>, RegistryError> {
-        let mut held = Vec::new();
+    async fn read_owned(&self) -> Result<Vec<(String, StoredKey)>, RegistryError> {
+        let mut stored = Vec::new();
         for root in &self.roots {
-            let (found, _) = below(&self.api, root).await?;
+            let (found, _) = read_prefix(&self.api, root).await?;
             let slash = if root.starts_with('/') { "/" } else { "" };
             for found in found {
                 let key = format!("{slash}{}", found.key);
                 if found.session.as_deref() == Some(self.id.as_str()) {
                     if found.key != self.presence {
-                        held.push((key, self.held(&found)));
+                        stored.push((key, self.stored_key(&found)));
                     }
-                } else if found.session.is_none() && self.left(&key, &found.value()) {
-                    held.push((key, UpstreamIds::held(found.modify_index)));
+                } else if found.session.is_none() && self.is_leftover(&key, &found.value()) {
+                    stored.push((key, UpstreamIds::stored_key(found.modify_index)));
                 }
             }
         }
-        held.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Ok(held)
+        stored.sort_by(|(a, _), (b, _)| a.cmp(b));
+        Ok(stored)
     }
 
     /// Whether this is a key of gliderlabs registrator that `-cleanup` adopts.
-    fn left(&self, key: &str, value: &[u8]) -> bool {
-        let by = self.upstreams.as_ref();
-        by.is_some_and(|by| by.wrote_key(&self.roots, key, value))
+    fn is_leftover(&self, key: &str, value: &[u8]) -> bool {
+        let ids = self.upstreams.as_ref();
+        ids.is_some_and(|ids| ids.matches_key(&self.roots, key, value))
     }
 
-    fn held(&self, found: &KvPair) -> Held {
-        Held {
+    fn stored_key(&self, found: &KvPair) -> StoredKey {
+        StoredKey {
             value: found.value(),
             mod_revision: found.modify_index,
             leased: found.session.as_deref() == Some(self.id.as_str()),
@@ -444,22 +450,21 @@ impl KvSession {
     }
 
     async fn read(&self) -> Result<Input, RegistryError> {
-        Ok(self.leased(self.ours().await?))
+        Ok(self.leased(self.read_owned().await?))
     }
 
-    fn leased(&self, held: Vec<(String, Held)>) -> Input {
+    fn leased(&self, stored: Vec<(String, StoredKey)>) -> Input {
         // The first 8 digits of the session id are displayed as the lease id.
         let lease = self.id.get(..8).map(|id| i64::from_str_radix(id, 16));
         Input::Leased {
             lease: lease.and_then(Result::ok).unwrap_or_default(),
             adopted: true,
-            held,
+            stored,
         }
     }
 
     async fn commit(&self, token: Token, txn: Txn) -> Outcome {
-        let guard =
-            json!({"KV": {"Verb": "check-index", "Key": self.presence, "Index": self.present}});
+        let guard = json!({"KV": {"Verb": "check-index", "Key": self.presence, "Index": self.presence_index}});
         let mut revision = 0;
         for writes in txn.writes.chunks(WRITES_MAX) {
             let mut operations: Vec<Value> = writes
@@ -468,24 +473,27 @@ impl KvSession {
                 .collect();
             operations.push(guard.clone());
             match self.transact(operations).await? {
-                TxnOutcome::Done(index) => revision = index.max(revision),
-                TxnOutcome::Conflict => return self.conflict(token, &txn).await,
-                TxnOutcome::Refused(why) => return Ok(Input::CommitFailed { token, why }),
+                TxnOutcome::Committed(index) => revision = index.max(revision),
+                TxnOutcome::Conflict => return self.read_conflict(token, &txn).await,
+                TxnOutcome::Rejected(reason) => return Ok(Input::CommitFailed { token, reason }),
             }
         }
         Ok(Input::Committed { token, revision })
     }
 
     /// Reads the current state of a transaction's keys after a guard failed.
-    async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
+    async fn read_conflict(&self, token: Token, txn: &Txn) -> Outcome {
         let presence = read(&self.api, &self.presence).await?;
-        if presence.is_none_or(|found| found.modify_index != self.present) {
+        if presence.is_none_or(|found| found.modify_index != self.presence_index) {
             return Err(RegistryError::TakenOver);
         }
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
             let found = read(&self.api, key_of(&write.key)).await?;
-            actual.push((write.key.clone(), found.map(|found| self.held(&found))));
+            actual.push((
+                write.key.clone(),
+                found.map(|found| self.stored_key(&found)),
+            ));
         }
         Ok(Input::Conflicted { token, actual })
     }
@@ -513,11 +521,11 @@ impl Session for KvSession {
 
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
-            match self.ours().await {
-                Ok(held) => Ok(Input::OnLease(
-                    held.into_iter().map(|(key, _)| key).collect(),
+            match self.read_owned().await {
+                Ok(stored) => Ok(Input::LeaseKeys(
+                    stored.into_iter().map(|(key, _)| key).collect(),
                 )),
-                Err(RegistryError::Denied(why)) => Ok(keys_denied(why)),
+                Err(RegistryError::Denied(reason)) => Ok(keys_denied(reason)),
                 Err(error) => Err(error),
             }
         }
@@ -527,31 +535,31 @@ impl Session for KvSession {
     fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
             match self.read().await {
-                Err(RegistryError::Denied(why)) => Ok(keys_denied(why)),
+                Err(RegistryError::Denied(reason)) => Ok(keys_denied(reason)),
                 read => read,
             }
         }
         .boxed()
     }
 
-    fn hold<'a>(
+    fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
-        let alive = stay_alive(
+        let alive = renew_until_expired(
             self.ttl,
-            |left| expiry.renewed(left),
+            |remaining| expiry.renewed(remaining),
             || self.renew().boxed(),
         );
-        let hold = hold_with_overrides(alive, &self.override_store, inputs);
+        let hold = keep_alive_with_overrides(alive, &self.override_store, inputs);
         match &self.owners {
             Some(owners) => owners.poll_during(&self.override_store, hold).boxed(),
             None => hold.boxed(),
         }
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
                 let path = format!("/v1/session/destroy/{}", self.id);
@@ -560,7 +568,7 @@ impl Session for KvSession {
                 let gone = Write {
                     key: self.presence.clone(),
                     value: None,
-                    guard: self.present,
+                    guard: self.presence_index,
                 };
                 self.transact(self.operations(&gone)).await?;
             }

@@ -12,11 +12,11 @@ use registrator_catalog::overrides::{self, Override};
 use syntax::percent;
 
 use super::api::Api;
-use super::kv::{below, key_of};
+use super::kv::{key_of, read_prefix};
 use super::pair::KvPair;
 use super::{Options, services};
 use crate::registry::RegistryError;
-use crate::registry::override_store::{OverrideStore, ending};
+use crate::registry::override_store::{OverrideStore, with_expiry};
 
 /// 300 s, Consul's default wait for a blocking query.
 const WAIT_SECONDS: u64 = 300;
@@ -39,7 +39,7 @@ impl ConsulOverrides {
     }
 
     async fn list(&self, prefix: &str) -> Result<(BTreeMap<String, Vec<u8>>, u64), RegistryError> {
-        let (found, index) = below(&self.api, prefix).await?;
+        let (found, index) = read_prefix(&self.api, prefix).await?;
         let slash = if prefix.starts_with('/') { "/" } else { "" };
         let found = found.into_iter();
         let entry = |found: KvPair| (format!("{slash}{}", found.key), found.value());
@@ -60,12 +60,12 @@ impl OverrideStore for ConsulOverrides {
     fn write<'a>(
         &'a self,
         key: &'a str,
-        over: &'a Override,
-        lasts: Option<Duration>,
+        override_value: &'a Override,
+        ttl: Option<Duration>,
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let path = format!("/v1/kv/{}", percent::path(key_of(key)));
-            let value = ending(over, lasts).to_json();
+            let value = with_expiry(override_value, ttl).to_json();
             self.api
                 .put(&path, value)
                 .await?
@@ -75,7 +75,7 @@ impl OverrideStore for ConsulOverrides {
         .boxed()
     }
 
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
+    fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let path = format!("/v1/kv/{}", percent::path(key_of(key)));
             self.api
@@ -87,20 +87,20 @@ impl OverrideStore for ConsulOverrides {
         .boxed()
     }
 
-    fn below<'a>(
+    fn read_prefix<'a>(
         &'a self,
         root: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async move {
             if self.services {
-                return services::all(&self.api).await;
+                return services::read_all(&self.api).await;
             }
             Ok(self.list(root).await?.0)
         }
         .boxed()
     }
 
-    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn wait_for_change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         async {
             let index = self.index.load(Ordering::Relaxed).max(1);
             let prefix = percent::path(key_of(overrides::PREFIX));

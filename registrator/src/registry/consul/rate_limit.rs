@@ -9,9 +9,9 @@ use store_client::backoff::Backoff;
 use tokio::time::Instant;
 
 /// 1 s without `Retry-After`. Up to 1 s of jitter is added, because many agents get the same response.
-const PAUSE: Duration = Duration::from_secs(1);
+const DELAY_DEFAULT: Duration = Duration::from_secs(1);
 /// 10 min: a longer wait is probably a wrong date.
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+const DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// The earliest time for the next request. Shared between clones.
 #[derive(Clone, Debug, Default)]
@@ -28,15 +28,15 @@ impl Eq for RateLimit {}
 
 impl RateLimit {
     /// Records a 429 response. `seed` determines the jitter.
-    pub(super) fn reached(&self, headers: &HeaderMap, seed: u64) {
-        let asked = http_client::retry_after(headers);
-        let spread = Backoff::new(PAUSE, PAUSE, seed).delay();
-        let wait = asked.unwrap_or(PAUSE).min(PAUSE_MAX) + spread;
+    pub(super) fn record_rejection(&self, headers: &HeaderMap, seed: u64) {
+        let retry_after = http_client::retry_after(headers);
+        let spread = Backoff::new(DELAY_DEFAULT, DELAY_DEFAULT, seed).delay();
+        let wait = retry_after.unwrap_or(DELAY_DEFAULT).min(DELAY_MAX) + spread;
         *self.lock() = Some(Instant::now() + wait);
     }
 
     /// Time left until Consul may be asked again.
-    pub(super) fn left(&self) -> Option<Duration> {
+    pub(super) fn remaining(&self) -> Option<Duration> {
         let until = *self.lock();
         until.and_then(|until| until.checked_duration_since(Instant::now()))
     }
@@ -54,12 +54,12 @@ mod tests {
     fn a_wait_is_kept_and_spread() {
         let left = |text: Option<&str>, seed| {
             let (limit, mut headers) = (RateLimit::default(), HeaderMap::new());
-            assert_eq!(limit.left(), None);
+            assert_eq!(limit.remaining(), None);
             if let Some(text) = text {
                 headers.insert("retry-after", text.parse().unwrap());
             }
-            limit.clone().reached(&headers, seed);
-            limit.left().unwrap()
+            limit.clone().record_rejection(&headers, seed);
+            limit.remaining().unwrap()
         };
         for (text, seconds) in [
             (Some("30"), 30),
@@ -70,7 +70,10 @@ mod tests {
         ] {
             let left = left(text, 7);
             let least = Duration::from_secs(seconds);
-            assert!(left > least && left <= least + PAUSE, "{text:?}: {left:?}");
+            assert!(
+                left > least && left <= least + DELAY_DEFAULT,
+                "{text:?}: {left:?}"
+            );
         }
         let all: std::collections::BTreeSet<_> = (0..100)
             .map(|seed| left(Some("9"), seed).as_millis())

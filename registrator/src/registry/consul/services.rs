@@ -19,11 +19,11 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::api::Api;
 use super::override_store::ConsulOverrides;
-use super::{Options, RenewError, stay_alive};
+use super::{Options, RenewError, renew_until_expired};
 use crate::decide::agent::{Input, Token};
-use crate::decide::plan::{Held, Txn, Write};
-use crate::registry::backend::{Backend, Opened, Outcome, Session};
-use crate::registry::override_store::{self, hold_with_overrides};
+use crate::decide::plan::{StoredKey, Txn, Write};
+use crate::registry::backend::{Backend, OpenedSession, Outcome, Session};
+use crate::registry::override_store::{self, keep_alive_with_overrides};
 use crate::registry::{OverrideStore, RegistryError, SessionExpiry, UpstreamIds};
 
 /// Meta data that names the agent a service belongs to.
@@ -36,7 +36,7 @@ const CHECK: &str = "muster:";
 const REMOVE_AFTER: &str = "1m";
 
 /// Pseudo-revisions for guards: a service of this agent, and any other service.
-const OURS: i64 = 1;
+const OWNED: i64 = 1;
 const FOREIGN: i64 = 2;
 
 pub(crate) struct ConsulServices {
@@ -87,15 +87,15 @@ impl ConsulServices {
 }
 
 impl Backend for ConsulServices {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
+    fn open(&mut self) -> BoxFuture<'_, Result<OpenedSession, RegistryError>> {
         async {
             let session = self.session()?;
-            let overrides = override_store::begin(&session.override_store).await?;
-            let held = session.read().await?;
-            Ok(Opened {
+            let overrides = override_store::read_initial(&session.override_store).await?;
+            let leased = session.read().await?;
+            Ok(OpenedSession {
                 session: Arc::new(session),
                 overrides,
-                held,
+                leased,
             })
         }
         .boxed()
@@ -107,7 +107,7 @@ impl Backend for ConsulServices {
         wanted: &'a BTreeMap<String, String>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
-            let mut listed = self.session()?.listed().await?;
+            let mut listed = self.session()?.list_services().await?;
             listed.retain(|_, service| service.meta(OWNER) == Some(&self.owner));
             let entry = |(id, service): (String, AgentService)| {
                 let same = |value: &&String| service.meta(HASH) == Some(&hash_of(value));
@@ -170,56 +170,64 @@ impl AgentService {
 
 impl ConsulSession {
     /// Everything this Consul agent has.
-    async fn listed(&self) -> Result<BTreeMap<String, AgentService>, RegistryError> {
-        listed(&self.api).await
+    async fn list_services(&self) -> Result<BTreeMap<String, AgentService>, RegistryError> {
+        list_services(&self.api).await
     }
 
     /// Returns our services with their hashes, and the ids of leftovers to adopt.
-    async fn ours(&self) -> Result<(BTreeMap<String, String>, Vec<String>), RegistryError> {
-        let listed = self.listed().await?;
-        let (mut ours, mut left) = (BTreeMap::new(), Vec::new());
+    async fn read_owned(&self) -> Result<(BTreeMap<String, String>, Vec<String>), RegistryError> {
+        let listed = self.list_services().await?;
+        let (mut ours, mut leftovers) = (BTreeMap::new(), Vec::new());
         for (id, service) in listed {
             match service.meta(OWNER) {
                 Some(owner) if *owner == *self.owner => {
                     let hash = service.meta(HASH).unwrap_or_default().to_owned();
                     ours.insert(id, hash);
                 }
-                None if self.upstreams.as_ref().is_some_and(|by| by.wrote(&id)) => left.push(id),
+                None if self
+                    .upstreams
+                    .as_ref()
+                    .is_some_and(|ids| ids.matches_id(&id)) =>
+                {
+                    leftovers.push(id);
+                }
                 _ => {}
             }
         }
-        Ok((ours, left))
+        Ok((ours, leftovers))
     }
 
     async fn read(&self) -> Result<Input, RegistryError> {
-        let (ours, left) = self.ours().await?;
+        let (ours, leftovers) = self.read_owned().await?;
         let known = lock(&self.known);
-        let left = left.into_iter().map(|id| (id, UpstreamIds::held(FOREIGN)));
-        let held = ours
+        let leftovers = leftovers
+            .into_iter()
+            .map(|id| (id, UpstreamIds::stored_key(FOREIGN)));
+        let stored = ours
             .iter()
             .map(|(id, hash)| {
                 // The value is unknown if another process wrote it. Rewriting an unchanged value is skipped by its
                 // hash.
                 let value = known.get(id).filter(|value| hash_of(value) == *hash);
-                let held = Held {
+                let stored = StoredKey {
                     value: value.cloned().unwrap_or_default().into_bytes(),
-                    mod_revision: OURS,
+                    mod_revision: OWNED,
                     leased: true,
                 };
-                (id.clone(), held)
+                (id.clone(), stored)
             })
-            .chain(left)
+            .chain(leftovers)
             .collect();
         let adopted = !ours.is_empty();
         *lock(&self.hashes) = ours;
         Ok(Input::Leased {
             lease: 0,
             adopted,
-            held,
+            stored,
         })
     }
 
-    /// Returns the service's pseudo-revision: 0 if absent, else [`OURS`] or [`FOREIGN`].
+    /// Returns the service's pseudo-revision: 0 if absent, else [`OWNED`] or [`FOREIGN`].
     async fn revision_of(&self, id: &str) -> Result<i64, RegistryError> {
         let path = format!("/v1/agent/service/{}", percent::path(id));
         let response = self.api.get(&path).await?;
@@ -229,7 +237,7 @@ impl ConsulSession {
                 let response = response.error_for_status(&path)?;
                 let listed: AgentService = response.json(&path)?;
                 let ours = listed.meta(OWNER) == Some(&self.owner);
-                Ok(if ours { OURS } else { FOREIGN })
+                Ok(if ours { OWNED } else { FOREIGN })
             }
         }
     }
@@ -243,18 +251,18 @@ impl ConsulSession {
             let response = self.api.put(&path, "").await?;
             return match response.status {
                 StatusCode::NOT_FOUND => Ok(()),
-                _ => accepted(response.status, response.error_line(&path)),
+                _ => check_write_status(response.status, response.error_line(&path)),
             };
         };
         let hash = hash_of(value);
         let same = lock(&self.hashes).get(&write.key) == Some(&hash);
-        if !same || write.guard != OURS {
+        if !same || write.guard != OWNED {
             // Without this parameter, checks removed from the service would stay critical forever (Consul API, Register
             // Service).
             let path = "/v1/agent/service/register?replace-existing-checks=true";
             let body = registration(value, &self.owner, &hash, self.ttl)?;
             let response = self.api.put(path, body).await?;
-            accepted(response.status, response.error_line(path))?;
+            check_write_status(response.status, response.error_line(path))?;
         }
         lock(&self.hashes).insert(write.key.clone(), hash);
         lock(&self.known).insert(write.key.clone(), value.clone());
@@ -264,33 +272,35 @@ impl ConsulSession {
     async fn commit(&self, token: Token, txn: Txn) -> Outcome {
         for write in &txn.writes {
             if self.revision_of(&write.key).await? != write.guard {
-                return self.conflict(token, &txn).await;
+                return self.read_conflict(token, &txn).await;
             }
             match self.write(write).await {
-                Err(RegistryError::Rejected(why)) => return Ok(Input::CommitFailed { token, why }),
+                Err(RegistryError::Rejected(reason)) => {
+                    return Ok(Input::CommitFailed { token, reason });
+                }
                 written => written?,
             }
         }
         Ok(Input::Committed {
             token,
-            revision: OURS,
+            revision: OWNED,
         })
     }
 
     /// Reads the current state of a transaction's keys after a guard failed.
-    async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
+    async fn read_conflict(&self, token: Token, txn: &Txn) -> Outcome {
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
             let found = match self.revision_of(&write.key).await? {
                 0 => None,
-                found => Some(Held {
+                found => Some(StoredKey {
                     value: lock(&self.known)
                         .get(&write.key)
                         .cloned()
                         .unwrap_or_default()
                         .into_bytes(),
                     mod_revision: found,
-                    leased: found == OURS,
+                    leased: found == OWNED,
                 }),
             };
             actual.push((write.key.clone(), found));
@@ -317,15 +327,15 @@ impl ConsulSession {
 
 /// Lists the services that the token may read. That includes ours, because write access implies read access (Consul
 /// documentation, "ACL Rules").
-async fn listed(api: &Api) -> Result<BTreeMap<String, AgentService>, RegistryError> {
+async fn list_services(api: &Api) -> Result<BTreeMap<String, AgentService>, RegistryError> {
     const PATH: &str = "/v1/agent/services";
     let response = api.get(PATH).await?.error_for_status(PATH)?;
     response.json(PATH)
 }
 
 /// Returns the registrations of all services of this Consul agent.
-pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
-    let listed = listed(api).await?.into_iter();
+pub(super) async fn read_all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
+    let listed = list_services(api).await?.into_iter();
     let entry = |(id, service): (String, AgentService)| {
         let value = service.registration(&id).into_bytes();
         (id, value)
@@ -334,7 +344,7 @@ pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, Registry
 }
 
 /// Classifies the status of a write. A server error ends the session; any other error concerns only the service.
-fn accepted(status: StatusCode, error_line: String) -> Result<(), RegistryError> {
+fn check_write_status(status: StatusCode, error_line: String) -> Result<(), RegistryError> {
     if status.is_success() {
         Ok(())
     } else if status.is_server_error() {
@@ -387,8 +397,10 @@ impl Session for ConsulSession {
 
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
-            let (ours, left) = self.ours().await?;
-            Ok(Input::OnLease(ours.into_keys().chain(left).collect()))
+            let (ours, leftovers) = self.read_owned().await?;
+            Ok(Input::LeaseKeys(
+                ours.into_keys().chain(leftovers).collect(),
+            ))
         }
         .boxed()
     }
@@ -397,25 +409,25 @@ impl Session for ConsulSession {
         self.read().boxed()
     }
 
-    fn hold<'a>(
+    fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
-        let alive = stay_alive(
+        let alive = renew_until_expired(
             self.ttl,
-            |left| expiry.renewed(left),
+            |remaining| expiry.renewed(remaining),
             || self.renew().boxed(),
         );
-        hold_with_overrides(alive, &self.override_store, inputs).boxed()
+        keep_alive_with_overrides(alive, &self.override_store, inputs).boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if !revoke {
                 return Ok(());
             }
-            for id in self.ours().await?.0.into_keys() {
+            for id in self.read_owned().await?.0.into_keys() {
                 let path = format!("/v1/agent/service/deregister/{}", percent::path(&id));
                 self.api.put(&path, "").await?.error_for_status(&path)?;
             }

@@ -5,7 +5,7 @@ use store_client::failure;
 use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
-use super::override_store::lacks_right;
+use super::override_store::is_permission_denied;
 use crate::registry::RegistryError;
 
 pub(super) async fn call<T>(
@@ -18,7 +18,7 @@ pub(super) async fn call<T>(
 }
 
 pub(super) fn classify(error: &etcd_client::Error) -> RegistryError {
-    match lacks_right(error) {
+    match is_permission_denied(error) {
         true => RegistryError::Denied(failure::describe(error)),
         false => RegistryError::Failed(failure::describe(error)),
     }

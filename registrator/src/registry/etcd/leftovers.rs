@@ -8,12 +8,12 @@ use store_client::failure::{self, Class};
 use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
-use crate::decide::plan::Held;
+use crate::decide::plan::StoredKey;
 use crate::registry::{RegistryError, UpstreamIds};
 
 #[derive(Debug)]
 pub(super) struct Leftovers {
-    by: UpstreamIds,
+    upstream_ids: UpstreamIds,
     /// Prefixes of the `registrator` layouts.
     roots: Vec<String>,
     /// Whether the last read found leftover keys. After the last one is removed, no new ones appear.
@@ -21,17 +21,20 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    pub(super) fn new(by: UpstreamIds, roots: Vec<String>) -> Self {
+    pub(super) fn new(upstream_ids: UpstreamIds, roots: Vec<String>) -> Self {
         Self {
-            by,
+            upstream_ids,
             roots,
             found: AtomicBool::new(true),
         }
     }
 
     /// Reads the leftover keys and presents them as the agent's own.
-    pub(super) async fn held(&self, client: &Client) -> Result<Vec<(String, Held)>, RegistryError> {
-        let mut held = Vec::new();
+    pub(super) async fn stored_keys(
+        &self,
+        client: &Client,
+    ) -> Result<Vec<(String, StoredKey)>, RegistryError> {
+        let mut stored = Vec::new();
         for root in &self.roots {
             let options = GetOptions::new().with_prefix();
             let mut kv = client.kv_client();
@@ -42,15 +45,16 @@ impl Leftovers {
                 Ok(Err(error)) => return Err(RegistryError::Failed(failure::describe(&error))),
                 Err(_) => return Err(RegistryError::Timeout("read")),
             };
-            let loose = response.kvs().iter().filter(|kv| kv.lease() == 0);
-            held.extend(loose.filter_map(|kv| {
+            let unleased = response.kvs().iter().filter(|kv| kv.lease() == 0);
+            stored.extend(unleased.filter_map(|kv| {
                 let key = kv.key_str().ok()?;
-                let by_it = self.by.wrote_key(&self.roots, key, kv.value());
-                by_it.then(|| (key.to_owned(), UpstreamIds::held(kv.mod_revision())))
+                let is_upstream_key = self.upstream_ids.matches_key(&self.roots, key, kv.value());
+                is_upstream_key
+                    .then(|| (key.to_owned(), UpstreamIds::stored_key(kv.mod_revision())))
             }));
         }
-        self.found.store(!held.is_empty(), Ordering::Relaxed);
-        Ok(held)
+        self.found.store(!stored.is_empty(), Ordering::Relaxed);
+        Ok(stored)
     }
 
     /// Returns the leftover keys. Skips the read if the last one found none.
@@ -58,7 +62,7 @@ impl Leftovers {
         if !self.found.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
-        let held = self.held(client).await?;
-        Ok(held.into_iter().map(|(key, _)| key).collect())
+        let stored = self.stored_keys(client).await?;
+        Ok(stored.into_iter().map(|(key, _)| key).collect())
     }
 }

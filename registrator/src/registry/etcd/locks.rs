@@ -134,17 +134,17 @@ impl LockKeeper {
     }
 
     /// Runs until it is dropped. Safe to cancel: every write is guarded.
-    pub(super) async fn keep(self, client: Client) {
+    pub(super) async fn run(self, client: Client) {
         let mut warned = false;
         loop {
             let Err(error) = self.follow(&client).await;
             match error {
-                RegistryError::Denied(why) => {
+                RegistryError::Denied(reason) => {
                     // A host without routes does not need this permission.
                     if !warned && !self.0.status.borrow().claimants.is_empty() {
                         warned = true;
                         tracing::warn!(
-                            "cannot store the owners of routes, so they are polled from the records: {why}; \
+                            "cannot store the owners of routes, so they are polled from the records: {reason}; \
                              let the user read and write {}",
                             lock::PREFIX
                         );

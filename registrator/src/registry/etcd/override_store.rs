@@ -14,7 +14,7 @@ use crate::registry::RegistryError;
 use crate::registry::override_store::OverrideStore;
 
 /// Whether the store denied permission. An expired login does not count: the next session logs in again.
-pub(super) fn lacks_right(error: &Error) -> bool {
+pub(super) fn is_permission_denied(error: &Error) -> bool {
     match error {
         Error::GRpcStatus(status) => FailureKind::from_status(status) == FailureKind::Forbidden,
         _ => false,
@@ -33,10 +33,10 @@ impl EtcdOverrides {
             .get(prefix, Some(options))
             .await;
         let response = response.map_err(|error| {
-            let why = format!("read {prefix}: {error}");
-            match lacks_right(&error) {
-                true => RegistryError::Denied(why),
-                false => RegistryError::Failed(why),
+            let reason = format!("read {prefix}: {error}");
+            match is_permission_denied(&error) {
+                true => RegistryError::Denied(reason),
+                false => RegistryError::Failed(reason),
             }
         })?;
         let text =
@@ -47,23 +47,23 @@ impl EtcdOverrides {
     async fn put(
         &self,
         key: &str,
-        over: &Override,
-        lasts: Option<Duration>,
+        override_value: &Override,
+        ttl: Option<Duration>,
     ) -> Result<(), RegistryError> {
         let mut options = PutOptions::new();
-        if let Some(lasts) = lasts {
-            let seconds = i64::try_from(lasts.as_secs().max(1)).unwrap_or(i64::MAX);
+        if let Some(ttl) = ttl {
+            let seconds = i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX);
             let lease = self.0.lease_client().grant(seconds, None).await;
             let lease =
                 lease.map_err(|error| RegistryError::Failed(format!("grant lease: {error}")))?;
             options = options.with_lease(lease.id());
         }
-        let over = Override {
+        let override_value = Override {
             until: None,
-            ..over.clone()
+            ..override_value.clone()
         };
         let mut kv = self.0.kv_client();
-        let put = kv.put(key, over.to_json(), Some(options)).await;
+        let put = kv.put(key, override_value.to_json(), Some(options)).await;
         put.map(drop)
             .map_err(|error| RegistryError::Failed(format!("write {key}: {error}")))
     }
@@ -77,13 +77,13 @@ impl OverrideStore for EtcdOverrides {
     fn write<'a>(
         &'a self,
         key: &'a str,
-        over: &'a Override,
-        lasts: Option<Duration>,
+        override_value: &'a Override,
+        ttl: Option<Duration>,
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
-        self.put(key, over, lasts).boxed()
+        self.put(key, override_value, ttl).boxed()
     }
 
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
+    fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let deleted = self.0.kv_client().delete(key, None).await;
             deleted
@@ -93,7 +93,7 @@ impl OverrideStore for EtcdOverrides {
         .boxed()
     }
 
-    fn below<'a>(
+    fn read_prefix<'a>(
         &'a self,
         root: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
@@ -101,7 +101,7 @@ impl OverrideStore for EtcdOverrides {
     }
 
     /// Never returns: the etcd session watches the overrides itself.
-    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn wait_for_change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         std::future::pending().boxed()
     }
 }

@@ -17,7 +17,7 @@ use crate::registry::RegistryError;
 use crate::registry::identity::{Identity, PREFIX};
 
 /// 300 ms between polls of a lease, whose TTL has a resolution of one second.
-const POLL_PERIOD: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The presence key of one node.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Presence {
     key: String,
     /// The key of the agent's published status.
     status_key: String,
-    own: Identity,
+    identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
 }
@@ -37,7 +37,7 @@ impl Presence {
         Self {
             key: format!("{PREFIX}{node_id}"),
             status_key: agent::registrator_key(node_id),
-            own: Identity::own(nonce),
+            identity: Identity::current(nonce),
             takeover,
         }
     }
@@ -75,12 +75,12 @@ impl Presence {
                 None => 0,
                 Some(kv) => {
                     let other: Option<Identity> = serde_json::from_slice(kv.value()).ok();
-                    let ours = kv.lease() == lease.id && other.as_ref() == Some(&self.own);
+                    let ours = kv.lease() == lease.id && other.as_ref() == Some(&self.identity);
                     if ours {
                         return Ok(Some(kv.mod_revision()));
                     }
-                    if let Some(other) = other.filter(|other| *other != self.own) {
-                        self.await_end(client, &other, kv.lease(), lease.ttl)
+                    if let Some(other) = other.filter(|other| *other != self.identity) {
+                        self.await_exit(client, &other, kv.lease(), lease.ttl)
                             .await?;
                     }
                     kv.mod_revision()
@@ -93,7 +93,7 @@ impl Presence {
     }
 
     /// Returns once the other agent is known to have ended.
-    async fn await_end(
+    async fn await_exit(
         &mut self,
         client: &Client,
         other: &Identity,
@@ -104,10 +104,10 @@ impl Presence {
             tracing::warn!("taking over from process {} on {}", other.pid, other.host);
             return Ok(());
         }
-        let taken = || Err(other.node_taken(self.key.trim_start_matches(PREFIX), ttl));
-        match other.has_ended(&self.own) {
+        let node_taken = || Err(other.node_taken(self.key.trim_start_matches(PREFIX), ttl));
+        match other.has_exited(&self.identity) {
             Some(true) => return Ok(()),
-            Some(false) => return taken(),
+            Some(false) => return node_taken(),
             None => {}
         }
         let mut lowest = i64::MAX;
@@ -123,10 +123,10 @@ impl Presence {
                 return Ok(());
             }
             if found.ttl() > lowest {
-                return taken();
+                return node_taken();
             }
             lowest = found.ttl();
-            sleep(POLL_PERIOD).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -138,7 +138,7 @@ impl Presence {
         guard: i64,
     ) -> Result<Option<i64>, RegistryError> {
         // Serializing strings and numbers cannot fail.
-        let value = serde_json::to_string(&self.own).unwrap_or_default();
+        let value = serde_json::to_string(&self.identity).unwrap_or_default();
         let options = PutOptions::new().with_lease(lease);
         let request = Txn::new().when([self.guard(guard)]).and_then([TxnOp::put(
             self.key.as_str(),
@@ -162,7 +162,7 @@ impl Presence {
     }
 
     /// Deletes the presence and status keys, so that the next agent need not check whether this one is alive.
-    pub(crate) async fn leave(&self, client: &Client, revision: i64) {
+    pub(crate) async fn release(&self, client: &Client, revision: i64) {
         let request = Txn::new().when([self.guard(revision)]).and_then([
             TxnOp::delete(self.key.as_str(), None),
             TxnOp::delete(self.status_key.as_str(), None),

@@ -13,21 +13,21 @@ use zookeeper::{Access, Client, Error, Kind, Watch};
 
 use super::{children, nodes, parent};
 use crate::registry::RegistryError;
-use crate::registry::override_store::{OverrideStore, RETRY, ending};
+use crate::registry::override_store::{OverrideStore, RETRY, with_expiry};
 
 pub(super) struct ZooKeeperOverrides {
     client: Client,
     /// The ACL of new nodes.
-    access: Access,
+    acl: Access,
     /// `None` before the first read, while disconnected, and with servers before 3.6, which lack recursive watches.
     watcher: Mutex<Option<Watch>>,
 }
 
 impl ZooKeeperOverrides {
-    pub(super) fn new(client: Client, access: Access) -> Self {
+    pub(super) fn new(client: Client, acl: Access) -> Self {
         Self {
             client,
-            access,
+            acl,
             watcher: Mutex::default(),
         }
     }
@@ -36,7 +36,7 @@ impl ZooKeeperOverrides {
     ///
     /// A successful result is complete: ZooKeeper returns an error for an unreadable node (Programmer's Guide, "ACL
     /// Permissions").
-    async fn all(&self) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+    async fn read_all(&self) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         let root = overrides::PREFIX.trim_end_matches('/');
         let mut watcher = self.watcher.lock().await;
         if watcher.is_none() {
@@ -64,12 +64,10 @@ impl ZooKeeperOverrides {
             done => return done,
         }
         if let Some(parent) = parent(key) {
-            self.client.create_folder(parent, self.access).await?;
+            self.client.create_folder(parent, self.acl).await?;
         }
-        let made = self
-            .client
-            .create(key, value, self.access, Kind::Persistent);
-        made.await
+        let created = self.client.create(key, value, self.acl, Kind::Persistent);
+        created.await
     }
 
     async fn remove(&self, key: &str) -> Result<(), Error> {
@@ -85,7 +83,7 @@ impl ZooKeeperOverrides {
 impl OverrideStore for ZooKeeperOverrides {
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
-            self.all().await.map_err(|error| match error {
+            self.read_all().await.map_err(|error| match error {
                 Error::NoAuth => RegistryError::Denied(RegistryError::from(error).to_string()),
                 _ => error.into(),
             })
@@ -96,18 +94,18 @@ impl OverrideStore for ZooKeeperOverrides {
     fn write<'a>(
         &'a self,
         key: &'a str,
-        over: &'a Override,
-        lasts: Option<Duration>,
+        override_value: &'a Override,
+        ttl: Option<Duration>,
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
-            let value = ending(over, lasts).to_json();
+            let value = with_expiry(override_value, ttl).to_json();
             let set = self.set(key, value.as_bytes()).await;
             set.map_err(|error| RegistryError::Failed(format!("write {key}: ZooKeeper: {error}")))
         }
         .boxed()
     }
 
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
+    fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let removed = self.remove(key).await;
             removed
@@ -116,14 +114,14 @@ impl OverrideStore for ZooKeeperOverrides {
         .boxed()
     }
 
-    fn below<'a>(
+    fn read_prefix<'a>(
         &'a self,
         root: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async move { Ok(nodes(&self.client, &[root.to_owned()], None).await?) }.boxed()
     }
 
-    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
+    fn wait_for_change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         async {
             let mut watcher = self.watcher.lock().await;
             match &mut *watcher {

@@ -20,7 +20,7 @@ pub(super) struct Draft<'a> {
     pub(super) container: &'a Container,
     pub(super) rules: &'a Rules,
     pub(super) subject: &'a TemplateContext,
-    pub(super) several: bool,
+    pub(super) has_several_ports: bool,
     pub(super) conditions: Conditions<'a>,
     pub(super) policy: Policy,
     /// Routes of the port.
@@ -44,7 +44,7 @@ impl Draft<'_> {
         let mut port_name = settings.port_name.clone().unwrap_or(number);
         let default = || registrator_id(&rules.node, &container.name, port.number, port.proto);
         let mut id = settings.id.clone().unwrap_or_else(default);
-        if endpoint.further {
+        if endpoint.is_additional {
             port_name = format!("{port_name}-{}", endpoint.port);
             id = format!("{id}-{}", endpoint.port);
         }
@@ -52,7 +52,10 @@ impl Draft<'_> {
             .name
             .clone()
             .unwrap_or_else(|| default_name(container));
-        if self.several && !settings.name_is_of_port && settings.port_name.is_none() {
+        if self.has_several_ports
+            && !settings.has_port_specific_name
+            && settings.port_name.is_none()
+        {
             name = format!("{name}-{}", port.number);
         }
         // Services from a file get no prefix.
@@ -67,7 +70,9 @@ impl Draft<'_> {
                 Ok(tag) if tag.is_empty() || tags.contains(&tag) => {}
                 Ok(tag) => tags.push(tag),
                 // A missing tag does less harm than a missing registration.
-                Err(why) => warnings.push(format!("registered without the tag {text:?}: {why}")),
+                Err(cause) => {
+                    warnings.push(format!("registered without the tag {text:?}: {cause}"));
+                }
             }
         }
         for tag in &container.agent_tags {
@@ -75,21 +80,25 @@ impl Draft<'_> {
                 tags.push(tag.clone());
             }
         }
-        if let Some(why) = &container.agent_tags_fault {
-            warnings.push(format!("registered without some of its tags: {why}"));
+        if let Some(cause) = &container.agent_tags_fault {
+            warnings.push(format!("registered without some of its tags: {cause}"));
         }
         if port.proto == Proto::Udp && !tags.iter().any(|tag| tag == "udp") {
             tags.push("udp".to_owned());
         }
-        let (over, by) = rules
-            .overrides
-            .of(&rules.node, (&container.name, &container.id), &name);
+        let (override_value, override_source) =
+            rules
+                .overrides
+                .for_instance(&rules.node, (&container.name, &container.id), &name);
         let mut state = self
             .conditions
             .state
-            .max(over.state.unwrap_or(State::Starting));
-        let mut out = by.map(|target| {
-            let reason = over.reason.as_ref().map(|text| format!(" ({text})"));
+            .max(override_value.state.unwrap_or(State::Starting));
+        let mut out = override_source.map(|target| {
+            let reason = override_value
+                .reason
+                .as_ref()
+                .map(|text| format!(" ({text})"));
             format!(
                 "{state} because of the override for {target}{}",
                 reason.unwrap_or_default()
@@ -103,7 +112,7 @@ impl Draft<'_> {
             let label = format!("com.docker.compose.{key}");
             container.labels.get(&label).cloned()
         };
-        let routes = ownership::marked(&self.routes, &name, &rules.owners, warnings);
+        let routes = ownership::mark_lost_routes(&self.routes, &name, &rules.owners, warnings);
         let record = Record {
             version: record::VERSION,
             instance: instance(&rules.node, &container.id, &port_name),
@@ -115,7 +124,7 @@ impl Draft<'_> {
             port: endpoint.port,
             proto: port.proto,
             port_name,
-            weight: over
+            weight: override_value
                 .weight
                 .or(settings.weight)
                 .unwrap_or(record::WEIGHT_DEFAULT),
@@ -155,13 +164,13 @@ impl Draft<'_> {
             id: record.id.clone(),
             container: self.container.id.clone(),
             started_nanos: self.container.started_nanos,
-            at: std::net::SocketAddr::new(record.address, record.port),
+            address: std::net::SocketAddr::new(record.address, record.port),
             spec,
         })
     }
 
     /// Applies the check's result to the record. Returns a reason if the record must not be registered.
-    pub(super) fn judge(&self, record: &mut Record, check: &Check) -> Option<SkipReason> {
+    pub(super) fn apply_check(&self, record: &mut Record, check: &Check) -> Option<SkipReason> {
         let name = check.spec.probe.name();
         let result = self.conditions.check_results.get(&check.instance);
         let state = result.map_or(State::Starting, |result| result.state);
@@ -184,9 +193,11 @@ impl Draft<'_> {
         match state {
             State::Up => None,
             State::Down => {
-                let why = result.map(|result| result.why.as_str()).unwrap_or_default();
+                let reason = result
+                    .map(|result| result.reason.as_str())
+                    .unwrap_or_default();
                 Some(SkipReason::Unhealthy(format!(
-                    "its {name} check fails: {why}"
+                    "its {name} check fails: {reason}"
                 )))
             }
             _ => Some(SkipReason::Excluded(format!(

@@ -7,13 +7,13 @@ use registrator_catalog::layout::{Layout, LayoutEntry};
 use registrator_catalog::record::{Record, State};
 
 use super::{Rules, SkipReason};
-use crate::rules::own_layout::{self, OwnLayout};
+use crate::rules::custom_layout::{self, CustomLayout};
 use crate::rules::scheme::Scheme;
 
 /// The layouts a container is written in.
 pub(super) struct SelectedLayouts<'a> {
     layouts: Vec<&'a Layout>,
-    own: &'a [OwnLayout],
+    custom: &'a [CustomLayout],
 }
 
 /// The agent's layouts, or those among them that a label chose.
@@ -25,11 +25,11 @@ pub(super) fn layouts<'a>(
     let Some(names) = &scheme.layouts else {
         return SelectedLayouts {
             layouts: rules.layouts.iter().collect(),
-            own: &rules.own_layouts,
+            custom: &rules.custom_layouts,
         };
     };
     for name in names {
-        let own = name == own_layout::NAME && !rules.own_layouts.is_empty();
+        let own = name == custom_layout::NAME && !rules.custom_layouts.is_empty();
         if !own && !rules.layouts.iter().any(|layout| layout.name() == name) {
             warnings.push(format!(
                 "label muster.layout: the agent does not write {name}"
@@ -40,8 +40,8 @@ pub(super) fn layouts<'a>(
     let chosen = rules.layouts.iter().filter(|layout| named(layout.name()));
     SelectedLayouts {
         layouts: chosen.collect(),
-        own: if named(own_layout::NAME) {
-            &rules.own_layouts
+        custom: if named(custom_layout::NAME) {
+            &rules.custom_layouts
         } else {
             &[]
         },
@@ -55,25 +55,25 @@ pub(super) fn write(
     chosen: &SelectedLayouts<'_>,
     wanted: &mut BTreeMap<String, String>,
 ) -> Result<(Vec<String>, Vec<String>), SkipReason> {
-    let count = chosen.layouts.len() + chosen.own.len();
+    let count = chosen.layouts.len() + chosen.custom.len();
     let mut entries = Vec::with_capacity(count);
     let mut faults = Vec::new();
-    let mut left_out = Vec::new();
+    let mut omitted = Vec::new();
     for layout in &chosen.layouts {
         let found = layout.entries(record).map_err(|error| error.to_string());
-        match found.and_then(bounded) {
+        match found.and_then(check_size) {
             Ok(found) => {
                 entries.extend(found);
-                left_out.extend(layout.left_out(record));
+                omitted.extend(layout.omissions(record));
             }
-            Err(why) if count == 1 => return Err(SkipReason::Invalid(why)),
-            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
+            Err(reason) if count == 1 => return Err(SkipReason::Invalid(reason)),
+            Err(reason) => faults.push(format!("not written under {}: {reason}", layout.root())),
         }
     }
-    for layout in chosen.own {
-        match layout.entry(record).and_then(bounded) {
+    for layout in chosen.custom {
+        match layout.entry(record).and_then(check_size) {
             Ok(found) => entries.extend(found),
-            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
+            Err(reason) => faults.push(format!("not written under {}: {reason}", layout.root())),
         }
     }
     if faults.len() == count {
@@ -95,7 +95,7 @@ pub(super) fn write(
     }
     let keys = entries.iter().map(|entry| entry.key.clone()).collect();
     wanted.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
-    faults.append(&mut left_out);
+    faults.append(&mut omitted);
     Ok((keys, faults))
 }
 
@@ -103,7 +103,7 @@ pub(super) fn write(
 pub(super) const VALUE_BYTES_MAX: usize = 128 << 10;
 
 /// Rejects values above [`VALUE_BYTES_MAX`].
-fn bounded<E>(entries: E) -> Result<E, String>
+fn check_size<E>(entries: E) -> Result<E, String>
 where
     for<'a> &'a E: IntoIterator<Item = &'a LayoutEntry>,
 {

@@ -32,7 +32,7 @@ impl SkipReason {
 impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Excluded(why) | Self::Unhealthy(why) | Self::Invalid(why) => f.write_str(why),
+            Self::Excluded(reason) | Self::Unhealthy(reason) | Self::Invalid(reason) => f.write_str(reason),
             Self::NotListening => f.write_str(
                 "nothing listens on it in the host's network yet (a SERVICE_<port>_NAME label registers it anyway)",
             ),
@@ -41,7 +41,7 @@ impl fmt::Display for SkipReason {
 }
 
 impl From<String> for SkipReason {
-    fn from(why: String) -> Self {
-        Self::Excluded(why)
+    fn from(reason: String) -> Self {
+        Self::Excluded(reason)
     }
 }

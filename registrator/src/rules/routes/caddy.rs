@@ -8,7 +8,7 @@ use registrator_catalog::route::Route;
 use super::{Claims, PortSelector, host, number};
 
 /// Directives that are safe to ignore: they affect neither access nor content.
-const HARMLESS: [&str; 5] = ["encode", "header", "log", "request_header", "tls"];
+const IGNORABLE: [&str; 5] = ["encode", "header", "log", "request_header", "tls"];
 /// Directives that take a path and contain other directives.
 const GROUPS: [&str; 3] = ["handle", "handle_path", "route"];
 
@@ -24,20 +24,20 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
             continue;
         }
         let below = format!("{label}.");
-        let of_site = labels
+        let site_labels = labels
             .iter()
             .filter_map(|(key, value)| Some((key.strip_prefix(&below)?, value.trim())));
         let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
-        let has_auth = of_site.clone().any(|(key, _)| key.contains("auth"));
-        let proxies = match proxies(of_site, found, label) {
+        let has_auth = site_labels.clone().any(|(key, _)| key.contains("auth"));
+        let proxies = match proxies(site_labels, found, label) {
             Ok(proxies) => proxies,
-            Err(why) => {
+            Err(reason) => {
                 if has_auth {
                     let routes =
                         texts.filter_map(|text| Route::parse(text.rsplit("://").next()?).ok());
                     found.restricted.extend(routes);
                 }
-                found.refuse(label, why);
+                found.reject(label, reason);
                 continue;
             }
         };
@@ -47,15 +47,15 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
                 .or(text.strip_prefix("https://"));
             let name = match host(name.unwrap_or(text)) {
                 Ok(name) => name,
-                Err(why) => {
-                    found.refuse(label, format!("{text:?} {why}"));
+                Err(reason) => {
+                    found.reject(label, format!("{text:?} {reason}"));
                     continue;
                 }
             };
             for proxy in &proxies {
                 match proxy.route(&name) {
                     Ok(route) => found.claim(route, proxy.port.clone(), label),
-                    Err(why) => found.refuse(label, why),
+                    Err(reason) => found.reject(label, reason),
                 }
             }
         }
@@ -76,17 +76,17 @@ struct ReverseProxy {
 
 impl ReverseProxy {
     fn route(&self, host: &str) -> Result<Route, String> {
-        let route = Route::new(host, &self.path).map_err(|why| format!("it {why}"))?;
+        let route = Route::new(host, &self.path).map_err(|reason| format!("it {reason}"))?;
         match (self.exact, self.strip) {
             (true, true) => Err(format!("handle_path needs a * after {}", self.path)),
-            (false, true) => Ok(route.stripped()),
+            (false, true) => Ok(route.with_strip()),
             (exact, false) => Ok(Route { exact, ..route }),
         }
     }
 }
 
 /// Strips the ordering prefix or suffix from a directive: `0_handle`, `handle_1`.
-fn plain(name: &str) -> &str {
+fn strip_order(name: &str) -> &str {
     let name = match name.split_once('_') {
         Some((order, rest)) if is_number(order) => rest,
         _ => name,
@@ -107,31 +107,31 @@ fn proxies<'a>(
     for (key, value) in &directives {
         let names: Vec<&str> = key.split('.').collect();
         let (group, rest) = match names.as_slice() {
-            [first, rest @ ..] if GROUPS.contains(&plain(first)) => (Some(*first), rest),
+            [first, rest @ ..] if GROUPS.contains(&strip_order(first)) => (Some(*first), rest),
             all => (None, all),
         };
-        let Some(name) = rest.first().map(|name| plain(name)) else {
+        let Some(name) = rest.first().map(|name| strip_order(name)) else {
             // The group's path is read together with its nested directives.
             continue;
         };
-        if HARMLESS.contains(&name) {
+        if IGNORABLE.contains(&name) {
             found.ignore(&format!("{label}.{key}"), "is not applied");
             continue;
         }
         match (name, rest.len()) {
             ("reverse_proxy", 1) => {}
-            ("reverse_proxy", _) if plain(rest[1]) != "transport" => {
+            ("reverse_proxy", _) if strip_order(rest[1]) != "transport" => {
                 found.ignore(&format!("{label}.{key}"), "is not applied");
                 continue;
             }
             _ => return Err(format!("its directive {key} is not supported")),
         }
-        let of_group = match group {
+        let group_path = match group {
             Some(group) => directives.get(group).copied().unwrap_or_default(),
             None => "",
         };
-        let (of_proxy, port) = upstream(value)?;
-        let matcher = match (of_group, of_proxy) {
+        let (proxy_path, port) = upstream(value)?;
+        let matcher = match (group_path, proxy_path) {
             (matcher, "") | ("", matcher) => matcher,
             _ => {
                 return Err(format!(
@@ -139,7 +139,7 @@ fn proxies<'a>(
                 ));
             }
         };
-        let strip = group.is_some_and(|group| plain(group) == "handle_path");
+        let strip = group.is_some_and(|group| strip_order(group) == "handle_path");
         let (path, exact) = match matcher {
             "" | "*" => ("/", false),
             path if !path.starts_with('/') => {

@@ -7,27 +7,27 @@ use super::{Claims, PortSelector, host, is_https, number};
 
 pub(super) fn read(env: &[String], found: &mut Claims) {
     if get(env, "VIRTUAL_HOST_MULTIPORTS").is_some() {
-        let why = "is not supported; use the labels muster.ports.<name>.route instead";
-        found.refuse("VIRTUAL_HOST_MULTIPORTS", why);
+        let reason = "is not supported; use the labels muster.ports.<name>.route instead";
+        found.reject("VIRTUAL_HOST_MULTIPORTS", reason);
     }
     let Some(hosts) = get(env, "VIRTUAL_HOST") else {
         return;
     };
-    let terms = match terms(env) {
-        Ok(terms) => terms,
-        Err((name, why)) => return found.refuse(name, why),
+    let parsed = match host_options(env) {
+        Ok(parsed) => parsed,
+        Err((name, reason)) => return found.reject(name, reason),
     };
     for text in hosts.split(',').filter(|text| !text.trim().is_empty()) {
-        match host(text).and_then(|host| Route::new(&host, terms.path)) {
+        match host(text).and_then(|host| Route::new(&host, parsed.path)) {
             Ok(mut route) => {
-                route.exact = terms.exact;
-                route.options = terms.options.clone();
-                if terms.strip {
-                    route = route.stripped();
+                route.exact = parsed.exact;
+                route.options = parsed.options.clone();
+                if parsed.strip {
+                    route = route.with_strip();
                 }
-                found.claim(route, terms.port.clone(), "VIRTUAL_HOST");
+                found.claim(route, parsed.port.clone(), "VIRTUAL_HOST");
             }
-            Err(why) => found.refuse("VIRTUAL_HOST", format!("{text:?} {why}")),
+            Err(reason) => found.reject("VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
     for name in ["LETSENCRYPT_HOST", "ACME_HOST"] {
@@ -53,14 +53,15 @@ struct HostOptions<'a> {
     options: Options,
 }
 
-fn terms(env: &[String]) -> Result<HostOptions<'_>, (&'static str, String)> {
+fn host_options(env: &[String]) -> Result<HostOptions<'_>, (&'static str, String)> {
     let get = |name| get(env, name);
     if let Some(text) = get("NETWORK_ACCESS").filter(|text| *text != "external") {
-        let why = format!("{text} is not supported, and ignoring it would make the service public");
-        return Err(("NETWORK_ACCESS", why));
+        let reason =
+            format!("{text} is not supported, and ignoring it would make the service public");
+        return Err(("NETWORK_ACCESS", reason));
     }
     let options = Options {
-        https: is_https(get("VIRTUAL_PROTO")).map_err(|why| ("VIRTUAL_PROTO", why))?,
+        https: is_https(get("VIRTUAL_PROTO")).map_err(|reason| ("VIRTUAL_PROTO", reason))?,
         tls: match get("HTTPS_METHOD") {
             Some("noredirect" | "nohttps") => Tls::Optional,
             Some("nohttp") => Tls::Required,
@@ -81,13 +82,15 @@ fn terms(env: &[String]) -> Result<HostOptions<'_>, (&'static str, String)> {
         None => false,
         Some("/") if !exact => true,
         Some(text) => {
-            let why = format!("{text:?} is not supported, only / is");
-            return Err(("VIRTUAL_DEST", why));
+            let reason = format!("{text:?} is not supported, only / is");
+            return Err(("VIRTUAL_DEST", reason));
         }
     };
     let port = match get("VIRTUAL_PORT") {
         None => PortSelector::OnlyOr80,
-        Some(text) => PortSelector::Number(number(text).map_err(|why| ("VIRTUAL_PORT", why))?),
+        Some(text) => {
+            PortSelector::Number(number(text).map_err(|reason| ("VIRTUAL_PORT", reason))?)
+        }
     };
     Ok(HostOptions {
         path,

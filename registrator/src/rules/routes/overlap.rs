@@ -62,13 +62,13 @@ impl Claims {
             let winner = all.iter().find(|high| {
                 outranks(&high.route, low)
                     && contains(&high.route, low)
-                    && (high.route.place() != low.place() || high.port != claim.port)
+                    && (high.route.match_key() != low.match_key() || high.port != claim.port)
             });
             match winner {
                 Some(Claim { route, .. }) => {
-                    self.refuse(
+                    self.reject(
                         &claim.label,
-                        format!("{low} is hidden by {route}{}", route.remarks()),
+                        format!("{low} is hidden by {route}{}", route.notes()),
                     );
                 }
                 None => self.claims.push(claim.clone()),
@@ -114,7 +114,7 @@ fn within(route: &Route, other: &Route) -> Option<Route> {
 
 #[cfg(test)]
 mod tests {
-    use crate::rules::routes::{Offered, tcp};
+    use crate::rules::routes::{RegisteredPort, tcp};
 
     use super::*;
 
@@ -129,7 +129,7 @@ mod tests {
             let labels = labels.split("; ").filter_map(|pair| pair.split_once('='));
             let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let mut claims = Claims::new(&labels.collect(), &[]);
-            let offered = [("a", 80), ("b", 81)].map(|(name, port)| Offered {
+            let offered = [("a", 80), ("b", 81)].map(|(name, port)| RegisteredPort {
                 name: Some(name),
                 port: tcp(port),
             });
@@ -138,7 +138,7 @@ mod tests {
             let shown = routes
                 .values()
                 .flatten()
-                .map(|route| format!("{route}{}", route.remarks()));
+                .map(|route| format!("{route}{}", route.notes()));
             assert_eq!(shown.collect::<Vec<_>>().join(", "), expected, "{line}");
             let is_reported = claims.faults.len() + claims.unsupported.len() > 0;
             assert!(is_reported || !expected.contains("closed"), "{line}");

@@ -19,10 +19,10 @@ pub struct Claimant {
 
 /// The owners of routes, as successive reads of the records show them.
 #[derive(Debug, Default)]
-pub(crate) struct Observed(BTreeMap<String, Tenure>);
+pub(crate) struct Observed(BTreeMap<String, Ownership>);
 
 #[derive(Debug)]
-struct Tenure {
+struct Ownership {
     service: String,
     /// Time of the first read that found no instance of the owner.
     absent_since: Option<Duration>,
@@ -65,7 +65,7 @@ impl Observed {
             let service = service.to_owned();
             self.0.insert(
                 name,
-                Tenure {
+                Ownership {
                     service,
                     absent_since,
                 },
@@ -98,7 +98,7 @@ pub(crate) fn acquisitions<'a>(
 }
 
 /// The routes of a service; those that another service owns are marked and reported.
-pub(crate) fn marked(
+pub(crate) fn mark_lost_routes(
     routes: &[Route],
     service: &str,
     owners: &Owners,

@@ -24,14 +24,14 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
     if rest.0.is_empty() {
         return Err("the rule is empty".to_owned());
     }
-    let all = rest.any(0)?;
+    let all = rest.parse_or(0)?;
     if !rest.0.is_empty() {
         return Err(format!("{:?} is not understood", rest.0));
     }
     let route = |matcher: Matcher| {
         let (path, exact) = matcher.path.unwrap_or_else(|| ("/".to_owned(), false));
         let route = Route::new(&matcher.host.unwrap_or_default(), &path);
-        let mut route = route.map_err(|why| format!("it {why}"))?;
+        let mut route = route.map_err(|reason| format!("it {reason}"))?;
         route.exact = exact;
         Ok(route)
     };
@@ -53,27 +53,27 @@ impl Parser<'_> {
         }
     }
 
-    fn any(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
-        let mut all = self.every(depth)?;
+    fn parse_or(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
+        let mut all = self.parse_and(depth)?;
         while self.eat("||") {
-            all.extend(self.every(depth)?);
+            all.extend(self.parse_and(depth)?);
         }
-        bounded(all)
+        check_size(all)
     }
 
-    fn every(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
-        let mut all = self.one(depth)?;
+    fn parse_and(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
+        let mut all = self.parse_term(depth)?;
         while self.eat("&&") {
-            let others = self.one(depth)?;
+            let others = self.parse_term(depth)?;
             let pairs = all
                 .iter()
-                .flat_map(|one| others.iter().map(move |other| joined(one, other)));
-            all = bounded(pairs.collect::<Result<_, _>>()?)?;
+                .flat_map(|one| others.iter().map(move |other| intersect(one, other)));
+            all = check_size(pairs.collect::<Result<_, _>>()?)?;
         }
         Ok(all)
     }
 
-    fn one(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
+    fn parse_term(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
         if depth > DEPTH_MAX {
             return Err("it has too many parentheses".to_owned());
         }
@@ -81,7 +81,7 @@ impl Parser<'_> {
             return Err("! is not supported".to_owned());
         }
         if self.eat("(") {
-            let all = self.any(depth + 1)?;
+            let all = self.parse_or(depth + 1)?;
             return match self.eat(")") {
                 true => Ok(all),
                 false => Err("a closing parenthesis is missing".to_owned()),
@@ -107,7 +107,7 @@ impl Parser<'_> {
         let values = self.values(name)?;
         let matcher = |value: &str| match lower.as_str() {
             "host" => Ok(Matcher {
-                host: Some(host(value).map_err(|why| format!("{value:?} {why}"))?),
+                host: Some(host(value).map_err(|reason| format!("{value:?} {reason}"))?),
                 path: None,
             }),
             kind => Ok(Matcher {
@@ -147,14 +147,14 @@ impl Parser<'_> {
     }
 }
 
-fn bounded(all: Vec<Matcher>) -> Result<Vec<Matcher>, String> {
+fn check_size(all: Vec<Matcher>) -> Result<Vec<Matcher>, String> {
     match all.len() > ROUTES_MAX {
         true => Err(format!("it has more than {ROUTES_MAX} combinations")),
         false => Ok(all),
     }
 }
 
-fn joined(one: &Matcher, other: &Matcher) -> Result<Matcher, String> {
+fn intersect(one: &Matcher, other: &Matcher) -> Result<Matcher, String> {
     if one.host.is_some() && other.host.is_some() && one.host != other.host {
         return Err("a request cannot match two hosts; use || for alternatives".to_owned());
     }

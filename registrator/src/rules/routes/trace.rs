@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use registrator_catalog::agent::FrontEnd;
 use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::{HASH_KINDS, Route, RouteError, Served, Table, lock};
+use registrator_catalog::route::{HASH_KINDS, Route, RouteError, ServedRoute, Table, lock};
 
 /// Parses the host and path of an address, typed or copied from a browser.
 pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
@@ -60,20 +60,23 @@ impl Trace {
     pub(crate) fn route<'a>(
         &mut self,
         table: &'a Table<'a>,
-        asked: &Route,
+        requested: &Route,
         service: Option<&str>,
         locks: &str,
-    ) -> Option<&'a Served<'a>> {
-        let takes = |route: &Route| route.matches(&asked.host, &asked.path);
-        let served = table.routes.iter().find(|served| takes(served.route));
+    ) -> Option<&'a ServedRoute<'a>> {
+        let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
+        let served = table.routes.iter().find(|served| is_match(served.route));
         let served = served.filter(|served| service.is_none_or(|name| name == served.service));
-        let mut refused = table.refused.iter().filter(|refused| takes(refused.route));
+        let mut refused = table
+            .rejected
+            .iter()
+            .filter(|refused| is_match(refused.route));
         let Some(served) = served else {
             let Some(refused) =
                 refused.find(|one| service.is_none_or(|name| name == one.record.name))
             else {
                 let hint = format!(
-                    "a running container needs the label muster.route={asked}, and its host a registrator; `muster routes` lists all routes"
+                    "a running container needs the label muster.route={requested}, and its host a registrator; `muster routes` lists all routes"
                 );
                 return self.fail("record", "no record claims this address", hint);
             };
@@ -85,7 +88,7 @@ impl Trace {
                 "choose another route; or stop the owner, then wait for --route-hold or run `muster ctl del '{locks}{}'`",
                 lock::name(refused.route)
             );
-            return self.fail("owner", &refused.why, hint);
+            return self.fail("owner", &refused.reason, hint);
         };
         self.pass(
             "record",
@@ -101,15 +104,15 @@ impl Trace {
                 "owner",
                 format!(
                     "the claim of service {} does not count: {}",
-                    one.record.name, one.why
+                    one.record.name, one.reason
                 ),
             );
         }
         self.options(
             served,
-            table.routes.iter().filter(|other| takes(other.route)),
+            table.routes.iter().filter(|other| is_match(other.route)),
         )?;
-        let shown = |one: &&Record| {
+        let describe = |one: &&Record| {
             let weight = if one.weight == 0 {
                 " with weight 0"
             } else {
@@ -125,7 +128,7 @@ impl Trace {
         let instances = served
             .instances
             .iter()
-            .map(shown)
+            .map(describe)
             .collect::<Vec<_>>()
             .join(", ");
         if !served
@@ -146,8 +149,8 @@ impl Trace {
     /// Reports the authentication of a route, and the `matching` routes that lose despite their priority.
     fn options<'a>(
         &mut self,
-        served: &Served<'_>,
-        matching: impl Iterator<Item = &'a Served<'a>>,
+        served: &ServedRoute<'_>,
+        matching: impl Iterator<Item = &'a ServedRoute<'a>>,
     ) -> Option<()> {
         let options = &served.route.options;
         for other in matching.filter(|other| other.route.options.priority > options.priority) {

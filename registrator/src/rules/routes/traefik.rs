@@ -12,7 +12,7 @@ const PREFIX: &str = "traefik.";
 /// The public entry points, as Traefik's documentation names them. Others may be private.
 const ENTRY_POINTS: [&str; 4] = ["web", "websecure", "http", "https"];
 /// Middlewares that are safe to ignore: they affect neither access nor content.
-const HARMLESS: [&str; 11] = [
+const IGNORABLE: [&str; 11] = [
     "buffering",
     "circuitbreaker",
     "compress",
@@ -59,11 +59,11 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
             ["http", "services", ..] => &mut services,
             ["http", "middlewares", ..] => &mut middlewares,
             ["tcp" | "udp", "routers", _, "rule"] => {
-                found.refuse(label, "only HTTP routers are supported");
+                found.reject(label, "only HTTP routers are supported");
                 continue;
             }
             ["frontend", ..] => {
-                found.refuse(label, "it is a label of Traefik 1");
+                found.reject(label, "it is a label of Traefik 1");
                 continue;
             }
             _ => continue,
@@ -77,20 +77,20 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
         let label = format!("traefik.http.routers.{name}.rule");
         let label = label.as_str();
         let Some(rule) = router.get("rule") else {
-            found.refuse(label, "it is missing");
+            found.reject(label, "it is missing");
             continue;
         };
-        let mut treatment = MiddlewareEffects::default();
+        let mut effects = MiddlewareEffects::default();
         let names = router.get("middlewares").copied().unwrap_or_default();
-        let known = apply(names, &middlewares, &mut treatment, found, 0);
-        let may_restrict = treatment.options.auth.is_some()
-            || (known.is_err() && !has_https_twin(router, &routers));
-        let read = open_to_all(router).and_then(|()| {
-            let port = port(router, &services, &mut treatment.options)?;
-            treatment.options.priority = priority(router, rule, &routers)?;
+        let known = apply(names, &middlewares, &mut effects, found, 0);
+        let may_restrict =
+            effects.options.auth.is_some() || (known.is_err() && !has_https_twin(router, &routers));
+        let read = require_public(router).and_then(|()| {
+            let port = port(router, &services, &mut effects.options)?;
+            effects.options.priority = priority(router, rule, &routers)?;
             let routes = rule::routes(rule)?.into_iter().map(|route| {
-                let options = treatment.options.clone();
-                stripped(Route { options, ..route }, &treatment.prefixes)
+                let options = effects.options.clone();
+                stripped(Route { options, ..route }, &effects.prefixes)
             });
             known?;
             Ok((port, routes.collect::<Result<Vec<Route>, String>>()?))
@@ -99,14 +99,14 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
             Ok((port, routes)) => routes
                 .into_iter()
                 .for_each(|route| found.claim(route, port.clone(), label)),
-            Err(why) => {
-                found.refuse(label, why);
+            Err(reason) => {
+                found.reject(label, reason);
                 match may_restrict.then(|| rule::routes(rule)) {
                     None => {}
                     Some(Ok(routes)) => found.restricted.extend(routes),
                     Some(Err(_)) => {
-                        let why = "it may restrict access to any address of the container";
-                        found.default_auth = Some(found.closed(label, why));
+                        let reason = "it may restrict access to any address of the container";
+                        found.default_auth = Some(found.closed(label, reason));
                     }
                 }
             }
@@ -122,8 +122,8 @@ fn has_https_twin(router: &BTreeMap<String, &str>, all: &OptionsByName<'_>) -> b
             .is_some_and(|point| points.contains(&point.trim()))
     };
     is_on(router, ["web", "http"])
-        && all.values().any(|twin| {
-            twin.get("rule") == router.get("rule") && is_on(twin, ["websecure", "https"])
+        && all.values().any(|candidate| {
+            candidate.get("rule") == router.get("rule") && is_on(candidate, ["websecure", "https"])
         })
 }
 
@@ -143,12 +143,12 @@ fn priority(
     }
 }
 
-fn open_to_all(router: &BTreeMap<String, &str>) -> Result<(), String> {
+fn require_public(router: &BTreeMap<String, &str>) -> Result<(), String> {
     let points = router.get("entrypoints").copied().unwrap_or("web");
     let mut points = points.split(',').map(str::trim);
     match points.find(|point| !ENTRY_POINTS.contains(&point.to_ascii_lowercase().as_str())) {
-        Some(odd) => Err(format!(
-            "its entry point {odd} is not known; expected one of {}",
+        Some(invalid) => Err(format!(
+            "its entry point {invalid} is not known; expected one of {}",
             ENTRY_POINTS.join(", ")
         )),
         None => Ok(()),
@@ -183,7 +183,8 @@ fn port(
         return Ok(PortSelector::Lowest);
     };
     let scheme = service.get("loadbalancer.server.scheme").copied();
-    options.https = is_https(scheme).map_err(|why| format!("the scheme of its service: {why}"))?;
+    options.https =
+        is_https(scheme).map_err(|reason| format!("the scheme of its service: {reason}"))?;
     if service.contains_key("loadbalancer.server.url") {
         return Err("its service uses loadbalancer.server.url, which is not supported".to_owned());
     }
@@ -197,7 +198,7 @@ fn port(
 fn apply(
     names: &str,
     known: &OptionsByName<'_>,
-    treatment: &mut MiddlewareEffects,
+    effects: &mut MiddlewareEffects,
     found: &mut Claims,
     depth: usize,
 ) -> Result<(), String> {
@@ -223,25 +224,25 @@ fn apply(
                     let paths = value
                         .split(',')
                         .map(|path| path.trim().trim_end_matches('/'));
-                    treatment.prefixes.extend(paths.map(str::to_owned));
+                    effects.prefixes.extend(paths.map(str::to_owned));
                 }
                 ("stripprefix", _) => {}
-                ("basicauth", _) => basic_auth(own, options, &mut treatment.options, found),
+                ("basicauth", _) => basic_auth(own, options, &mut effects.options, found),
                 ("headers", "allowedhosts") => {
                     return Err(format!(
                         "its middleware {name} (headers.allowedhosts) is not supported"
                     ));
                 }
                 ("headers", field) => {
-                    if let Err(why) = header(field, value, options, &mut treatment.options) {
-                        found.ignore(&format!("traefik.http.middlewares.{own}.{option}"), why);
+                    if let Err(reason) = header(field, value, options, &mut effects.options) {
+                        found.ignore(&format!("traefik.http.middlewares.{own}.{option}"), reason);
                     }
                 }
                 // Every host with a certificate is redirected.
                 ("redirectscheme", "scheme") if value.trim() == "https" => {}
                 ("redirectscheme", "permanent") => {}
-                ("chain", "middlewares") => apply(value, known, treatment, found, depth + 1)?,
-                (kind, _) if HARMLESS.contains(&kind) => {
+                ("chain", "middlewares") => apply(value, known, effects, found, depth + 1)?,
+                (kind, _) if IGNORABLE.contains(&kind) => {
                     let label = format!("traefik.http.middlewares.{own}.{kind}");
                     found.ignore(&label, "is not applied");
                 }
@@ -275,9 +276,9 @@ fn basic_auth(
             (field, _) => auth = Err(format!("{field} is not supported")),
         }
     }
-    let auth = auth.unwrap_or_else(|why| found.closed(&label, why));
-    if let Err(why) = require(&mut options.auth, auth) {
-        found.closed(&label, why);
+    let auth = auth.unwrap_or_else(|reason| found.closed(&label, reason));
+    if let Err(reason) = require(&mut options.auth, auth) {
+        found.closed(&label, reason);
     }
 }
 
@@ -296,7 +297,7 @@ fn header(
     let (name, value) = match field.split_once('.').unwrap_or((field, "")) {
         ("customrequestheaders", name) => {
             return add_header(&mut options.request_headers, name, value)
-                .map_err(|why| why.to_string());
+                .map_err(|reason| reason.to_string());
         }
         ("customresponseheaders", name) => (name, value),
         ("framedeny" | "contenttypenosniff" | "browserxssfilter", _) if !is_on(field) => {
@@ -313,30 +314,30 @@ fn header(
         ("stsincludesubdomains" | "stspreload" | "forcestsheader", _) => return Ok(()),
         ("stsseconds", _) => {
             let part = |field, text| if is_on(field) { text } else { "" };
-            let more = [
+            let extra = [
                 part("stsincludesubdomains", "; includeSubDomains"),
                 part("stspreload", "; preload"),
             ];
             (
                 "strict-transport-security",
-                &*format!("max-age={}{}", value.trim(), more.concat()),
+                &*format!("max-age={}{}", value.trim(), extra.concat()),
             )
         }
         _ => return Err("is not applied".to_owned()),
     };
-    add_header(&mut options.response_headers, name, value).map_err(|why| why.to_string())
+    add_header(&mut options.response_headers, name, value).map_err(|reason| reason.to_string())
 }
 
 /// Traefik strips the first matching prefix. Only stripping the route's own path is supported here.
 fn stripped(route: Route, prefixes: &BTreeSet<String>) -> Result<Route, String> {
     let path = route.path.trim_end_matches('/');
-    let meets = |prefix: &&String| {
+    let overlaps = |prefix: &&String| {
         !prefix.is_empty() && (prefix.starts_with(path) || path.starts_with(prefix.as_str()))
     };
-    let meeting: Vec<&String> = prefixes.iter().filter(meets).collect();
-    match meeting.as_slice() {
+    let overlapping: Vec<&String> = prefixes.iter().filter(overlaps).collect();
+    match overlapping.as_slice() {
         [] => Ok(route),
-        [prefix] if *prefix == path && !route.exact => Ok(route.stripped()),
+        [prefix] if *prefix == path && !route.exact => Ok(route.with_strip()),
         [prefix, ..] => Err(format!(
             "stripprefix {prefix} differs from the route's path {}, which is not supported",
             route.path

@@ -25,10 +25,10 @@ pub(super) fn store(args: &Args, registry: Option<&Location>) -> Result<Options,
         key: args.key.clone(),
     };
     if let Some(Location::Etcd(_)) = registry {
-        let variables = fork::Certificates::of(args);
-        access.cacert = access.cacert.or(variables.authorities);
+        let variables = fork::Certificates::from_args(args);
+        access.cacert = access.cacert.or(variables.ca_file);
         if access.cert.is_none() && access.key.is_none() {
-            (access.cert, access.key) = (variables.own, variables.key);
+            (access.cert, access.key) = (variables.cert, variables.key);
         }
     }
     Ok(access.load(endpoints)?)

@@ -7,7 +7,7 @@ use super::{ConfigError, invalid};
 
 /// A container engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EngineAt {
+pub struct EngineEndpoint {
     /// Its URL, or `none`.
     pub host: String,
     /// Name of its host in keys and records; `None` asks the engine.
@@ -18,7 +18,7 @@ pub struct EngineAt {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineTls {
     /// CA certificates; `None` uses the system's.
-    pub authorities: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// Client certificate and key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
@@ -29,7 +29,7 @@ impl EngineTls {
     pub fn in_folder(folder: &Path) -> Self {
         let file = |name| Some(folder.join(name)).filter(|path| path.is_file());
         Self {
-            authorities: file("ca.pem"),
+            ca_file: file("ca.pem"),
             identity: file("cert.pem").zip(file("key.pem")),
         }
     }
@@ -37,22 +37,22 @@ impl EngineTls {
 
 pub const DOCKER_HOST_DEFAULT: &str = "unix:///var/run/docker.sock";
 /// The path at which gliderlabs registrator's image expects the socket.
-const SOCKET_OF_UPSTREAM: &str = "/tmp/docker.sock";
+const UPSTREAM_SOCKET: &str = "/tmp/docker.sock";
 /// Default socket of `podman system service` (podman-system-service(1)): under `/run` for root, and under
 /// `XDG_RUNTIME_DIR` for other users.
-const SOCKET_OF_PODMAN: &str = "podman/podman.sock";
+const PODMAN_SOCKET: &str = "podman/podman.sock";
 
 /// Returns the default engine: Docker's socket, or else the first other known socket that exists.
-pub(super) fn of_machine() -> String {
+pub(super) fn default_host() -> String {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let of_user = runtime.map(|folder| folder.join(SOCKET_OF_PODMAN));
-    let of_root = Path::new("/run").join(SOCKET_OF_PODMAN);
+    let user_socket = runtime.map(|folder| folder.join(PODMAN_SOCKET));
+    let root_socket = Path::new("/run").join(PODMAN_SOCKET);
     let docker = Path::new(DOCKER_HOST_DEFAULT.trim_start_matches("unix://"));
-    let upstream = Path::new(SOCKET_OF_UPSTREAM);
+    let upstream = Path::new(UPSTREAM_SOCKET);
     let others = [
-        Some(upstream).filter(|path| is_of_root(path)),
-        of_user.as_deref().filter(|path| path.exists()),
-        Some(&*of_root).filter(|path| path.exists()),
+        Some(upstream).filter(|path| is_owned_by_root(path)),
+        user_socket.as_deref().filter(|path| path.exists()),
+        Some(&*root_socket).filter(|path| path.exists()),
     ];
     let other = others.into_iter().flatten().next();
     match other.filter(|_| !docker.exists()) {
@@ -62,7 +62,7 @@ pub(super) fn of_machine() -> String {
 }
 
 /// Whether the path exists and is owned by root. Any user could create a socket in `/tmp`.
-fn is_of_root(path: &Path) -> bool {
+fn is_owned_by_root(path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
     std::fs::symlink_metadata(path).is_ok_and(|file| file.uid() == 0)
 }
@@ -70,8 +70,8 @@ fn is_of_root(path: &Path) -> bool {
 const SCHEMES: [&str; 5] = ["unix://", "tcp://", "http://", "https://", "ssh://"];
 
 /// Parses a comma-separated list of `URL` or `NODE=URL`.
-pub(super) fn engines(text: &str) -> Result<Vec<EngineAt>, ConfigError> {
-    let mut engines: Vec<EngineAt> = Vec::new();
+pub(super) fn engines(text: &str) -> Result<Vec<EngineEndpoint>, ConfigError> {
+    let mut engines: Vec<EngineEndpoint> = Vec::new();
     for part in text
         .split(',')
         .map(str::trim)
@@ -83,19 +83,20 @@ pub(super) fn engines(text: &str) -> Result<Vec<EngineAt>, ConfigError> {
         };
         let known = host == "none" || SCHEMES.iter().any(|scheme| host.starts_with(scheme));
         if !known || node.is_some_and(str::is_empty) {
-            let want = "a list of unix://, tcp://, http://, https:// or ssh:// URLs, each optionally preceded by NODE=, or the word none";
-            return Err(invalid("docker-host", part, want));
+            let expected = "a list of unix://, tcp://, http://, https:// or ssh:// URLs, each optionally preceded by NODE=, or the word none";
+            return Err(invalid("docker-host", part, expected));
         }
-        let twice =
-            |one: &EngineAt| one.host == host || (node.is_some() && one.node.as_deref() == node);
-        if engines.iter().any(twice) {
+        let is_duplicate = |one: &EngineEndpoint| {
+            one.host == host || (node.is_some() && one.node.as_deref() == node)
+        };
+        if engines.iter().any(is_duplicate) {
             return Err(invalid(
                 "docker-host",
                 part,
                 "unique: each engine and node may be named once",
             ));
         }
-        engines.push(EngineAt {
+        engines.push(EngineEndpoint {
             host: host.to_owned(),
             node: node.map(str::to_owned),
         });

@@ -17,19 +17,19 @@ pub enum ConfigError {
     Access(#[from] AccessError),
     #[error("option layout: {0}")]
     Layout(#[from] LayoutError),
-    #[error("option {name}: {text:?} is not {want}")]
+    #[error("option {name}: {text:?} is not {expected}")]
     Value {
         name: &'static str,
         text: String,
         /// Completes the sentence "… is not".
-        want: &'static str,
+        expected: &'static str,
     },
-    #[error("option filter: {text:?}: {why}")]
-    Filter { text: String, why: String },
-    #[error("option tags: {text:?}: {why}")]
-    Tag { text: String, why: String },
-    #[error("option layout-template: {text:?}: {why}")]
-    Template { text: String, why: String },
+    #[error("option filter: {text:?}: {reason}")]
+    Filter { text: String, reason: String },
+    #[error("option tags: {text:?}: {reason}")]
+    Tag { text: String, reason: String },
+    #[error("option layout-template: {text:?}: {reason}")]
+    Template { text: String, reason: String },
     #[error("read {path}: {source}", path = path.display())]
     Read {
         path: PathBuf,
@@ -42,7 +42,7 @@ pub enum ConfigError {
         line: usize,
         name: String,
         /// The option that was probably meant.
-        meant: Option<&'static str>,
+        suggestion: Option<&'static str>,
     },
     /// The file is not valid YAML, or a value has the wrong type.
     #[error("read configuration {path}: {source}", path = path.display())]
@@ -83,7 +83,7 @@ impl ConfigError {
             Self::Read { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => None,
             Self::Read { .. } => Some("check the path and that this user may read it".to_owned()),
             Self::Unknown {
-                meant: Some(name), ..
+                suggestion: Some(name), ..
             } => Some(format!("did you mean {name}?")),
             Self::File {
                 lookalike: Some(hint),

@@ -164,7 +164,7 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
         Some(name) => ConfigError::Unknown {
             path: path.to_owned(),
             line: line_of(&text, &name),
-            meant: syntax::spelling::nearest(&name, NAMES.into_iter()),
+            suggestion: syntax::spelling::nearest(&name, NAMES.into_iter()),
             name,
         },
         None => ConfigError::File {

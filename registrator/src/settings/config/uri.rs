@@ -11,7 +11,7 @@ use super::ConfigError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Registry {
-    pub(super) at: Location,
+    pub(super) location: Location,
     /// The layout that gliderlabs registrator writes for this scheme.
     pub(super) layout: Layout,
 }
@@ -31,20 +31,20 @@ pub(super) enum Location {
 
 /// Parses `scheme://host:port/path`. etcd and ZooKeeper accept several hosts, comma-separated.
 pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
-    let invalid = |want| ConfigError::Value {
+    let invalid = |expected| ConfigError::Value {
         name: "registry",
         text: text.to_owned(),
-        want,
+        expected,
     };
-    let want = "a registry such as etcd://127.0.0.1:2379/services";
-    let (scheme, rest) = text.split_once("://").ok_or_else(|| invalid(want))?;
+    let expected = "a registry such as etcd://127.0.0.1:2379/services";
+    let (scheme, rest) = text.split_once("://").ok_or_else(|| invalid(expected))?;
     let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
     let consul = |secure| {
         let target = consul(hosts, secure);
         target
             .ok_or_else(|| invalid("a URI with a host and a port, such as consul://127.0.0.1:8500"))
     };
-    let (at, layout) = match scheme {
+    let (location, layout) = match scheme {
         // The versioned schemes come from fayrus' fork. In muster's store, the v2 API shares its keys with v3.
         "etcd" | "etcdv3" | "etcd2" | "etcd-legacy" => {
             let layout = Layout::new(Kind::Registrator, path);
@@ -111,7 +111,7 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
             ));
         }
     };
-    Ok(Registry { at, layout })
+    Ok(Registry { location, layout })
 }
 
 /// Returns the zone of `skydns?zone=service.local` (the syntax of fayrus' fork); defaults to `local`.
@@ -190,7 +190,7 @@ mod tests {
             ("etcd-legacy://h1/p", "http://h1:2379", "/p/"),
         ] {
             let got = parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-            let Location::Etcd(at) = &got.at else {
+            let Location::Etcd(at) = &got.location else {
                 panic!("{text}: {got:?}")
             };
             let at: Vec<String> = at.iter().map(ToString::to_string).collect();
@@ -233,7 +233,7 @@ mod tests {
                     Destination::File(path) => format!("{} {how}", path.display()),
                 }
             };
-            let at = match &got.at {
+            let at = match &got.location {
                 Location::Etcd(_) => "etcd".to_owned(),
                 Location::Consul(target) => format!("consul {}", place(target)),
                 Location::ConsulKv(target) => format!("keys {}", place(target)),

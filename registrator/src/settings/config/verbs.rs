@@ -65,9 +65,9 @@ pub(crate) const VERBS: [(&str, &str, &str); 13] = [
 /// All verbs, for `--help`.
 pub(crate) fn verbs() -> String {
     let mut text = "verbs:".to_owned();
-    for (name, operands, does) in VERBS {
+    for (name, operands, description) in VERBS {
         let call = format!("{name} {operands}");
-        text.push_str(&format!("\n  {call:<36} {does}"));
+        text.push_str(&format!("\n  {call:<36} {description}"));
     }
     text.push_str(
         "\nA target is a container of this node (see --node), or service/<name>, or node/<name>.",

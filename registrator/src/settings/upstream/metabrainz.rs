@@ -6,7 +6,7 @@ use std::ffi::OsString;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flag {
     /// Maps to this flag of ours, with the same value.
-    Ours(&'static str),
+    Mapped(&'static str),
     ConsulHost,
     ConsulPort,
     Socket,
@@ -18,19 +18,19 @@ pub(super) enum Flag {
 }
 
 const FLAGS: [(&str, &str, Flag); 12] = [
-    ("i", "ip", Flag::Ours("ip")),
-    ("t", "tags", Flag::Ours("tags")),
+    ("i", "ip", Flag::Mapped("ip")),
+    ("t", "tags", Flag::Mapped("tags")),
     // Its short form -h is omitted, because that means help in gliderlabs registrator.
     ("", "consul-host", Flag::ConsulHost),
     ("p", "consul-port", Flag::ConsulPort),
     ("k", "dockersock", Flag::Socket),
     ("d", "delay", Flag::Delay),
-    ("s", "resync", Flag::Ours("resync")),
-    ("f", "logfile", Flag::Ours("log-file")),
+    ("s", "resync", Flag::Mapped("resync")),
+    ("f", "logfile", Flag::Mapped("log-file")),
     ("l", "loglevel", Flag::Level),
     ("G", "debug", Flag::Debug),
     ("R", "debug-requests", Flag::Debug),
-    ("P", "service-prefix", Flag::Ours("service-prefix")),
+    ("P", "service-prefix", Flag::Mapped("service-prefix")),
 ];
 
 /// Looks up a flag. `is_long` means that it was given with two dashes.
@@ -50,8 +50,8 @@ impl Flag {
     pub(super) fn translate(self, value: Option<String>, consul: &mut Consul) -> Option<OsString> {
         let text = value.clone().unwrap_or_default();
         let arg = match self {
-            Self::Ours(ours) if value.is_none() => format!("--{ours}"),
-            Self::Ours(ours) => format!("--{ours}={text}"),
+            Self::Mapped(ours) if value.is_none() => format!("--{ours}"),
+            Self::Mapped(ours) => format!("--{ours}={text}"),
             Self::ConsulHost => {
                 consul.host = value;
                 return None;

@@ -88,7 +88,7 @@ impl View for Routes {
 
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
         if key.starts_with(CONFD_PREFIX) {
-            let mut all = FrontEnd::all_in(value, &self.prefixes().concat());
+            let mut all = FrontEnd::from_status(value, &self.prefixes().concat());
             // Drain state is not displayed, so it must not count as a change.
             all.iter_mut().for_each(|one| one.proxy.drained.clear());
             return (!all.is_empty()).then_some(Row::FrontEnds(all));
@@ -111,13 +111,13 @@ impl View for Routes {
                 if is_up { Tone::Good } else { Tone::Bad },
             );
             (
-                format!("{}{}", served.route, served.route.remarks()),
+                format!("{}{}", served.route, served.route.notes()),
                 served.service,
                 [instances, Cell::new(&serving, serving_tone)],
             )
         });
-        let refused = table.refused.iter().map(|refused| {
-            let reason = Cell::new(&format!("does not count: {}", refused.why), Tone::Warn);
+        let refused = table.rejected.iter().map(|refused| {
+            let reason = Cell::new(&format!("does not count: {}", refused.reason), Tone::Warn);
             (
                 refused.route.to_string(),
                 refused.record.name.as_str(),
@@ -178,9 +178,9 @@ impl View for Routes {
             value["instances"] = instances.collect();
             (served.route.to_string(), served.service, value)
         });
-        let refused = table.refused.iter().map(|refused| {
+        let refused = table.rejected.iter().map(|refused| {
             let value = json!({"host": refused.route.host, "path": refused.route.path, "exact": refused.route.exact,
-                "service": refused.record.name, "counts": false, "why": refused.why,
+                "service": refused.record.name, "counts": false, "why": refused.reason,
                 "instances": [{"instance": refused.record.instance, "state": refused.record.state}]});
             (refused.route.to_string(), refused.record.name.as_str(), value)
         });

@@ -283,7 +283,7 @@ impl Engine {
         if may_be_lost && !desk.well() && desk.chance.once_in(20) {
             return;
         }
-        self.send(desk, Input::Happened(event));
+        self.send(desk, Input::Event(event));
     }
 
     fn send(&mut self, desk: &mut Desk<'_>, input: Input) {
@@ -319,7 +319,7 @@ impl Engine {
                 if desk.bug == Some(crate::Bug::ReplaysLookNew) {
                     event.time_nanos = self.tick(desk.now);
                 }
-                self.send(desk, Input::Happened(event));
+                self.send(desk, Input::Event(event));
             }
         }
         Some(self.streams)
@@ -327,8 +327,8 @@ impl Engine {
 
     /// The stream ends, and who listens learns of it.
     pub(crate) fn end_stream(&mut self, desk: &mut Desk<'_>) {
-        let why = "the stream ended".to_owned();
-        self.send(desk, Input::EngineDown { why });
+        let reason = "the stream ended".to_owned();
+        self.send(desk, Input::EngineDown { reason });
         self.stream = None;
     }
 
@@ -342,22 +342,25 @@ impl Engine {
         let failed = !self.up || (!desk.well() && desk.chance.per_mille(desk.plan.engine_faults));
         let why = || "the engine does not answer".to_owned();
         match question {
-            Question::List(token) if failed => Input::ListFailed { token, why: why() },
+            Question::List(token) if failed => Input::ListFailed {
+                token,
+                reason: why(),
+            },
             Question::List(token) => Input::Listed {
                 token,
                 containers: self.list(),
             },
             Question::Inspect(token, id) => {
                 let found = self.containers.get(&id);
-                let answer = match found {
+                let result = match found {
                     _ if failed && desk.bug == Some(crate::Bug::SilenceIsAbsence) => {
-                        Inspected::Gone
+                        Inspected::NotFound
                     }
                     _ if failed => Inspected::Failed(why()),
-                    None => Inspected::Gone,
+                    None => Inspected::NotFound,
                     Some(living) => Inspected::Found(Box::new(living.container.clone())),
                 };
-                Input::Inspected { token, id, answer }
+                Input::Inspected { token, id, result }
             }
         }
     }
@@ -370,7 +373,7 @@ impl Engine {
                 name: container.name.clone(),
                 running: container.run == Run::Running,
                 // The engine's list tells of health.
-                shape: format!("{:?}", container.health),
+                fingerprint: format!("{:?}", container.health),
             })
             .collect()
     }
@@ -401,7 +404,7 @@ pub(crate) fn engine_delay(desk: &mut Desk<'_>) -> Time {
 /// What a container should have in the store, by the rules that the registrator goes by.
 fn wanted(container: &Container, rules: &Rules, wall_nanos: i64) -> BTreeMap<String, String> {
     let passage = rules.gate.evaluate(container, wall_nanos);
-    if passage.closed.is_some() {
+    if passage.blocked_reason.is_some() {
         return BTreeMap::new();
     }
     evaluate(container, rules, passage.state, NO_TIME).wanted

@@ -181,9 +181,9 @@ impl Registrar {
                 match engine.follow(desk, number, since) {
                     Some(stream) => life.stream = Some(stream),
                     None => {
-                        let why = "cannot be reached".to_owned();
+                        let reason = "cannot be reached".to_owned();
                         self.follow_again(desk);
-                        self.step(desk, Input::EngineDown { why });
+                        self.step(desk, Input::EngineDown { reason });
                     }
                 }
             }
@@ -191,7 +191,7 @@ impl Registrar {
                 if matches!(input, Input::EngineDown { .. }) {
                     life.stream = None;
                     self.follow_again(desk);
-                } else if let Input::Happened(event) = &input {
+                } else if let Input::Event(event) = &input {
                     life.since_nanos = event.time_nanos - OVERLAP_NANOS;
                     life.follow_wait.reset();
                 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::same_apart_from_time;
+use registrator_catalog::record::eq_ignoring_time;
 
 use crate::clock::Time;
 use crate::promises::{Check, broken};
@@ -34,7 +34,7 @@ impl Kept {
                 .demands
                 .entry(place)
                 .or_insert_with(|| (value.clone(), now));
-            if !same_apart_from_time(demand.0.as_bytes(), value.as_bytes()) {
+            if !eq_ignoring_time(demand.0.as_bytes(), value.as_bytes()) {
                 *demand = (value.clone(), now);
             }
         }
@@ -64,7 +64,7 @@ impl Kept {
         };
         let from = (key.to_owned(), String::new());
         let same = |((_, id), (wanted, since)): &(&(String, String), &(String, Time))| {
-            *since <= self.known(id, *written) && same_apart_from_time(wanted.as_bytes(), value)
+            *since <= self.known(id, *written) && eq_ignoring_time(wanted.as_bytes(), value)
         };
         let mut demands = self
             .demands

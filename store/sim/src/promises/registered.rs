@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::same_apart_from_time;
+use registrator_catalog::record::eq_ignoring_time;
 
 use crate::promises::{Check, broken};
 
@@ -27,7 +27,7 @@ pub(crate) fn converged<'a>(
                 format!("{key} is on the lease of site {site}, and no container has it"),
             );
         };
-        let same = |wanted: &String| same_apart_from_time(wanted.as_bytes(), value);
+        let same = |wanted: &String| eq_ignoring_time(wanted.as_bytes(), value);
         if !values.iter().any(same) {
             let value = String::from_utf8_lossy(value);
             return broken(

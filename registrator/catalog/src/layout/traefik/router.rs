@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_route_is_a_router_a_middleware_and_a_server() {
-        let route = Route::parse("*.a.test/api").unwrap().stripped();
+        let route = Route::parse("*.a.test/api").unwrap().with_strip();
         let keys = keys(
             &route,
             "shop",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use registrator::decide::agent::{Input, Token};
-use registrator::decide::plan::{Held, Txn};
+use registrator::decide::plan::{StoredKey, Txn};
 use store_client::backoff::Backoff;
 use store_machine::error::Refusal;
 use store_machine::reply::{Reply, TxnOpReply, TxnReply};
@@ -99,18 +99,18 @@ impl Registrar {
     }
 
     /// The session is over; another one follows.
-    fn over(&mut self, desk: &mut Desk<'_>, why: &str) {
+    fn over(&mut self, desk: &mut Desk<'_>, reason: &str) {
         let Some(life) = &mut self.up else { return };
         life.session.with = None;
         life.session.kept = false;
         life.session.calls.clear();
         let delay = micros(life.session.wait.delay());
         self.later(desk, delay, Fact::Connect);
-        let why = why.to_owned();
+        let reason = reason.to_owned();
         self.step(
             desk,
             Input::StoreDown {
-                why,
+                reason,
                 standby: false,
             },
         );
@@ -208,7 +208,12 @@ impl Registrar {
         self.call(desk, call, CALL_TIMEOUT, Wish::Read(Read::Txn(txn)));
     }
 
-    fn tell_leased(&mut self, desk: &mut Desk<'_>, adopted: bool, held: Vec<(String, Held)>) {
+    fn tell_leased(
+        &mut self,
+        desk: &mut Desk<'_>,
+        adopted: bool,
+        stored: Vec<(String, StoredKey)>,
+    ) {
         let lease = self.lease;
         let Some(life) = &mut self.up else { return };
         life.session.wait.reset();
@@ -219,7 +224,7 @@ impl Registrar {
             Input::Leased {
                 lease,
                 adopted,
-                held,
+                stored,
             },
         );
         if first {
@@ -380,7 +385,7 @@ impl Registrar {
                 let text = |key: &Bytes| String::from_utf8(key.to_vec()).ok();
                 let keys = life.keys.iter().filter(|key| **key != self.presence);
                 let keys = keys.filter_map(text).collect();
-                self.step(desk, Input::OnLease(keys));
+                self.step(desk, Input::LeaseKeys(keys));
             }
             (Call::Check, _) => self.over(desk, "the lease expired"),
             (call, body) => {
@@ -426,16 +431,16 @@ impl Registrar {
             matches!(failure, Failure::Refused(refusal) if refusal != Refusal::LeaseNotFound);
         match call {
             Call::Commit { token, .. } if busy || refused => {
-                let (token, why) = (*token, format!("{failure:?}"));
-                self.step(desk, Input::CommitFailed { token, why });
+                let (token, reason) = (*token, format!("{failure:?}"));
+                self.step(desk, Input::CommitFailed { token, reason });
             }
             _ => self.over(desk, &format!("{failure:?}")),
         }
     }
 
-    fn held(&self, reply: &TxnOpReply) -> Option<(String, Held)> {
+    fn held(&self, reply: &TxnOpReply) -> Option<(String, StoredKey)> {
         let kv = found(reply)?;
-        let held = Held {
+        let held = StoredKey {
             value: kv.value.to_vec(),
             mod_revision: kv.mod_revision.0,
             leased: kv.lease.0 == self.lease,

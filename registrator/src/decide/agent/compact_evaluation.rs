@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use litemap::LiteMap;
-use registrator_catalog::record::{Record, State, same_apart_from_time};
+use registrator_catalog::record::{Record, State, eq_ignoring_time};
 use registrator_catalog::route::lock;
 
 use crate::rules::check::Check;
@@ -36,13 +36,13 @@ pub(super) struct CompactVerdict {
     pub(super) outcome: CompactOutcome,
     pub(super) warnings: Box<[String]>,
     keys: Box<[Arc<str>]>,
-    because: Box<[String]>,
+    reasons: Box<[String]>,
 }
 
 /// Compact form of [`Outcome`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CompactOutcome {
-    Offered(Box<CompactRecord>),
+    Registered(Box<CompactRecord>),
     Skipped(SkipReason),
 }
 
@@ -91,14 +91,14 @@ impl CompactVerdict {
         Self {
             port: verdict.port,
             outcome: match verdict.outcome {
-                Outcome::Skipped(why) => CompactOutcome::Skipped(why),
-                Outcome::Registered(record) => CompactOutcome::Offered(Box::new(
+                Outcome::Skipped(reason) => CompactOutcome::Skipped(reason),
+                Outcome::Registered(record) => CompactOutcome::Registered(Box::new(
                     CompactRecord::new(&record, unnamed_in, wanted),
                 )),
             },
             warnings: verdict.warnings.into(),
             keys: verdict.keys.iter().filter_map(shared).collect(),
-            because: verdict.because.into(),
+            reasons: verdict.reasons.into(),
         }
     }
 
@@ -106,16 +106,18 @@ impl CompactVerdict {
         Verdict {
             port: self.port,
             outcome: match &self.outcome {
-                CompactOutcome::Skipped(why) => Outcome::Skipped(why.clone()),
-                CompactOutcome::Offered(offer) => match Record::from_json(&offer.record) {
-                    Ok(record) => Outcome::Registered(Arc::new(record)),
-                    // Unreachable: the JSON was serialized from a record.
-                    Err(error) => Outcome::Skipped(error.to_string().into()),
-                },
+                CompactOutcome::Skipped(reason) => Outcome::Skipped(reason.clone()),
+                CompactOutcome::Registered(registered) => {
+                    match Record::from_json(&registered.record) {
+                        Ok(record) => Outcome::Registered(Arc::new(record)),
+                        // Unreachable: the JSON was serialized from a record.
+                        Err(error) => Outcome::Skipped(error.to_string().into()),
+                    }
+                }
             },
             warnings: self.warnings.to_vec(),
             keys: self.keys.iter().map(|key| key.to_string()).collect(),
-            because: self.because.to_vec(),
+            reasons: self.reasons.to_vec(),
         }
     }
 }
@@ -143,13 +145,13 @@ impl CompactRecord {
 }
 
 impl CompactEvaluation {
-    pub(super) fn skipped(why: &str) -> Self {
-        Self::left_out(why.to_owned().into())
+    pub(super) fn skipped(reason: &str) -> Self {
+        Self::from_skip_reason(reason.to_owned().into())
     }
 
-    pub(super) fn left_out(why: SkipReason) -> Self {
+    pub(super) fn from_skip_reason(reason: SkipReason) -> Self {
         Self {
-            skipped: Some(why),
+            skipped: Some(reason),
             ..Self::default()
         }
     }
@@ -159,34 +161,38 @@ impl CompactEvaluation {
         let mut verdicts = self.verdicts.iter();
         self.skipped.as_ref().is_some_and(SkipReason::is_invalid)
             || verdicts
-                .any(|ruling| matches!(&ruling.outcome, CompactOutcome::Skipped(why) if why.is_invalid()))
+                .any(|verdict| matches!(&verdict.outcome, CompactOutcome::Skipped(reason) if reason.is_invalid()))
     }
 
-    fn offers(&self) -> impl Iterator<Item = &CompactRecord> {
+    fn records(&self) -> impl Iterator<Item = &CompactRecord> {
         self.verdicts
             .iter()
-            .filter_map(|ruling| match &ruling.outcome {
-                CompactOutcome::Offered(offer) => Some(&**offer),
+            .filter_map(|verdict| match &verdict.outcome {
+                CompactOutcome::Registered(registered) => Some(&**registered),
                 CompactOutcome::Skipped(_) => None,
             })
     }
 
     /// See [`projects::unnamed`].
     pub(super) fn unnamed(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.offers()
-            .filter_map(|offer| Some((&*offer.name, offer.unnamed_in.as_deref()?)))
+        self.records()
+            .filter_map(|registered| Some((&*registered.name, registered.unnamed_in.as_deref()?)))
     }
 
     /// The lock of each route, and the service that claims it.
     pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.offers()
-            .flat_map(|offer| offer.locks.iter().map(|lock| (lock.as_str(), &*offer.name)))
+        self.records().flat_map(|registered| {
+            registered
+                .locks
+                .iter()
+                .map(|lock| (lock.as_str(), &*registered.name))
+        })
     }
 
     /// Expands to the original evaluation.
-    pub(super) fn evaluation(&self) -> Evaluation {
+    pub(super) fn expand(&self) -> Evaluation {
         Evaluation {
-            wanted: self.texts(|_| true),
+            wanted: self.wanted_entries(|_| true),
             verdicts: self.verdicts.iter().map(CompactVerdict::verdict).collect(),
             skipped: self.skipped.clone(),
             warnings: self.warnings.to_vec(),
@@ -196,7 +202,7 @@ impl CompactEvaluation {
     }
 
     /// Returns the wanted keys and values for which `counts` is true.
-    pub(super) fn texts(&self, counts: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
+    pub(super) fn wanted_entries(&self, counts: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
         let counted = self.wanted.iter().filter(|(key, _)| counts(key));
         let text = |(key, value): (&Arc<str>, &Arc<[u8]>)| {
             (key.to_string(), String::from_utf8_lossy(value).into_owned())
@@ -205,22 +211,22 @@ impl CompactEvaluation {
     }
 
     /// Returns the wanted value of `key` if it equals `stored` apart from the timestamp.
-    pub(super) fn same(&self, key: &str, stored: &[u8]) -> Option<&Arc<[u8]>> {
+    pub(super) fn equivalent_value(&self, key: &str, stored: &[u8]) -> Option<&Arc<[u8]>> {
         let wanted = self.wanted.get(key);
-        wanted.filter(|wanted| same_apart_from_time(wanted, stored))
+        wanted.filter(|wanted| eq_ignoring_time(wanted, stored))
     }
 
     /// Replaces the wanted value with the equivalent stored one, so that only one copy stays in memory.
-    pub(super) fn agree(&mut self, key: &str, stored: &Arc<[u8]>) {
+    pub(super) fn adopt_stored(&mut self, key: &str, stored: &Arc<[u8]>) {
         let Some(wanted) = self.wanted.get_mut(key) else {
             return;
         };
-        let former = std::mem::replace(wanted, Arc::clone(stored));
-        for ruling in &mut self.verdicts {
-            if let CompactOutcome::Offered(offer) = &mut ruling.outcome
-                && Arc::ptr_eq(&offer.record, &former)
+        let previous = std::mem::replace(wanted, Arc::clone(stored));
+        for verdict in &mut self.verdicts {
+            if let CompactOutcome::Registered(registered) = &mut verdict.outcome
+                && Arc::ptr_eq(&registered.record, &previous)
             {
-                offer.record = Arc::clone(stored);
+                registered.record = Arc::clone(stored);
             }
         }
     }
@@ -230,21 +236,23 @@ impl CompactEvaluation {
         let state = self
             .verdicts
             .iter()
-            .find_map(|ruling| match &ruling.outcome {
-                CompactOutcome::Offered(offer) if offer.state != State::Up => Some(offer.state),
+            .find_map(|verdict| match &verdict.outcome {
+                CompactOutcome::Registered(registered) if registered.state != State::Up => {
+                    Some(registered.state)
+                }
                 _ => None,
             });
         match (&self.skipped, state) {
-            (Some(why), _) => why.to_string(),
+            (Some(reason), _) => reason.to_string(),
             (None, Some(state)) => format!("it is {state}"),
             (None, None) => {
                 // Use a port that was skipped after its name and address had been resolved.
                 let refused = self
                     .verdicts
                     .iter()
-                    .find_map(|ruling| match &ruling.outcome {
-                        CompactOutcome::Skipped(why) if !ruling.because.is_empty() => {
-                            Some(why.to_string())
+                    .find_map(|verdict| match &verdict.outcome {
+                        CompactOutcome::Skipped(reason) if !verdict.reasons.is_empty() => {
+                            Some(reason.to_string())
                         }
                         _ => None,
                     });
@@ -296,7 +304,7 @@ mod tests {
             let evaluation = of(kinds, EARLIER);
             assert_eq!(evaluation.verdicts.len(), 2);
             let decided = CompactEvaluation::from(evaluation.clone());
-            assert_eq!(decided.evaluation(), evaluation, "{kinds:?}");
+            assert_eq!(decided.expand(), evaluation, "{kinds:?}");
         }
     }
 
@@ -306,14 +314,17 @@ mod tests {
         let earlier = CompactEvaluation::from(of(&[Kind::Native, Kind::Registrator], EARLIER));
         let (key, stored) = earlier.wanted.iter().nth(1).unwrap();
         assert!(key.starts_with("/native/"));
-        assert!(decided.same(key, b"{}").is_none() && decided.same("/other", stored).is_none());
-        assert_ne!(decided.same(key, stored).unwrap(), stored);
-        decided.agree(key, stored);
-        let CompactOutcome::Offered(offer) = &decided.verdicts[0].outcome else {
+        assert!(
+            decided.equivalent_value(key, b"{}").is_none()
+                && decided.equivalent_value("/other", stored).is_none()
+        );
+        assert_ne!(decided.equivalent_value(key, stored).unwrap(), stored);
+        decided.adopt_stored(key, stored);
+        let CompactOutcome::Registered(offer) = &decided.verdicts[0].outcome else {
             panic!("{decided:?}");
         };
         assert!(Arc::ptr_eq(&offer.record, stored));
         assert!(Arc::ptr_eq(decided.wanted.get(key).unwrap(), stored));
-        assert_eq!(decided.evaluation(), earlier.evaluation());
+        assert_eq!(decided.expand(), earlier.expand());
     }
 }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use super::Args;
 
 /// Values by flag name.
-pub(crate) type Deciding = BTreeMap<String, String>;
+pub(crate) type RuleSettings = BTreeMap<String, String>;
 
 /// A flag's name and its field.
 type Setting<T> = (&'static str, fn(&mut Args) -> &mut T);
 
-const TEXTS: [Setting<Option<String>>; 16] = [
+const STRING_FLAGS: [Setting<Option<String>>; 16] = [
     ("deregister", |a| &mut a.deregister),
     ("family", |a| &mut a.family),
     ("filter", |a| &mut a.filter),
@@ -30,7 +30,7 @@ const TEXTS: [Setting<Option<String>>; 16] = [
     ("use-ip-from-label", |a| &mut a.use_ip_from_label),
 ];
 
-const SWITCHES: [Setting<bool>; 4] = [
+const BOOL_FLAGS: [Setting<bool>; 4] = [
     ("allow-scripts", |a| &mut a.allow_scripts),
     ("explicit", |a| &mut a.explicit),
     ("internal", |a| &mut a.internal),
@@ -41,15 +41,15 @@ const LAYOUT: &str = "layout";
 const LAYOUT_TEMPLATE: &str = "layout-template";
 
 /// Collects the settings from `args`, into which the file has been merged.
-pub(super) fn of(args: &Args) -> Deciding {
+pub(super) fn from_args(args: &Args) -> RuleSettings {
     let mut args = args.clone();
-    let texts = TEXTS.iter().filter_map(|(name, of_args)| {
-        let value = of_args(&mut args).clone();
+    let texts = STRING_FLAGS.iter().filter_map(|(name, field)| {
+        let value = field(&mut args).clone();
         Some(((*name).to_owned(), value?))
     });
-    let mut all: Deciding = texts.collect();
-    for (name, of_args) in SWITCHES {
-        if *of_args(&mut args) {
+    let mut all: RuleSettings = texts.collect();
+    for (name, field) in BOOL_FLAGS {
+        if *field(&mut args) {
             all.insert(name.to_owned(), "true".to_owned());
         }
     }
@@ -63,19 +63,19 @@ pub(super) fn of(args: &Args) -> Deciding {
 }
 
 /// Fills unset flags from the published settings. Returns the ones it applied, as `--name=value`.
-pub(crate) fn apply(args: &mut Args, all: &Deciding) -> Vec<String> {
-    let mut taken = Vec::new();
-    let mut take = |name: &str, value: &str| taken.push(format!("--{name}={value}"));
-    for (name, of_args) in TEXTS {
-        if let (None, Some(value)) = (of_args(args).as_ref(), all.get(name)) {
+pub(crate) fn apply(args: &mut Args, all: &RuleSettings) -> Vec<String> {
+    let mut applied = Vec::new();
+    let mut take = |name: &str, value: &str| applied.push(format!("--{name}={value}"));
+    for (name, field) in STRING_FLAGS {
+        if let (None, Some(value)) = (field(args).as_ref(), all.get(name)) {
             take(name, value);
-            *of_args(args) = Some(value.clone());
+            *field(args) = Some(value.clone());
         }
     }
-    for (name, of_args) in SWITCHES {
-        if !*of_args(args) && all.contains_key(name) {
+    for (name, field) in BOOL_FLAGS {
+        if !*field(args) && all.contains_key(name) {
             take(name, "true");
-            *of_args(args) = true;
+            *field(args) = true;
         }
     }
     if let (true, Some(layout)) = (args.layout.is_empty(), all.get(LAYOUT)) {
@@ -88,7 +88,7 @@ pub(crate) fn apply(args: &mut Args, all: &Deciding) -> Vec<String> {
             args.layout_template.push(template.to_owned());
         }
     }
-    taken
+    applied
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
         };
         let file: File =
             serde_yaml::from_str("opt-in: true\nttl: 9\nip: [10.0.0.1, 10.0.0.2]\n").unwrap();
-        let told = of(&file.merge_into(given));
+        let told = from_args(&file.merge_into(given));
         let shown: Vec<String> = told
             .iter()
             .map(|(name, value)| format!("{name}={value}"))

@@ -10,11 +10,11 @@ use crate::rules::labels::boolean;
 use crate::rules::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
-pub(crate) const OF_ROUTE: [&str; 7] = [
+pub(crate) const ROUTE_LABELS: [&str; 7] = [
     "auth", "priority", "strip", "timeout", "body-max", "tls", "scheme",
 ];
 /// Route labels that are followed by a header name.
-pub(crate) const OF_HEADERS: [&str; 2] = ["request-header.", "response-header."];
+pub(crate) const HEADER_LABELS: [&str; 2] = ["request-header.", "response-header."];
 
 /// Returns false if the labels disable all routes of the container.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> bool {
@@ -23,15 +23,15 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
         let Some(key) = label.strip_prefix(PREFIX) else {
             continue;
         };
-        let of_port = key
+        let port_label = key
             .strip_prefix("ports.")
             .and_then(|rest| rest.split_once('.'));
-        let (port, key) = match of_port {
+        let (port, key) = match port_label {
             Some((name, key)) => (PortSelector::Named(name.to_owned()), key),
             None => (PortSelector::Only, key),
         };
         if key == "route.auth"
-            && of_port.is_some()
+            && port_label.is_some()
             && !labels.contains_key(label.trim_end_matches(".auth"))
         {
             found.default_auth = Some(found.closed(label, "its port has no route label"));
@@ -46,17 +46,17 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
         for text in value.split(',') {
             let mut route = match Route::parse(text) {
                 Ok(route) => route,
-                Err(why) => {
-                    found.refuse(label, format!("{text:?} {why}"));
+                Err(reason) => {
+                    found.reject(label, format!("{text:?} {reason}"));
                     continue;
                 }
             };
             route.options.auth.clone_from(&auth);
             match with_options(route.clone(), label, labels) {
                 Ok(route) => found.claim(route, port.clone(), label),
-                Err(why) => {
+                Err(reason) => {
                     found.restricted.extend(auth.is_some().then_some(route));
-                    found.refuse(label, why);
+                    found.reject(label, reason);
                 }
             }
         }
@@ -68,14 +68,14 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
 fn auth(label: &str, labels: &BTreeMap<String, String>, found: &mut Claims) -> Option<Auth> {
     let prefix = format!("{label}.");
     let is_unknown = |name: &str| {
-        !OF_ROUTE.contains(&name) && !OF_HEADERS.iter().any(|kind| name.starts_with(kind))
+        !ROUTE_LABELS.contains(&name) && !HEADER_LABELS.iter().any(|kind| name.starts_with(kind))
     };
     let mut keys = labels.keys();
     if let Some(key) = keys.find(|key| key.strip_prefix(&prefix).is_some_and(is_unknown)) {
         return Some(found.closed(key, "an unknown option may be a misspelled auth"));
     }
     let key = format!("{prefix}auth");
-    Some(Auth::parse(labels.get(&key)?).unwrap_or_else(|why| found.closed(&key, why)))
+    Some(Auth::parse(labels.get(&key)?).unwrap_or_else(|reason| found.closed(&key, reason)))
 }
 
 fn with_options(
@@ -88,47 +88,48 @@ fn with_options(
             .get(&format!("{label}.{key}"))
             .map(|text| text.trim())
     };
-    let wrong =
-        |key: &str, text: &str, want: &str| format!("its option {key}: {text:?} is not {want}");
+    let invalid = |key: &str, text: &str, expected: &str| {
+        format!("its option {key}: {text:?} is not {expected}")
+    };
     if let Some(text) = option("timeout") {
         let seconds = syntax::duration::setting(text)
             .and_then(|duration| u32::try_from(duration.as_secs()).ok());
         let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
-        let want = "a duration from 1s to 24h";
-        route.timeout_seconds = Some(seconds.ok_or_else(|| wrong("timeout", text, want))?);
+        let expected = "a duration from 1s to 24h";
+        route.timeout_seconds = Some(seconds.ok_or_else(|| invalid("timeout", text, expected))?);
     }
     if let Some(text) = option("body-max") {
-        let want = "a size such as 64m, or 0 for no limit";
-        route.body_bytes_max = Some(size(text).ok_or_else(|| wrong("body-max", text, want))?);
+        let expected = "a size such as 64m, or 0 for no limit";
+        route.body_bytes_max = Some(size(text).ok_or_else(|| invalid("body-max", text, expected))?);
     }
     if let Some(text) = option("priority") {
         route.options.priority = text
             .parse()
-            .map_err(|_| wrong("priority", text, "an integer"))?;
+            .map_err(|_| invalid("priority", text, "an integer"))?;
     }
     let options = &mut route.options;
     options.tls = match option("tls").map(str::to_ascii_lowercase).as_deref() {
         None | Some("auto") => Tls::Auto,
         Some("optional") => Tls::Optional,
         Some("required") => Tls::Required,
-        Some(text) => return Err(wrong("tls", text, "auto, optional or required")),
+        Some(text) => return Err(invalid("tls", text, "auto, optional or required")),
     };
     options.https =
-        is_https(option("scheme")).map_err(|why| format!("its option scheme: {why}"))?;
-    for (kind, headers) in OF_HEADERS
+        is_https(option("scheme")).map_err(|reason| format!("its option scheme: {reason}"))?;
+    for (kind, headers) in HEADER_LABELS
         .iter()
         .zip([&mut options.request_headers, &mut options.response_headers])
     {
         let prefix = format!("{label}.{kind}");
         for (key, value) in labels {
             if let Some(name) = key.strip_prefix(&prefix) {
-                add_header(headers, name, value).map_err(|why| why.to_string())?;
+                add_header(headers, name, value).map_err(|reason| reason.to_string())?;
             }
         }
     }
     match option("strip").map(|text| (text, boolean(text))) {
-        Some((_, Some(true))) => Ok(route.stripped()),
-        Some((text, None)) => Err(wrong("strip", text, "true or false")),
+        Some((_, Some(true))) => Ok(route.with_strip()),
+        Some((text, None)) => Err(invalid("strip", text, "true or false")),
         _ => Ok(route),
     }
 }

@@ -9,13 +9,13 @@ use tera::{Context, Tera};
 pub const NAME: &str = "template";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnLayout {
+pub struct CustomLayout {
     key: String,
     value: String,
     root: String,
 }
 
-impl OwnLayout {
+impl CustomLayout {
     /// Reads `<key> = <value>`, such as `/vulcand/backends/{{ name }}/servers/{{ instance }} = {"URL":"http://{{ address }}:{{ port }}"}`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (key, value) = text
@@ -65,9 +65,9 @@ impl OwnLayout {
         };
         let key = fill("key", &self.key)?;
         let names = key.strip_prefix(&self.root).unwrap_or_default();
-        let odd = |char: char| char.is_control() || char.is_whitespace();
+        let invalid = |char: char| char.is_control() || char.is_whitespace();
         if names.is_empty()
-            || key.chars().any(odd)
+            || key.chars().any(invalid)
             || names.split('/').any(|name| name.is_empty() || name == "..")
         {
             return Err(format!(
@@ -94,7 +94,7 @@ mod tests {
         let mut rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);
         rules.internal = true;
         let text = "/vulcand/backends/{{ name }}/servers/{{ instance }} = {\"URL\":\"http://{{ address }}:{{ port }}\"}";
-        rules.own_layouts = vec![OwnLayout::parse(text).unwrap()];
+        rules.custom_layouts = vec![CustomLayout::parse(text).unwrap()];
         let container = web("a", 0);
         let wanted = evaluate(&container, &rules, State::Up, "now").wanted;
         assert_eq!(
@@ -109,14 +109,15 @@ mod tests {
         );
         // Names of addresses for CoreDNS, as the manual has it.
         let text = "/skydns/arpa/in-addr/{{ address | replace(from='.', to='/') }} = {\"host\":\"{{ instance }}.{{ name }}.shop.local\"}";
-        rules.own_layouts = vec![OwnLayout::parse(text).unwrap()];
+        rules.custom_layouts = vec![CustomLayout::parse(text).unwrap()];
         let wanted = evaluate(&container, &rules, State::Up, "now").wanted;
         assert_eq!(
             wanted["/skydns/arpa/in-addr/10/0/0/97"],
             "{\"host\":\"n-a-80.web.shop.local\"}"
         );
         // A template that cannot be filled in leaves the other layouts alone.
-        rules.own_layouts = vec![OwnLayout::parse("/x/{{ name }} = {{ meta.region }}").unwrap()];
+        rules.custom_layouts =
+            vec![CustomLayout::parse("/x/{{ name }} = {{ meta.region }}").unwrap()];
         let evaluation = evaluate(&container, &rules, State::Up, "now");
         assert_eq!(evaluation.wanted.len(), 1);
         assert!(
@@ -138,10 +139,10 @@ mod tests {
             ("/x/{{ name = y", "key: "),
             ("/x/{{ name }} = {{ y", "value: "),
         ] {
-            let why = OwnLayout::parse(text).unwrap_err();
+            let why = CustomLayout::parse(text).unwrap_err();
             assert!(why.contains(part), "{text}: {why}");
         }
-        let layout = OwnLayout::parse("/x/{{ meta.to }} = y").unwrap();
+        let layout = CustomLayout::parse("/x/{{ meta.to }} = y").unwrap();
         let mut container = web("a", 0);
         let mut rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);
         rules.internal = true;
