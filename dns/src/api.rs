@@ -20,12 +20,12 @@ pub(crate) async fn serve(
     status: watch::Receiver<Status>,
 ) {
     http::serve(listener, move |path| {
-        std::future::ready(answer(path, &handler, &status))
+        std::future::ready(respond(path, &handler, &status))
     })
     .await;
 }
 
-fn answer(path: &str, handler: &Handler, status: &watch::Receiver<Status>) -> Response {
+fn respond(path: &str, handler: &Handler, status: &watch::Receiver<Status>) -> Response {
     match path {
         "/livez" => response(StatusCode::OK, TEXT, "ok\n".to_owned()),
         "/readyz" | "/healthz" if handler.is_ready() => {
@@ -33,12 +33,12 @@ fn answer(path: &str, handler: &Handler, status: &watch::Receiver<Status>) -> Re
         }
         "/readyz" | "/healthz" => {
             let status = status.borrow();
-            let why = match (&status.store.error, handler.freshness.age()) {
+            let reason = match (&status.store.error, handler.freshness.age()) {
                 (Some(error), _) => error.as_str(),
                 (None, None) => "the store has not been read yet",
                 (None, Some(_)) => "the store has been unreachable for longer than --stale-max",
             };
-            response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n"))
+            response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n"))
         }
         "/metrics" => {
             let page = metrics(&status.borrow(), &handler.counts, handler.freshness.age());
@@ -49,8 +49,8 @@ fn answer(path: &str, handler: &Handler, status: &watch::Receiver<Status>) -> Re
             response(StatusCode::OK, JSON, body)
         }
         _ => {
-            let why = format!("known paths: {}\n", ROUTES.join(" "));
-            response(StatusCode::NOT_FOUND, TEXT, why)
+            let reason = format!("known paths: {}\n", ROUTES.join(" "));
+            response(StatusCode::NOT_FOUND, TEXT, reason)
         }
     }
 }

@@ -50,13 +50,13 @@ pub enum ConfigError {
     Endpoint(#[from] EndpointError),
     #[error(transparent)]
     Access(#[from] AccessError),
-    #[error("--{name} {text}: expected {want}")]
+    #[error("--{name} {text}: expected {expected}")]
     Value {
         /// Name of the flag.
         name: &'static str,
         /// The value as given.
         text: String,
-        want: &'static str,
+        expected: &'static str,
     },
 }
 
@@ -95,21 +95,21 @@ impl Config {
             ));
         }
         let forward = match args.forward.as_deref() {
-            None | Some("host") => Some(Servers::OfHost),
+            None | Some("host") => Some(Servers::System),
             Some("off") => None,
-            Some(text) => Some(Servers::Named(addresses(text, "forward")?)),
+            Some(text) => Some(Servers::Configured(addresses(text, "forward")?)),
         };
         let ttl = duration(args.ttl.as_deref(), "ttl")?.unwrap_or(TTL_DEFAULT);
-        let whole = ttl.subsec_nanos() == 0 && ttl <= TTL_MAX;
-        let ttl = u32::try_from(ttl.as_secs()).ok().filter(|_| whole);
+        let is_valid = ttl.subsec_nanos() == 0 && ttl <= TTL_MAX;
+        let ttl = u32::try_from(ttl.as_secs()).ok().filter(|_| is_valid);
         let status_listen = args.status_listen.as_deref().map(|text| {
-            let want = "an address with a port, such as 127.0.0.1:9105";
+            let expected = "an address with a port, such as 127.0.0.1:9105";
             let text = match text.starts_with(':') {
                 true => format!("0.0.0.0{text}"),
                 false => text.to_owned(),
             };
             text.parse()
-                .map_err(|_| invalid("status-listen", &text, want))
+                .map_err(|_| invalid("status-listen", &text, expected))
         });
         Ok(Self {
             settings: Settings {
@@ -138,11 +138,11 @@ impl Config {
     }
 }
 
-fn invalid(name: &'static str, text: &str, want: &'static str) -> ConfigError {
+fn invalid(name: &'static str, text: &str, expected: &'static str) -> ConfigError {
     ConfigError::Value {
         name,
         text: text.to_owned(),
-        want,
+        expected,
     }
 }
 
@@ -168,16 +168,16 @@ fn domains(text: &str) -> Result<Vec<Name>, ConfigError> {
 
 /// Parses a list of addresses. The default port is 53.
 fn addresses(text: &str, name: &'static str) -> Result<Vec<SocketAddr>, ConfigError> {
-    let place = |part: &str| {
+    let socket_address = |part: &str| {
         let bare = part.trim_start_matches('[').trim_end_matches(']');
         let address = bare.parse::<IpAddr>();
-        let place = address.map(|address| SocketAddr::new(address, PORT_DEFAULT));
-        let want = "addresses such as 172.17.0.1 or 127.0.0.1:5353";
-        place
+        let socket_address = address.map(|address| SocketAddr::new(address, PORT_DEFAULT));
+        let expected = "addresses such as 172.17.0.1 or 127.0.0.1:5353";
+        socket_address
             .or_else(|_| part.parse())
-            .map_err(|_| invalid(name, part, want))
+            .map_err(|_| invalid(name, part, expected))
     };
-    let all: Vec<SocketAddr> = parts(text).map(place).collect::<Result<_, _>>()?;
+    let all: Vec<SocketAddr> = parts(text).map(socket_address).collect::<Result<_, _>>()?;
     match all.is_empty() {
         true => Err(invalid(name, text, "addresses such as 127.0.0.1:5353")),
         false => Ok(all),
@@ -187,10 +187,10 @@ fn addresses(text: &str, name: &'static str) -> Result<Vec<SocketAddr>, ConfigEr
 fn network(text: &str) -> Result<IpNet, ConfigError> {
     let network = text.parse().map(|network: IpNet| network.trunc());
     let address = || text.parse::<IpAddr>().map(IpNet::from);
-    let want = "networks such as 10.0.0.0/8, or local";
+    let expected = "networks such as 10.0.0.0/8, or local";
     network
         .or_else(|_| address())
-        .map_err(|_| invalid("allow", text, want))
+        .map_err(|_| invalid("allow", text, expected))
 }
 
 fn duration(text: Option<&str>, name: &'static str) -> Result<Option<Duration>, ConfigError> {
@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(config.listen, ["[::]:53".parse().unwrap()]);
         assert_eq!(config.settings.domains[0].to_ascii(), "muster.internal.");
         assert_eq!((config.settings.ttl, config.allow_local), (1, true));
-        assert_eq!(config.forward, Some(Servers::OfHost));
+        assert_eq!(config.forward, Some(Servers::System));
         assert!(!config.settings.node.is_empty());
     }
 
@@ -259,7 +259,7 @@ mod tests {
         let allow: Vec<String> = config.allow.iter().map(ToString::to_string).collect();
         assert_eq!(allow, ["10.0.0.0/8", "192.0.2.1/32"]);
         assert!(config.allow_local);
-        let named = Servers::Named(vec!["192.0.2.53:53".parse().unwrap()]);
+        let named = Servers::Configured(vec!["192.0.2.53:53".parse().unwrap()]);
         assert_eq!(config.forward, Some(named));
         assert_eq!(config.settings.ttl, 0);
         let only = resolved(|args| args.allow = some("10.0.0.0/8")).unwrap();

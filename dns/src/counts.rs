@@ -19,7 +19,7 @@ pub(crate) enum Outcome {
     /// The name exists and has no such record.
     NoData,
     /// No such name.
-    NoName,
+    NxDomain,
     /// Sent to an upstream server.
     Forwarded,
     /// The client is not allowed, or the name is neither served nor forwarded.
@@ -28,7 +28,7 @@ pub(crate) enum Outcome {
     /// SERVFAIL: the table is not loaded or too stale, or the upstream servers failed.
     Failed,
     /// The client exceeded its rate limit.
-    Limited,
+    RateLimited,
 }
 
 impl Outcome {
@@ -36,17 +36,17 @@ impl Outcome {
     pub(crate) const ALL: [(Self, &str); 8] = [
         (Self::Answered, "answered"),
         (Self::NoData, "nodata"),
-        (Self::NoName, "nxdomain"),
+        (Self::NxDomain, "nxdomain"),
         (Self::Forwarded, "forwarded"),
         (Self::Refused, "refused"),
         (Self::Malformed, "malformed"),
         (Self::Failed, "failed"),
-        (Self::Limited, "limited"),
+        (Self::RateLimited, "limited"),
     ];
 
-    pub(crate) fn of(answer: &Answer) -> Self {
+    pub(crate) fn from_answer(answer: &Answer) -> Self {
         match answer.code {
-            ResponseCode::NXDomain => Self::NoName,
+            ResponseCode::NXDomain => Self::NxDomain,
             _ if answer.answers.is_empty() => Self::NoData,
             _ => Self::Answered,
         }
@@ -61,14 +61,14 @@ pub(crate) const BOUNDS_US: [u64; 9] = [10, 25, 50, 100, 1_000, 5_000, 25_000, 1
 pub(crate) struct Counts {
     questions: [[AtomicU64; Outcome::ALL.len()]; TYPES.len()],
     /// Non-cumulative count for each bucket.
-    within: [AtomicU64; BOUNDS_US.len()],
+    buckets: [AtomicU64; BOUNDS_US.len()],
     answers: AtomicU64,
     nanos: AtomicU64,
 }
 
 impl Counts {
     /// Records a completed query.
-    pub(crate) fn settled(&self, kind: Option<RecordType>, outcome: Outcome, took: Duration) {
+    pub(crate) fn record(&self, kind: Option<RecordType>, outcome: Outcome, elapsed: Duration) {
         let at = match kind {
             Some(RecordType::A) => 0,
             Some(RecordType::AAAA) => 1,
@@ -80,10 +80,10 @@ impl Counts {
             _ => TYPES.len() - 1,
         };
         self.questions[at][outcome as usize].fetch_add(1, Ordering::Relaxed);
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_US.iter().position(|bound| nanos <= bound * 1_000);
         if let Some(bucket) = bucket {
-            self.within[bucket].fetch_add(1, Ordering::Relaxed);
+            self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         }
         self.nanos.fetch_add(nanos, Ordering::Relaxed);
         self.answers.fetch_add(1, Ordering::Relaxed);
@@ -106,7 +106,7 @@ impl Counts {
     }
 
     /// Non-cumulative count for each of [`BOUNDS_US`].
-    pub(crate) fn within(&self) -> [u64; BOUNDS_US.len()] {
-        std::array::from_fn(|at| self.within[at].load(Ordering::Relaxed))
+    pub(crate) fn buckets(&self) -> [u64; BOUNDS_US.len()] {
+        std::array::from_fn(|at| self.buckets[at].load(Ordering::Relaxed))
     }
 }

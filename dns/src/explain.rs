@@ -67,8 +67,8 @@ impl Table {
                 let _ = writeln!(answer_lines, "  answer    {line}");
             }
         }
-        let shown = name.to_utf8();
-        let _ = writeln!(text, "{}", shown.trim_end_matches('.'));
+        let display_text = name.to_utf8();
+        let _ = writeln!(text, "{}", display_text.trim_end_matches('.'));
         match code {
             None => {
                 let all: Vec<String> = domains.iter().map(Name::to_utf8).collect();
@@ -110,11 +110,11 @@ impl Table {
         let label = name.iter().nth(at).unwrap_or_default().to_ascii_lowercase();
         let label = String::from_utf8_lossy(&label);
         let Some(service) = self.service(&label) else {
-            let near = self.services.keys().filter(|known| {
+            let similar = self.services.keys().filter(|known| {
                 known.to_lowercase().contains(&*label) || label.contains(&known.to_lowercase())
             });
-            let near: Vec<&str> = near.take(5).map(String::as_str).collect();
-            let _ = match near.is_empty() {
+            let similar: Vec<&str> = similar.take(5).map(String::as_str).collect();
+            let _ = match similar.is_empty() {
                 true => writeln!(
                     text,
                     "  service   no service is called {label}; registered: {}",
@@ -123,7 +123,7 @@ impl Table {
                 false => writeln!(
                     text,
                     "  service   no service is called {label}; similar: {}",
-                    near.join(", ")
+                    similar.join(", ")
                 ),
             };
             return;

@@ -22,11 +22,11 @@ pub(crate) async fn follow(
 ) {
     let mut registrations = Feed::start(options(&connect, KeyRange::tree(&format!("{prefix}/"))));
     // The override and host keys sort close together, so one watch covers both.
-    let around = KeyRange {
+    let range = KeyRange {
         start: Bytes::from_static(overrides::PREFIX.as_bytes()),
         end: KeyRange::prefix(HOSTS.as_bytes()).end,
     };
-    let mut others = Feed::start(options(&connect, around));
+    let mut others = Feed::start(options(&connect, range));
     let mut status = registrations.status();
     let mut next_ms = None;
     loop {
@@ -46,7 +46,7 @@ pub(crate) async fn follow(
                 publish.send_replace(now);
             }
             // Cancel-safe: a timer.
-            () = after(next_ms) => next_ms = handler.table_mut().settle(now_ms()),
+            () = sleep_ms(next_ms) => next_ms = handler.table_mut().apply_pending(now_ms()),
             else => return,
         }
         handler.changed.notify_one();
@@ -70,15 +70,15 @@ fn apply(handler: &Handler, event: &Event, is_registry: bool) -> Option<u64> {
     let mut table = handler.table_mut();
     for change in changes {
         let value = change.after.as_ref().map(|entry| &entry.value[..]);
-        table.change(&change.key, value);
+        table.record_change(&change.key, value);
     }
     if is_registry {
-        table.reached(snapshot.revision());
+        table.set_revision(snapshot.revision());
     }
-    table.settle(now_ms())
+    table.apply_pending(now_ms())
 }
 
-async fn after(wait_ms: Option<u64>) {
+async fn sleep_ms(wait_ms: Option<u64>) {
     match wait_ms {
         Some(wait) => tokio::time::sleep(Duration::from_millis(wait)).await,
         None => std::future::pending().await,

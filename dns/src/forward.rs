@@ -33,8 +33,8 @@ const PORT: u16 = 53;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Servers {
     /// The servers currently listed in `/etc/resolv.conf`.
-    OfHost,
-    Named(Vec<SocketAddr>),
+    System,
+    Configured(Vec<SocketAddr>),
 }
 
 /// The pending response to a forwarded query, shared by all clients with the same query.
@@ -60,8 +60,8 @@ impl Forwarder {
     /// Updates the upstream servers, excluding this server's own addresses. Keeps the old list if the new one is empty.
     pub(crate) fn refresh(&self, own: impl Fn(SocketAddr) -> bool) {
         let mut servers = match &self.servers {
-            Servers::Named(servers) => servers.clone(),
-            Servers::OfHost => of_host(),
+            Servers::Configured(servers) => servers.clone(),
+            Servers::System => system_servers(),
         };
         servers.retain(|server| !own(*server));
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
@@ -87,7 +87,7 @@ impl Forwarder {
     }
 
     /// Returns the upstream response, or SERVFAIL if no server responds.
-    pub(crate) async fn ask(&self, query: &Query) -> Answer {
+    pub(crate) async fn query(&self, query: &Query) -> Answer {
         let key = (query.name.to_lowercase(), u16::from(query.query_type));
         // Identical queries wait for the same response. This also breaks forwarding loops: a query that comes back from
         // an upstream server is not sent again.
@@ -98,7 +98,7 @@ impl Forwarder {
             }
             waiting.entry(key.clone()).or_default().clone()
         };
-        let answer = cell.get_or_init(|| self.look_up(&key.0, query.query_type));
+        let answer = cell.get_or_init(|| self.lookup(&key.0, query.query_type));
         let mut answer = answer.await.clone();
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting
@@ -116,7 +116,7 @@ impl Forwarder {
         answer
     }
 
-    async fn look_up(&self, name: &Name, kind: RecordType) -> Answer {
+    async fn lookup(&self, name: &Name, kind: RecordType) -> Answer {
         let resolver = {
             let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
             current.as_ref().map(|(_, resolver)| resolver.clone())
@@ -129,13 +129,13 @@ impl Forwarder {
                 answers: found.answers().to_vec(),
                 ..failure(ResponseCode::NoError)
             },
-            Err(NetError::Dns(DnsError::NoRecordsFound(nothing))) => Answer {
-                authorities: nothing
+            Err(NetError::Dns(DnsError::NoRecordsFound(no_records))) => Answer {
+                authorities: no_records
                     .soa
                     .map(|soa| Record::into_record_of_rdata(*soa))
                     .into_iter()
                     .collect(),
-                ..failure(nothing.response_code)
+                ..failure(no_records.response_code)
             },
             Err(NetError::Dns(DnsError::ResponseCode(code))) => failure(code),
             Err(error) => {
@@ -156,7 +156,7 @@ fn failure(code: ResponseCode) -> Answer {
 }
 
 /// The name servers in `/etc/resolv.conf`; empty if the file is unreadable.
-fn of_host() -> Vec<SocketAddr> {
+fn system_servers() -> Vec<SocketAddr> {
     let servers = match system_conf::read_system_conf() {
         Ok((config, _)) => config.name_servers().to_vec(),
         Err(_) => Vec::new(),

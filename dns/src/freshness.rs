@@ -9,17 +9,17 @@ const UNREAD: u64 = u64::MAX;
 /// The store is connected.
 const CURRENT: u64 = 0;
 
-/// `state` is [`UNREAD`], [`CURRENT`], or the time of the disconnect in milliseconds since `began`, plus one.
+/// `state` is [`UNREAD`], [`CURRENT`], or the time of the disconnect in milliseconds since `started_at`, plus one.
 #[derive(Debug)]
 pub(crate) struct Freshness {
-    began: Instant,
+    started_at: Instant,
     state: AtomicU64,
 }
 
 impl Freshness {
     pub(crate) fn new() -> Self {
         Self {
-            began: Instant::now(),
+            started_at: Instant::now(),
             state: AtomicU64::new(UNREAD),
         }
     }
@@ -31,7 +31,7 @@ impl Freshness {
 
     /// Records a disconnect or a reconnect.
     pub(crate) fn connected(&self, connected: bool) {
-        let elapsed = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(0);
+        let elapsed = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(0);
         let (from, to) = match connected {
             true => (None, CURRENT),
             false => (Some(CURRENT), elapsed + 1),
@@ -49,7 +49,9 @@ impl Freshness {
         match self.state.load(Ordering::Relaxed) {
             UNREAD => None,
             CURRENT => Some(Duration::ZERO),
-            lost => Some((self.began.elapsed()).saturating_sub(Duration::from_millis(lost - 1))),
+            lost => {
+                Some((self.started_at.elapsed()).saturating_sub(Duration::from_millis(lost - 1)))
+            }
         }
     }
 }

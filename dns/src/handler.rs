@@ -13,7 +13,7 @@ use crate::access::Access;
 use crate::counts::{Counts, Outcome};
 use crate::forward::Forwarder;
 use crate::freshness::Freshness;
-use crate::limiter::{Allowance, Limiter};
+use crate::limiter::{Decision, Limiter};
 use crate::lookup::Question;
 use crate::message::{Incoming, Request, Source, Transport};
 use crate::table::Table;
@@ -26,7 +26,7 @@ pub(crate) struct Handler {
     limiter: Mutex<Limiter>,
     /// How long to keep answering while the store is unreachable; `None` for no limit.
     stale_max: Option<Duration>,
-    began: Instant,
+    started_at: Instant,
     /// Notified after each change of the table or the store connection.
     pub(crate) changed: Notify,
     pub(crate) freshness: Freshness,
@@ -56,9 +56,9 @@ pub(crate) enum Reply {
 /// A query for the upstream servers.
 #[derive(Debug)]
 pub(crate) struct Forward {
-    asked: Request,
+    request: Request,
     transport: Transport,
-    came: Instant,
+    received_at: Instant,
 }
 
 impl Handler {
@@ -74,7 +74,7 @@ impl Handler {
             access,
             limiter: Mutex::new(Limiter::new(rate)),
             stale_max,
-            began: Instant::now(),
+            started_at: Instant::now(),
             changed: Notify::new(),
             freshness: Freshness::new(),
             counts: Counts::default(),
@@ -98,17 +98,17 @@ impl Handler {
 
     /// Answers, drops or hands back a message for forwarding.
     pub(crate) fn handle(&self, packet: Packet<'_>, rng: &mut SmallRng) -> Reply {
-        let came = Instant::now();
-        let (asked, refused) = match Incoming::read(packet.bytes) {
+        let received_at = Instant::now();
+        let (request, refused) = match Incoming::read(packet.bytes) {
             Incoming::Ignored => return Reply::Nothing,
             Incoming::Refused(refusal) => {
-                let (code, asked) = refusal.into_parts();
-                (asked, Some(code))
+                let (code, request) = refusal.into_parts();
+                (request, Some(code))
             }
-            Incoming::Request(asked) => (asked, None),
+            Incoming::Request(request) => (request, None),
         };
-        let kind = asked.query().map(|query| query.query_type);
-        let settled = |outcome| self.counts.settled(kind, outcome, came.elapsed());
+        let kind = request.query().map(|query| query.query_type);
+        let settled = |outcome| self.counts.record(kind, outcome, received_at.elapsed());
         let client = packet.client.to_canonical();
         let transport = match (packet.stream, client.is_loopback()) {
             (true, _) => Transport::Tcp,
@@ -117,59 +117,59 @@ impl Handler {
         };
         // Rate-limit only where the source address can be forged: UDP from outside loopback.
         if transport == Transport::Udp {
-            let second = self.began.elapsed().as_secs();
+            let second = self.started_at.elapsed().as_secs();
             let mut limiter = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
-            let allowance = limiter.asked(second, client);
+            let decision = limiter.admit(second, client);
             drop(limiter);
-            if allowance != Allowance::Answer {
-                settled(Outcome::Limited);
-                return match allowance {
-                    Allowance::Truncate => Reply::Send(asked.truncated()),
+            if decision != Decision::Answer {
+                settled(Outcome::RateLimited);
+                return match decision {
+                    Decision::Truncate => Reply::Send(request.truncated()),
                     _ => Reply::Nothing,
                 };
             }
         }
         if !self.access.allows(client) {
             settled(Outcome::Refused);
-            return Reply::Send(asked.refusal(ResponseCode::Refused));
+            return Reply::Send(request.refusal(ResponseCode::Refused));
         }
         if let Some(code) = refused {
             settled(match code {
                 ResponseCode::Refused => Outcome::Refused,
                 _ => Outcome::Malformed,
             });
-            return Reply::Send(asked.refusal(code));
+            return Reply::Send(request.refusal(code));
         }
-        let Some(query) = asked.query() else {
+        let Some(query) = request.query() else {
             return Reply::Nothing;
         };
         let question = Question {
             name: &query.name,
             kind: query.query_type,
             server: packet.server,
-            records_max: asked.records_max(transport),
+            records_max: request.records_max(transport),
         };
         let answer = self.table().answer(question, rng);
         match answer {
             Some(_) if !self.is_ready() => {
                 settled(Outcome::Failed);
-                Reply::Send(asked.refusal(ResponseCode::ServFail))
+                Reply::Send(request.refusal(ResponseCode::ServFail))
             }
             Some(answer) => {
-                let bytes = asked.answered(&answer, Source::Table, transport);
-                settled(Outcome::of(&answer));
+                let bytes = request.encode_answer(&answer, Source::Table, transport);
+                settled(Outcome::from_answer(&answer));
                 Reply::Send(bytes)
             }
-            None if self.forwarder.is_some() && asked.wants_recursion() => {
+            None if self.forwarder.is_some() && request.wants_recursion() => {
                 Reply::Forward(Box::new(Forward {
-                    asked,
+                    request,
                     transport,
-                    came,
+                    received_at,
                 }))
             }
             None => {
                 settled(Outcome::Refused);
-                Reply::Send(asked.refusal(ResponseCode::Refused))
+                Reply::Send(request.refusal(ResponseCode::Refused))
             }
         }
     }
@@ -177,21 +177,21 @@ impl Handler {
     /// Queries the upstream servers and returns the encoded response; empty if there is nothing to send.
     pub(crate) async fn forwarded(&self, question: Forward) -> Vec<u8> {
         let Forward {
-            asked,
+            request,
             transport,
-            came,
+            received_at,
         } = question;
-        let (Some(forwarder), Some(query)) = (&self.forwarder, asked.query()) else {
+        let (Some(forwarder), Some(query)) = (&self.forwarder, request.query()) else {
             return Vec::new();
         };
-        let answer = forwarder.ask(query).await;
+        let answer = forwarder.query(query).await;
         let outcome = match answer.code {
             ResponseCode::ServFail => Outcome::Failed,
             _ => Outcome::Forwarded,
         };
-        let bytes = asked.answered(&answer, Source::Upstream, transport);
+        let bytes = request.encode_answer(&answer, Source::Upstream, transport);
         self.counts
-            .settled(Some(query.query_type), outcome, came.elapsed());
+            .record(Some(query.query_type), outcome, received_at.elapsed());
         bytes
     }
 }

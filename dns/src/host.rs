@@ -28,8 +28,8 @@ impl Host {
                 IfAddr::V6(v6) => IpNet::new(v6.ip.into(), v6.prefixlen),
             };
             let address = interface.ip();
-            let is_near = interface.is_loopback() || is_container_bridge(&interface.name);
-            let network = network.ok().filter(|_| is_near);
+            let is_local = interface.is_loopback() || is_container_bridge(&interface.name);
+            let network = network.ok().filter(|_| is_local);
             host.clients
                 .push(network.map_or_else(|| address.into(), |network| network.trunc()));
             // A link-local address needs an interface name, which resolver configurations do not carry.

@@ -8,7 +8,7 @@ use registrator_catalog::layout::{Kind, Layout, ParsedInstance};
 use registrator_catalog::overrides::Overrides;
 use registrator_catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
 
-use crate::spelling::spellings;
+use crate::spelling::dns_labels;
 
 /// The only attribute served in TXT records. The others may be confidential.
 const TEXT: &str = "txt";
@@ -49,12 +49,12 @@ impl Instance {
         let read = |kind| Layout::new(kind, prefix).read(key, value).ok();
         let found = read(Kind::Native).or_else(|| read(Kind::Registrator))?;
         Some(match found.record {
-            Some(record) => Self::of_record(*record),
-            None => Self::of_address(found),
+            Some(record) => Self::from_record(*record),
+            None => Self::from_address(found),
         })
     }
 
-    fn of_record(record: Record) -> Self {
+    fn from_record(record: Record) -> Self {
         let mut addresses = vec![record.address];
         addresses.extend(record.addresses.iter().map(|one| one.address));
         let inside = record.container.as_ref().map_or(record.port, |c| c.port);
@@ -82,7 +82,7 @@ impl Instance {
     }
 
     /// From the registrator layout: the id `<host>:<container>:<port>[:udp]` and an address.
-    fn of_address(found: ParsedInstance) -> Self {
+    fn from_address(found: ParsedInstance) -> Self {
         let mut parts = found.id.split(':');
         let node = parts.next().unwrap_or_default().to_owned();
         let container = parts.next().unwrap_or_default().to_owned();
@@ -116,16 +116,18 @@ impl Instance {
             Some((name, id)) => (name.as_str(), id.as_str()),
             None => ("", ""),
         };
-        let (over, _) = overrides.for_instance(&self.node, (name, id), &self.service);
-        let state = over.state.map_or(self.state, |over| over.max(self.state));
+        let (overridden, _) = overrides.for_instance(&self.node, (name, id), &self.service);
+        let state = overridden
+            .state
+            .map_or(self.state, |overridden| overridden.max(self.state));
         match state {
-            State::Up => (state, over.weight.unwrap_or(self.weight)),
+            State::Up => (state, overridden.weight.unwrap_or(self.weight)),
             _ => (state, 0),
         }
     }
 
     /// The addresses that get a PTR record. Static services get no PTR records.
-    pub(crate) fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn ptr_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let is_ours = self.container.is_some();
         self.addresses().filter(move |_| is_ours)
     }
@@ -169,8 +171,8 @@ fn ports(name: &str, inside: u16) -> Vec<String> {
 }
 
 fn labels(names: &[String]) -> Vec<String> {
-    let spelled = names.iter().flat_map(|name| spellings(name));
-    let mut all: Vec<String> = spelled.map(|(_, label)| label).collect();
+    let labels = names.iter().flat_map(|name| dns_labels(name));
+    let mut all: Vec<String> = labels.map(|(_, label)| label).collect();
     all.sort();
     all.dedup();
     all

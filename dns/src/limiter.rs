@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 const CLIENTS_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Allowance {
+pub(crate) enum Decision {
     Answer,
     /// Over the limit: an empty truncated response, no longer than the query. A real client retries over TCP; a forged
     /// source address gains no amplification.
@@ -36,9 +36,9 @@ impl Limiter {
     }
 
     /// Counts a query from `client`. `second` may have any epoch.
-    pub(crate) fn asked(&mut self, second: u64, client: IpAddr) -> Allowance {
+    pub(crate) fn admit(&mut self, second: u64, client: IpAddr) -> Decision {
         if self.rate == 0 {
-            return Allowance::Answer;
+            return Decision::Answer;
         }
         if second != self.second {
             self.second = second;
@@ -51,11 +51,11 @@ impl Limiter {
         let count = self.counts.entry(client).or_default();
         *count = count.saturating_add(1);
         if *count <= self.rate {
-            Allowance::Answer
+            Decision::Answer
         } else if *count <= self.rate.saturating_mul(2) {
-            Allowance::Truncate
+            Decision::Truncate
         } else {
-            Allowance::Drop
+            Decision::Drop
         }
     }
 }
@@ -76,28 +76,28 @@ mod tests {
     fn each_client_has_its_own_allowance_each_second() {
         let mut limiter = Limiter::new(2);
         let [one, other]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
-        let five: Vec<Allowance> = (0..5).map(|_| limiter.asked(7, one)).collect();
-        use Allowance::{Answer, Drop, Truncate};
+        let five: Vec<Decision> = (0..5).map(|_| limiter.admit(7, one)).collect();
+        use Decision::{Answer, Drop, Truncate};
         assert_eq!(five, [Answer, Answer, Truncate, Truncate, Drop]);
-        assert_eq!(limiter.asked(7, other), Answer);
-        assert_eq!(limiter.asked(8, one), Answer);
+        assert_eq!(limiter.admit(7, other), Answer);
+        assert_eq!(limiter.admit(8, one), Answer);
         let mut free = Limiter::new(0);
-        assert!((0..100).all(|_| free.asked(1, one) == Answer));
+        assert!((0..100).all(|_| free.admit(1, one) == Answer));
     }
 
     #[test]
     fn addresses_of_one_network_are_one_client() {
         let mut limiter = Limiter::new(1);
         let of = |last: u16| Ipv6Addr::new(0xfd00, 0, 0, 1, 0, 0, 0, last).into();
-        assert_eq!(limiter.asked(1, of(1)), Allowance::Answer);
-        assert_eq!(limiter.asked(1, of(2)), Allowance::Truncate);
+        assert_eq!(limiter.admit(1, of(1)), Decision::Answer);
+        assert_eq!(limiter.admit(1, of(2)), Decision::Truncate);
     }
 
     #[test]
     fn memory_is_bounded() {
         let mut limiter = Limiter::new(1_000_000);
         for client in 0..20_000_u32 {
-            limiter.asked(1, std::net::Ipv4Addr::from_bits(client).into());
+            limiter.admit(1, std::net::Ipv4Addr::from_bits(client).into());
         }
         assert_eq!(limiter.counts.len(), CLIENTS_MAX + 1);
     }

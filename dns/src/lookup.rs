@@ -61,8 +61,8 @@ impl Table {
     #[must_use]
     pub fn answer(&self, question: Question<'_>, rng: &mut SmallRng) -> Option<Answer> {
         let domains = self.settings.domains.iter();
-        let fitting = domains.filter(|domain| domain.zone_of(question.name));
-        let Some(domain) = fitting.max_by_key(|domain| domain.iter().len()) else {
+        let matching = domains.filter(|domain| domain.zone_of(question.name));
+        let Some(domain) = matching.max_by_key(|domain| domain.iter().len()) else {
             return self.reverse(question);
         };
         let depth = domain.iter().len();
@@ -96,11 +96,11 @@ impl Table {
         let domain = self.settings.domains.first()?;
         let is_host = matches!(owners.first(), Some(Owner::Host(_)));
         let names = owners.iter().filter_map(|owner| match owner {
-            Owner::Host(host) => named(&[host, HOSTS], domain),
+            Owner::Host(host) => prepend_labels(&[host, HOSTS], domain),
             // Instances with published ports share the host's address. Return only the host.
             Owner::Instance(..) if is_host => None,
             Owner::Instance(service, instance) => {
-                named(&[instance, &self.label_of(service)?], domain)
+                prepend_labels(&[instance, &self.label_of(service)?], domain)
             }
         });
         let names: Vec<RData> = names
@@ -113,9 +113,9 @@ impl Table {
             apex: question.name.clone(),
             depth: question.name.iter().len(),
         };
-        let asked = matches!(question.kind, RecordType::PTR | RecordType::ANY);
-        Some(lookup.build_answer(Some(match asked {
-            true => Records::of(names),
+        let wants_ptr = matches!(question.kind, RecordType::PTR | RecordType::ANY);
+        Some(lookup.build_answer(Some(match wants_ptr {
+            true => Records::new(names),
             false => Records::default(),
         })))
     }
@@ -129,7 +129,7 @@ struct Records {
 }
 
 impl Records {
-    fn of(answers: Vec<RData>) -> Self {
+    fn new(answers: Vec<RData>) -> Self {
         Self {
             answers,
             additionals: Vec::new(),
@@ -207,7 +207,7 @@ impl Lookup<'_> {
     /// Looks up a name by its labels under the domain, left to right.
     fn records(&self, labels: &[String], rng: &mut SmallRng) -> Option<Records> {
         let Some((last, rest)) = labels.split_last() else {
-            return Some(self.of_domain());
+            return Some(self.apex_records());
         };
         if last == HOSTS
             && let [host] = rest
@@ -216,10 +216,10 @@ impl Lookup<'_> {
             let found = addresses
                 .iter()
                 .filter_map(|address| self.address(*address));
-            return Some(Records::of(found.collect()));
+            return Some(Records::new(found.collect()));
         }
         if let Some(proto) = protocol(last) {
-            return self.of_protocol(proto, rest, rng);
+            return self.protocol_records(proto, rest, rng);
         }
         let Some(service) = self.table.service(last) else {
             let hosts_are_below = last == HOSTS && rest.is_empty() && !self.table.hosts.is_empty();
@@ -251,15 +251,20 @@ impl Lookup<'_> {
             _ if !has_records => Records::default(),
             RecordType::SRV => self.srv(&selection, &base, rng),
             _ if is_port => Records::default(),
-            RecordType::A | RecordType::AAAA => Records::of(self.addresses(&selection, rng)),
-            RecordType::TXT => Records::of(self.texts(&selection)),
-            RecordType::ANY => Records::of(vec![minimal()]),
+            RecordType::A | RecordType::AAAA => Records::new(self.addresses(&selection, rng)),
+            RecordType::TXT => Records::new(self.txt(&selection)),
+            RecordType::ANY => Records::new(vec![minimal_any()]),
             _ => Records::default(),
         })
     }
 
     /// Answers `_shop._tcp` directly under the domain.
-    fn of_protocol(&self, proto: Proto, rest: &[String], rng: &mut SmallRng) -> Option<Records> {
+    fn protocol_records(
+        &self,
+        proto: Proto,
+        rest: &[String],
+        rng: &mut SmallRng,
+    ) -> Option<Records> {
         let [service] = rest else {
             // `_tcp` exists if it has children. Resolvers query it on their way down (RFC 9156).
             let is_end = rest.is_empty() && !self.table.services.is_empty();
@@ -285,14 +290,14 @@ impl Lookup<'_> {
         })
     }
 
-    fn of_domain(&self) -> Records {
-        Records::of(match self.question.kind {
+    fn apex_records(&self) -> Records {
+        Records::new(match self.question.kind {
             RecordType::SOA => vec![self.soa()],
             RecordType::NS => vec![RData::NS(NS(self.apex.clone()))],
             RecordType::A | RecordType::AAAA => {
                 self.address(self.question.server).into_iter().collect()
             }
-            RecordType::ANY => vec![minimal()],
+            RecordType::ANY => vec![minimal_any()],
             _ => Vec::new(),
         })
     }
@@ -373,7 +378,7 @@ impl Lookup<'_> {
     }
 
     /// The distinct values of the instances' `txt` attribute.
-    fn texts(&self, selection: &Selection<'_>) -> Vec<RData> {
+    fn txt(&self, selection: &Selection<'_>) -> Vec<RData> {
         let serving = selection.members().filter(|member| member.weight > 0);
         let mut texts: Vec<&str> = serving
             .filter_map(|member| member.instance.text.as_deref())
@@ -403,12 +408,12 @@ fn protocol(label: &str) -> Option<Proto> {
 }
 
 /// The minimal response to an ANY query (RFC 8482, section 4.2).
-fn minimal() -> RData {
+fn minimal_any() -> RData {
     RData::HINFO(HINFO::new("RFC8482".to_owned(), String::new()))
 }
 
 /// Prepends labels to a domain.
-fn named(labels: &[&str], domain: &Name) -> Option<Name> {
+fn prepend_labels(labels: &[&str], domain: &Name) -> Option<Name> {
     let prepend = |name: Name, label: &&str| name.prepend_label(label.as_bytes()).ok();
     labels.iter().rev().try_fold(domain.clone(), prepend)
 }

@@ -113,13 +113,13 @@ fn table(entries: &[Entry]) -> Table {
         "service.consul.",
     ]));
     for entry in entries {
-        table.change(key(entry).as_bytes(), Some(value(entry).as_bytes()));
+        table.record_change(key(entry).as_bytes(), Some(value(entry).as_bytes()));
     }
     let host = r#"{"agent":"registrator","version":1,"node":"n1","program":"","since":"","revision":0,
         "containers":0,"services":0,"instances":0,"pending":0,"addresses":["10.0.0.9","fd00::9"]}"#;
-    table.change(b"/muster/status/registrator/n1", Some(host.as_bytes()));
-    table.reached(42);
-    table.settle(0);
+    table.record_change(b"/muster/status/registrator/n1", Some(host.as_bytes()));
+    table.set_revision(42);
+    table.apply_pending(0);
     table
 }
 
@@ -421,26 +421,26 @@ fn overrides_hold_at_once_and_end() {
     let drain = br#"{"state":"draining","until":"1970-01-01T00:00:10.000Z"}"#;
     let addresses = |table: &Table| told(table, "A shop.muster.internal").len();
     assert_eq!(addresses(&table), 2);
-    table.change(b"/muster/overrides/node/n2", Some(drain));
-    assert_eq!(table.settle(4_000), Some(6_000));
+    table.record_change(b"/muster/overrides/node/n2", Some(drain));
+    assert_eq!(table.apply_pending(4_000), Some(6_000));
     assert_eq!(
         told(&table, "A shop.muster.internal"),
         ["shop.muster.internal A 10.0.0.1"]
     );
     assert_eq!(told(&table, "A v2.shop.muster.internal"), [SOA]);
-    assert_eq!(table.settle(9_000), Some(1_000));
+    assert_eq!(table.apply_pending(9_000), Some(1_000));
     assert_eq!(addresses(&table), 1);
-    assert_eq!(table.settle(10_000), None);
+    assert_eq!(table.apply_pending(10_000), None);
     assert_eq!(addresses(&table), 2);
     let weight = br#"{"weight":7}"#;
-    table.change(b"/muster/overrides/container/n2/c-b", Some(weight));
-    table.settle(11_000);
+    table.record_change(b"/muster/overrides/container/n2/c-b", Some(weight));
+    table.apply_pending(11_000);
     assert_eq!(
         told(&table, "SRV v2.shop.muster.internal")[0],
         "v2.shop.muster.internal SRV 10 7 80 b.shop.muster.internal."
     );
-    table.change(b"/muster/overrides/container/n2/c-b", None);
-    table.settle(12_000);
+    table.record_change(b"/muster/overrides/container/n2/c-b", None);
+    table.apply_pending(12_000);
     assert!(told(&table, "SRV v2.shop.muster.internal")[0].contains("SRV 10 50 80"));
 }
 
@@ -455,11 +455,11 @@ fn what_is_gone_leaves_nothing() {
     ];
     let mut table = table(&entries);
     for (left, entry) in [(1, &entries[0]), (0, &entries[1])] {
-        table.change(key(entry).as_bytes(), None);
-        table.settle(0);
+        table.record_change(key(entry).as_bytes(), None);
+        table.apply_pending(0);
         assert_eq!(table.counts().instances, left);
     }
-    table.change(b"/muster/status/registrator/n1", None);
+    table.record_change(b"/muster/status/registrator/n1", None);
     for question in [
         "A shop.muster.internal",
         "A n1.node.muster.internal",
@@ -499,8 +499,8 @@ fn the_closest_name_has_the_label() {
     );
     assert_eq!(table.counts().nameless, ["My App", long]);
     // The label is free again.
-    table.change(b"/services/my-app/a", None);
-    table.settle(0);
+    table.record_change(b"/services/my-app/a", None);
+    table.apply_pending(0);
     assert_eq!(
         told(&table, "A my-app.muster.internal"),
         ["my-app.muster.internal A 10.0.0.3"]
@@ -551,9 +551,9 @@ fn ten_thousand_instances_are_a_bounded_answer() {
     for number in 0..10_000_u32 {
         let key = format!("/services/big/h:{number}:80");
         let value = format!("{}:80", Ipv4Addr::from_bits(0x0a00_0000 + number));
-        table.change(key.as_bytes(), Some(value.as_bytes()));
+        table.record_change(key.as_bytes(), Some(value.as_bytes()));
     }
-    table.settle(0);
+    table.apply_pending(0);
     assert_eq!(told(&table, "A big.muster.internal").len(), RECORDS_MAX);
     assert_eq!(table.counts().instances, 10_000);
 }

@@ -44,7 +44,7 @@ pub enum Incoming {
 #[derive(Debug)]
 pub struct Refusal {
     pub code: ResponseCode,
-    asked: Request,
+    request: Request,
 }
 
 /// A query and the fields that its response must echo.
@@ -67,28 +67,28 @@ impl Incoming {
         if header.message_type == MessageType::Response {
             return Self::Ignored;
         }
-        let mut asked = Request {
+        let mut request = Request {
             metadata: header.metadata,
             query: None,
             payload_max: None,
         };
-        let refused = |code, asked| Self::Refused(Refusal { code, asked });
+        let refused = |code, request| Self::Refused(Refusal { code, request });
         if header.op_code != OpCode::Query {
-            return refused(ResponseCode::NotImp, asked);
+            return refused(ResponseCode::NotImp, request);
         }
         // A query has exactly one question (RFC 9619).
         if header.counts.queries != 1 {
-            return refused(ResponseCode::FormErr, asked);
+            return refused(ResponseCode::FormErr, request);
         }
         let Ok(query) = Query::read(&mut decoder) else {
-            return refused(ResponseCode::FormErr, asked);
+            return refused(ResponseCode::FormErr, request);
         };
         let kind = query.query_type;
         let class = query.query_class;
-        asked.query = Some(query);
+        request.query = Some(query);
         // Checked before the counts, because a valid IXFR request has an authority record (RFC 1995).
         if matches!(kind, RecordType::AXFR | RecordType::IXFR) {
-            return refused(ResponseCode::Refused, asked);
+            return refused(ResponseCode::Refused, request);
         }
         let HeaderCounts {
             answers,
@@ -97,24 +97,24 @@ impl Incoming {
             ..
         } = header.counts;
         if answers != 0 || authorities != 0 || kind == RecordType::OPT {
-            return refused(ResponseCode::FormErr, asked);
+            return refused(ResponseCode::FormErr, request);
         }
         let additionals = usize::from(additionals);
         let Ok((_, edns, _)) =
             Message::read_records(&mut decoder, additionals, true, OpCode::Query)
         else {
-            return refused(ResponseCode::FormErr, asked);
+            return refused(ResponseCode::FormErr, request);
         };
         if let Some(edns) = edns {
-            asked.payload_max = Some(edns.max_payload().max(PAYLOAD_MAX_PLAIN));
+            request.payload_max = Some(edns.max_payload().max(PAYLOAD_MAX_PLAIN));
             if edns.version() != 0 {
-                return refused(ResponseCode::BADVERS, asked);
+                return refused(ResponseCode::BADVERS, request);
             }
         }
         if !matches!(class, DNSClass::IN | DNSClass::ANY) {
-            return refused(ResponseCode::Refused, asked);
+            return refused(ResponseCode::Refused, request);
         }
-        Self::Request(asked)
+        Self::Request(request)
     }
 }
 
@@ -122,7 +122,7 @@ impl Refusal {
     /// The response code and the request as far as it was parsed.
     #[must_use]
     pub fn into_parts(self) -> (ResponseCode, Request) {
-        (self.code, self.asked)
+        (self.code, self.request)
     }
 }
 
@@ -141,12 +141,12 @@ impl Request {
 
     /// Size limit of the response in bytes.
     fn payload_max(&self, transport: Transport) -> u16 {
-        let most = match transport {
+        let max = match transport {
             Transport::Loopback => PAYLOAD_MAX_LOOPBACK,
             Transport::Udp => PAYLOAD_MAX_UDP,
             Transport::Tcp => return u16::MAX,
         };
-        self.payload_max.unwrap_or(PAYLOAD_MAX_PLAIN).min(most)
+        self.payload_max.unwrap_or(PAYLOAD_MAX_PLAIN).min(max)
     }
 
     /// A record count above what can fit into the response, so that the encoder detects truncation.
@@ -164,7 +164,7 @@ impl Request {
             authorities: Vec::new(),
             additionals: Vec::new(),
         };
-        self.answered(&answer, Source::NoLookup, Transport::Udp)
+        self.encode_answer(&answer, Source::NoLookup, Transport::Udp)
     }
 
     /// Encodes an empty truncated response, which makes the client retry over TCP.
@@ -180,7 +180,7 @@ impl Request {
 
     /// Encodes the response and omits records that do not fit. Sets TC unless only additional records were omitted.
     #[must_use]
-    pub fn answered(&self, answer: &Answer, source: Source, transport: Transport) -> Vec<u8> {
+    pub fn encode_answer(&self, answer: &Answer, source: Source, transport: Transport) -> Vec<u8> {
         let mut metadata = Metadata::response_from_request(&self.metadata);
         metadata.response_code = answer.code;
         metadata.authoritative = source == Source::Table;
@@ -188,7 +188,7 @@ impl Request {
         metadata.recursion_available = source != Source::NoLookup;
         let payload_max = self.payload_max(transport);
         let mut bytes = Vec::with_capacity(usize::from(PAYLOAD_MAX_PLAIN));
-        match self.encoded(metadata, answer, payload_max, &mut bytes) {
+        match self.encode(metadata, answer, payload_max, &mut bytes) {
             Ok(()) => bytes,
             // A name or text cannot be encoded. This should not happen for data that was parsed.
             Err(_) if answer.code != ResponseCode::ServFail => self.refusal(ResponseCode::ServFail),
@@ -196,7 +196,7 @@ impl Request {
         }
     }
 
-    fn encoded(
+    fn encode(
         &self,
         mut metadata: Metadata,
         answer: &Answer,
@@ -210,18 +210,19 @@ impl Request {
         if let Some(query) = &self.query {
             query.emit(&mut encoder)?;
         }
-        let asked = self.query.as_ref().map(|query| &query.name);
+        let query_name = self.query.as_ref().map(|query| &query.name);
         let records: Vec<CompressedRecord<'_>> = answer
             .answers
             .iter()
-            .map(|record| CompressedRecord { record, asked })
+            .map(|record| CompressedRecord { record, query_name })
             .collect();
-        let (answers, all_answers) = fitting(encoder.emit_all(records.iter()))?;
-        let (authorities, all_authorities) = fitting(encoder.emit_all(answer.authorities.iter()))?;
+        let (answers, all_answers) = count_written(encoder.emit_all(records.iter()))?;
+        let (authorities, all_authorities) =
+            count_written(encoder.emit_all(answer.authorities.iter()))?;
         metadata.truncation = !(all_answers && all_authorities);
         let mut additionals = 0;
         if !metadata.truncation {
-            (additionals, _) = fitting(encoder.emit_all(answer.additionals.iter()))?;
+            (additionals, _) = count_written(encoder.emit_all(answer.additionals.iter()))?;
         }
         if self.payload_max.is_some() {
             encoder.set_max_size(payload_max);
@@ -247,7 +248,7 @@ impl Request {
 /// after 120 names.
 struct CompressedRecord<'a> {
     record: &'a Record,
-    asked: Option<&'a Name>,
+    query_name: Option<&'a Name>,
 }
 
 /// Pointer to the question's name, directly after the header (RFC 1035 4.1.4).
@@ -256,7 +257,10 @@ const QUESTION: u16 = 0xc000 + Header::LEN as u16;
 impl BinEncodable for CompressedRecord<'_> {
     fn emit(&self, encoder: &mut BinEncoder<'_>) -> Result<(), ProtoError> {
         let record = self.record;
-        if self.asked.is_none_or(|asked| !asked.eq_case(&record.name)) {
+        if self
+            .query_name
+            .is_none_or(|query_name| !query_name.eq_case(&record.name))
+        {
             return record.emit(encoder);
         }
         encoder.emit_u16(QUESTION)?;
@@ -282,7 +286,7 @@ pub enum Source {
 }
 
 /// Returns the number of records written and whether all of them fit.
-fn fitting(written: Result<usize, ProtoError>) -> Result<(u16, bool), ProtoError> {
+fn count_written(written: Result<usize, ProtoError>) -> Result<(u16, bool), ProtoError> {
     let short = |count| u16::try_from(count).unwrap_or(u16::MAX);
     match written {
         Ok(count) => Ok((short(count), true)),
@@ -414,7 +418,7 @@ mod tests {
                 None => query(|_| {}),
             };
             let asked = asked(&bytes);
-            let whole = asked.answered(&addresses(count), Source::Table, transport);
+            let whole = asked.encode_answer(&addresses(count), Source::Table, transport);
             assert!(whole.len() <= asked.payload_max(transport).into());
             let read = Message::from_vec(&whole).unwrap();
             assert_eq!(
@@ -444,8 +448,11 @@ mod tests {
                 .additionals
                 .push(Record::from_rdata(name, 1, address));
         }
-        let whole =
-            asked(&query(with_payload_max(800))).answered(&answer, Source::Table, Transport::Udp);
+        let whole = asked(&query(with_payload_max(800))).encode_answer(
+            &answer,
+            Source::Table,
+            Transport::Udp,
+        );
         let read = Message::from_vec(&whole).unwrap();
         assert_eq!((read.answers.len(), read.truncation), (12, false));
         assert!(

@@ -61,7 +61,7 @@ pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -
         "Time from receiving a query to its response.",
     );
     let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
-    let buckets = bounds.into_iter().zip(counts.within());
+    let buckets = bounds.into_iter().zip(counts.buckets());
     let (count, sum) = counts.total();
     page.buckets(name, &[], buckets, count, sum.as_secs_f64());
     page.text()
@@ -78,10 +78,10 @@ mod tests {
     fn questions_are_counted_by_type_and_outcome() {
         let counts = Counts::default();
         let took = Duration::from_micros(20);
-        counts.settled(Some(RecordType::A), Outcome::Answered, took);
-        counts.settled(Some(RecordType::A), Outcome::Answered, took);
-        counts.settled(Some(RecordType::MX), Outcome::NoData, took);
-        counts.settled(None, Outcome::Malformed, Duration::from_secs(2));
+        counts.record(Some(RecordType::A), Outcome::Answered, took);
+        counts.record(Some(RecordType::A), Outcome::Answered, took);
+        counts.record(Some(RecordType::MX), Outcome::NoData, took);
+        counts.record(None, Outcome::Malformed, Duration::from_secs(2));
         let page = metrics(&Status::default(), &counts, None);
         for line in [
             "muster_dns_queries_total{type=\"A\",outcome=\"answered\"} 2",

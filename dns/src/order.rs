@@ -23,22 +23,22 @@ pub(crate) fn first<T>(
 ) -> Vec<T> {
     // Sampling by weight: the smallest of exponential variates with these rates (Efraimidis and Spirakis, 2006).
     let draw = |(distance, weight, one): (Distance, u64, T)| {
-        let chance = 1.0 - rng.random::<f64>();
+        let sample = 1.0 - rng.random::<f64>();
         #[expect(clippy::cast_precision_loss, reason = "a share, not a count")]
         let weight = weight.max(1) as f64;
-        (distance, -chance.ln() / weight, one)
+        (distance, -sample.ln() / weight, one)
     };
-    let mut drawn: Vec<(Distance, f64, T)> = all.map(draw).collect();
+    let mut ranked: Vec<(Distance, f64, T)> = all.map(draw).collect();
     let order =
         |a: &(Distance, f64, T), b: &(Distance, f64, T)| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1));
-    if drawn.len() > count {
+    if ranked.len() > count {
         if count > 0 {
-            drawn.select_nth_unstable_by(count - 1, order);
+            ranked.select_nth_unstable_by(count - 1, order);
         }
-        drawn.truncate(count);
+        ranked.truncate(count);
     }
-    drawn.sort_unstable_by(order);
-    drawn.into_iter().map(|(_, _, one)| one).collect()
+    ranked.sort_unstable_by(order);
+    ranked.into_iter().map(|(_, _, one)| one).collect()
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl Agent {
         let (feed_sender, feed) = watch::channel(FeedStatus::default());
         let prefix = config.settings.prefix.trim_end_matches('/').to_owned();
         tasks.spawn(follow(handler, config.store, prefix, feed_sender));
-        tasks.spawn(listeners.keep(feed, publish));
+        tasks.spawn(listeners.run(feed, publish));
         Ok(Self { status, tasks })
     }
 
@@ -120,13 +120,13 @@ impl Listeners {
         self.handler.access.update(&host);
         self.sockets.refresh(&host, &self.handler)?;
         if let Some(forwarder) = &self.handler.forwarder {
-            forwarder.refresh(|server| self.sockets.has(server));
+            forwarder.refresh(|server| self.sockets.listens_on(server));
         }
         Ok(())
     }
 
     /// Polls the host and publishes the status, forever.
-    async fn keep(mut self, feed: watch::Receiver<FeedStatus>, publish: watch::Sender<Status>) {
+    async fn run(mut self, feed: watch::Receiver<FeedStatus>, publish: watch::Sender<Status>) {
         let mut polls = interval(HOST_POLL_INTERVAL);
         // Skip the immediate first tick: `start` has just polled.
         polls.tick().await;
@@ -195,19 +195,19 @@ pub fn main(args: &Args) -> ExitCode {
             Ok(agent) => agent,
             Err(error) => return fail(1, &error, error.hint("--listen ")),
         };
-        if let Err(error) = asked_to_stop().await {
+        if let Err(error) = shutdown_signal().await {
             return fail(1, &error, None);
         }
         tracing::info!("stopping");
         tokio::select! {
             // Safe to cancel: the process ends right after.
             () = agent.stop() => ExitCode::SUCCESS,
-            _ = asked_to_stop() => ExitCode::from(130),
+            _ = shutdown_signal() => ExitCode::from(130),
         }
     })
 }
 
-async fn asked_to_stop() -> std::io::Result<()> {
+async fn shutdown_signal() -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;

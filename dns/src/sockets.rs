@@ -31,16 +31,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The port is in use or privileged, or the address does not exist.
 #[derive(Debug, thiserror::Error)]
-#[error("listen on {address} for DNS: {source}{}", occupant(self))]
+#[error("listen on {address} for DNS: {source}{}", port_owner(self))]
 pub struct BindError {
     address: SocketAddr,
     source: Error,
 }
 
 /// Names the process that holds the port, if known.
-fn occupant(error: &BindError) -> String {
-    let taken = error.source.kind() == ErrorKind::AddrInUse;
-    let found = taken.then(|| store_transport::port_owner::find(error.address.port()));
+fn port_owner(error: &BindError) -> String {
+    let is_in_use = error.source.kind() == ErrorKind::AddrInUse;
+    let found = is_in_use.then(|| store_transport::port_owner::find(error.address.port()));
     found
         .flatten()
         .map(|program| format!(", by {program}"))
@@ -71,19 +71,19 @@ impl BindError {
 #[derive(Debug)]
 pub(crate) struct Sockets {
     /// The configured addresses. An unspecified address means all addresses of the host.
-    places: Vec<SocketAddr>,
+    configured: Vec<SocketAddr>,
     open: BTreeMap<SocketAddr, JoinSet<()>>,
     /// The last bind error of each address, so that it is logged once.
-    refused: BTreeMap<SocketAddr, String>,
+    bind_errors: BTreeMap<SocketAddr, String>,
     streams: Streams,
 }
 
 impl Sockets {
-    pub(crate) fn new(places: Vec<SocketAddr>) -> Self {
+    pub(crate) fn new(configured: Vec<SocketAddr>) -> Self {
         Self {
-            places,
+            configured,
             open: BTreeMap::new(),
-            refused: BTreeMap::new(),
+            bind_errors: BTreeMap::new(),
             streams: Streams::default(),
         }
     }
@@ -93,7 +93,7 @@ impl Sockets {
     }
 
     /// Whether this server listens on the address.
-    pub(crate) fn has(&self, address: SocketAddr) -> bool {
+    pub(crate) fn listens_on(&self, address: SocketAddr) -> bool {
         self.open.contains_key(&address)
     }
 
@@ -103,31 +103,35 @@ impl Sockets {
     pub(crate) fn refresh(&mut self, host: &Host, handler: &Arc<Handler>) -> Result<(), BindError> {
         let mut failed = None;
         let mut wanted = Vec::new();
-        for place in &self.places {
-            if !place.ip().is_unspecified() {
-                wanted.push((*place, true));
+        for socket_address in &self.configured {
+            if !socket_address.ip().is_unspecified() {
+                wanted.push((*socket_address, true));
                 continue;
             }
             // `[::]` stands for both families, as it does for sockets.
-            let fits = |ip: &&IpAddr| place.is_ipv6() || ip.is_ipv4();
+            let fits = |ip: &&IpAddr| socket_address.is_ipv6() || ip.is_ipv4();
             let all = host.addresses.iter().filter(fits);
-            wanted.extend(all.map(|ip| (SocketAddr::new(*ip, place.port()), false)));
+            wanted.extend(all.map(|ip| (SocketAddr::new(*ip, socket_address.port()), false)));
         }
         let is_wanted = |open: &SocketAddr| {
             let mut all = wanted.iter();
-            all.any(|(place, _)| place == open || (place.port() == 0 && place.ip() == open.ip()))
+            all.any(|(socket_address, _)| {
+                socket_address == open
+                    || (socket_address.port() == 0 && socket_address.ip() == open.ip())
+            })
         };
         self.open.retain(|open, _| is_wanted(open));
-        for (place, is_named) in wanted {
+        for (socket_address, is_named) in wanted {
             let is_open = |open: &SocketAddr| {
-                open.ip() == place.ip() && (place.port() == 0 || open.port() == place.port())
+                open.ip() == socket_address.ip()
+                    && (socket_address.port() == 0 || open.port() == socket_address.port())
             };
             if self.open.keys().any(is_open) {
                 continue;
             }
-            match pair(place) {
+            match bind_pair(socket_address) {
                 Ok((address, udp, tcp)) => {
-                    self.refused.remove(&place);
+                    self.bind_errors.remove(&socket_address);
                     tracing::info!("answers DNS questions at {address}");
                     let tasks = serve(address, udp, tcp, handler, &self.streams);
                     self.open.insert(address, tasks);
@@ -135,9 +139,9 @@ impl Sockets {
                 Err(error) if is_named && !error.may_appear_later() => return Err(error),
                 Err(error) => {
                     let text = error.to_string();
-                    if self.refused.get(&place) != Some(&text) {
+                    if self.bind_errors.get(&socket_address) != Some(&text) {
                         tracing::warn!("{text}; will keep retrying");
-                        self.refused.insert(place, text);
+                        self.bind_errors.insert(socket_address, text);
                     }
                     failed = failed.or(Some(error).filter(|_| !is_named));
                 }
@@ -151,9 +155,11 @@ impl Sockets {
 }
 
 /// Binds TCP and UDP to the same port.
-fn pair(place: SocketAddr) -> Result<(SocketAddr, UdpSocket, TcpListener), BindError> {
+fn bind_pair(
+    socket_address: SocketAddr,
+) -> Result<(SocketAddr, UdpSocket, TcpListener), BindError> {
     let bind = || {
-        let tcp = TcpListener::bind(place)?;
+        let tcp = TcpListener::bind(socket_address)?;
         let address = tcp.local_addr()?;
         let udp = UdpSocket::bind(address)?;
         // The kernel may grant a smaller buffer.
@@ -163,7 +169,7 @@ fn pair(place: SocketAddr) -> Result<(SocketAddr, UdpSocket, TcpListener), BindE
         Ok((address, udp, tcp))
     };
     bind().map_err(|source| BindError {
-        address: place,
+        address: socket_address,
         source,
     })
 }
@@ -188,9 +194,9 @@ fn serve(
     };
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     for _ in 0..cores {
-        tasks.spawn(datagrams(address.ip(), udp.clone(), handler.clone()));
+        tasks.spawn(serve_udp(address.ip(), udp.clone(), handler.clone()));
     }
-    tasks.spawn(connections(
+    tasks.spawn(serve_tcp(
         address.ip(),
         tcp,
         handler.clone(),
@@ -199,8 +205,8 @@ fn serve(
     tasks
 }
 
-/// Answers datagrams for ever.
-async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, handler: Arc<Handler>) {
+/// Answers datagrams forever.
+async fn serve_udp(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, handler: Arc<Handler>) {
     let mut rng = SmallRng::from_os_rng();
     let mut buffer = [0; QUESTION_BYTES_MAX];
     loop {
@@ -237,7 +243,7 @@ async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, handler: 
 }
 
 /// Accepts TCP connections forever.
-async fn connections(
+async fn serve_tcp(
     server: IpAddr,
     listener: tokio::net::TcpListener,
     handler: Arc<Handler>,
@@ -248,20 +254,20 @@ async fn connections(
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
-        let Some(place) = streams.take(from.ip()) else {
+        let Some(permit) = streams.acquire(from.ip()) else {
             continue;
         };
         let handler = handler.clone();
         tokio::spawn(async move {
             // A client that disconnects is not worth a log line.
-            let _ = answer_stream(server, from.ip(), stream, &handler).await;
-            drop(place);
+            let _ = serve_connection(server, from.ip(), stream, &handler).await;
+            drop(permit);
         });
     }
 }
 
 /// Answers length-prefixed queries one at a time (RFC 1035 4.2.2).
-async fn answer_stream(
+async fn serve_connection(
     server: IpAddr,
     client: IpAddr,
     mut stream: TcpStream,
@@ -289,8 +295,8 @@ async fn answer_stream(
             Reply::Nothing => return Ok(()),
         };
         let length = u16::try_from(answer.len()).unwrap_or(u16::MAX);
-        let whole = [&length.to_be_bytes()[..], &answer].concat();
-        timeout(IDLE_TIMEOUT, stream.write_all(&whole)).await??;
+        let framed = [&length.to_be_bytes()[..], &answer].concat();
+        timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await??;
     }
 }
 
@@ -306,7 +312,7 @@ struct StreamPermit {
 
 impl Streams {
     /// Returns `None` if the total or per-client limit is reached.
-    fn take(&self, client: IpAddr) -> Option<StreamPermit> {
+    fn acquire(&self, client: IpAddr) -> Option<StreamPermit> {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = open.values().sum();
         let own = open.get(&client).copied().unwrap_or(0);
@@ -343,10 +349,10 @@ mod tests {
     fn connections_are_bounded_by_client_and_in_all() {
         let streams = Streams::default();
         let client = |number: u32| IpAddr::from(std::net::Ipv4Addr::from_bits(number));
-        let own: Vec<Option<StreamPermit>> = (0..65).map(|_| streams.take(client(1))).collect();
+        let own: Vec<Option<StreamPermit>> = (0..65).map(|_| streams.acquire(client(1))).collect();
         assert!(own[63].is_some() && own[64].is_none());
         let others: Vec<Option<StreamPermit>> = (2..2_000)
-            .map(|number| streams.take(client(number)))
+            .map(|number| streams.acquire(client(number)))
             .collect();
         assert_eq!(others.iter().flatten().count(), STREAMS_MAX - 64);
         drop((own, others));

@@ -12,9 +12,9 @@ use registrator_catalog::instance::{LABEL_BYTES_MAX, label};
 
 /// How closely a label matches its name. If several names share a label, the closest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Closeness {
+pub(crate) enum MatchQuality {
     /// The name is this label.
-    Same,
+    Exact,
     /// They differ in case only.
     Case,
     /// Characters were replaced.
@@ -22,38 +22,38 @@ pub(crate) enum Closeness {
 }
 
 /// The labels of a name, starting with the one used in answers. Empty if the name has no valid label.
-pub(crate) fn spellings(name: &str) -> Vec<(Closeness, String)> {
-    let mut all: Vec<(Closeness, String)> = Vec::new();
-    let mut add = |closeness, label: String| {
+pub(crate) fn dns_labels(name: &str) -> Vec<(MatchQuality, String)> {
+    let mut all: Vec<(MatchQuality, String)> = Vec::new();
+    let mut add = |quality, label: String| {
         let fits = !label.is_empty() && label.len() <= LABEL_BYTES_MAX;
         if fits && all.iter().all(|(_, known)| *known != label) {
-            all.push((closeness, label));
+            all.push((quality, label));
         }
     };
     let lower = name.to_ascii_lowercase();
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     // A leading underscore marks ports and protocols (RFC 8552).
-    let as_it_is =
+    let is_valid_label =
         lower.bytes().all(plain) && !lower.starts_with(['_', '-']) && !lower.ends_with('-');
-    let closeness = match lower == name {
-        true => Closeness::Same,
-        false => Closeness::Case,
+    let quality = match lower == name {
+        true => MatchQuality::Exact,
+        false => MatchQuality::Case,
     };
     let dashed = label(name, usize::MAX);
-    if as_it_is && dashed == lower {
-        add(closeness, lower);
+    if is_valid_label && dashed == lower {
+        add(quality, lower);
         return all;
     }
-    add(Closeness::Replaced, dashed);
-    if as_it_is {
-        add(closeness, lower);
+    add(MatchQuality::Replaced, dashed);
+    if is_valid_label {
+        add(quality, lower);
     }
     if !name.is_ascii()
         && let Ok(wire) = Name::from_utf8(name)
         && wire.iter().len() == 1
         && let Some(Ok(label)) = wire.iter().next().map(std::str::from_utf8)
     {
-        add(Closeness::Case, label.to_ascii_lowercase());
+        add(MatchQuality::Case, label.to_ascii_lowercase());
     }
     all
 }
@@ -81,10 +81,10 @@ mod tests {
             (&long[..63], &[&long[..63]]),
             (&long, &[]),
         ] {
-            let labels: Vec<String> = spellings(name).into_iter().map(|(_, text)| text).collect();
+            let labels: Vec<String> = dns_labels(name).into_iter().map(|(_, text)| text).collect();
             assert_eq!(labels, wanted, "{name:?}");
         }
-        assert_eq!(spellings("shop")[0].0, Closeness::Same);
-        assert_eq!(spellings("Shop")[0].0, Closeness::Case);
+        assert_eq!(dns_labels("shop")[0].0, MatchQuality::Exact);
+        assert_eq!(dns_labels("Shop")[0].0, MatchQuality::Case);
     }
 }

@@ -13,7 +13,7 @@ use registrator_catalog::record::State;
 
 use crate::instance::Instance;
 use crate::order::Distance;
-use crate::spelling::{Closeness, spellings};
+use crate::spelling::{MatchQuality, dns_labels};
 
 /// Prefix of the registrators' status keys, which list each host's addresses.
 pub const HOSTS: &str = "/muster/status/registrator/";
@@ -40,7 +40,7 @@ pub struct Table {
     pub(crate) revision: i64,
     pub(crate) services: BTreeMap<String, Service>,
     /// The services that claim each label. The first one wins.
-    labels: BTreeMap<String, BTreeSet<(Closeness, String)>>,
+    labels: BTreeMap<String, BTreeSet<(MatchQuality, String)>>,
     /// Label of a host to its addresses.
     pub(crate) hosts: BTreeMap<String, Vec<IpAddr>>,
     /// The hosts and instances at each address, hosts first.
@@ -53,16 +53,16 @@ pub struct Table {
     raw_overrides: BTreeMap<String, Vec<u8>>,
     overrides: Overrides,
     /// When the next override expires, in Unix milliseconds.
-    overrides_end_ms: Option<u64>,
+    overrides_expire_ms: Option<u64>,
     /// The latest zone seen on an instance of this host.
     zone_seen: Option<String>,
-    /// Services and labels of instances that changed since the last [`Table::settle`].
+    /// Services and labels of instances that changed since the last [`Table::apply_pending`].
     stale: BTreeSet<(String, String)>,
     /// A change affects all instances.
     all_are_stale: bool,
 }
 
-/// What an address belongs to.
+/// The owner of an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
     /// The host with this label.
@@ -112,15 +112,15 @@ impl Table {
             host_keys: BTreeMap::new(),
             raw_overrides: BTreeMap::new(),
             overrides: Overrides::default(),
-            overrides_end_ms: None,
+            overrides_expire_ms: None,
             zone_seen: None,
             stale: BTreeSet::new(),
             all_are_stale: false,
         }
     }
 
-    /// Records a put, or a delete if `value` is `None`. Call [`Table::settle`] before the next lookup.
-    pub fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
+    /// Records a put, or a delete if `value` is `None`. Call [`Table::apply_pending`] before the next lookup.
+    pub fn record_change(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Ok(key) = std::str::from_utf8(key) else {
             return;
         };
@@ -141,7 +141,7 @@ impl Table {
         let read = |value| Instance::read(&self.settings.prefix, key, value);
         let now = value.and_then(read);
         if let Some((name, label)) = self.keys.remove(key) {
-            self.forget(key, &name, &label);
+            self.remove_instance(key, &name, &label);
         }
         let Some(instance) = now else { return };
         if instance.node == self.settings.node
@@ -152,14 +152,14 @@ impl Table {
             self.all_are_stale = true;
         }
         let (name, label) = (instance.service.clone(), instance.label.clone());
-        for address in instance.own_addresses() {
+        for address in instance.ptr_addresses() {
             let owner = Owner::Instance(name.clone(), label.clone());
             self.owners.entry(address).or_default().insert(owner);
         }
         let service = self.services.entry(name.clone()).or_insert_with(|| {
-            for (closeness, label) in spellings(&name) {
+            for (quality, label) in dns_labels(&name) {
                 let claims = self.labels.entry(label).or_default();
-                claims.insert((closeness, name.clone()));
+                claims.insert((quality, name.clone()));
             }
             Service::default()
         });
@@ -175,7 +175,7 @@ impl Table {
         self.keys.insert(key.to_owned(), (name, label));
     }
 
-    fn forget(&mut self, key: &str, name: &str, label: &str) {
+    fn remove_instance(&mut self, key: &str, name: &str, label: &str) {
         let Some(service) = self.services.get_mut(name) else {
             return;
         };
@@ -189,14 +189,14 @@ impl Table {
         }
         if let Some(member) = service.members.remove(label) {
             let owner = Owner::Instance(name.to_owned(), label.to_owned());
-            for address in member.instance.own_addresses() {
-                take(&mut self.owners, &address, &owner);
+            for address in member.instance.ptr_addresses() {
+                remove_from_set(&mut self.owners, &address, &owner);
             }
         }
         if service.members.is_empty() {
             self.services.remove(name);
-            for (closeness, label) in spellings(name) {
-                take(&mut self.labels, &label, &(closeness, name.to_owned()));
+            for (quality, label) in dns_labels(name) {
+                remove_from_set(&mut self.labels, &label, &(quality, name.to_owned()));
             }
         }
     }
@@ -204,13 +204,13 @@ impl Table {
     fn host_changed(&mut self, key: &str, value: Option<&[u8]>) {
         if let Some(label) = self.host_keys.remove(key) {
             for address in self.hosts.remove(&label).unwrap_or_default() {
-                take(&mut self.owners, &address, &Owner::Host(label.clone()));
+                remove_from_set(&mut self.owners, &address, &Owner::Host(label.clone()));
             }
         }
         let Some(Agent::Registrator(host)) = value.and_then(Agent::from_json) else {
             return;
         };
-        let Some((_, label)) = spellings(&host.node).into_iter().next() else {
+        let Some((_, label)) = dns_labels(&host.node).into_iter().next() else {
             return;
         };
         for address in &host.addresses {
@@ -223,13 +223,13 @@ impl Table {
 
     /// Applies pending changes as of `now_ms` (Unix time). Returns the milliseconds until the next override expires;
     /// the caller must call again then.
-    pub fn settle(&mut self, now_ms: u64) -> Option<u64> {
-        if self.all_are_stale || self.overrides_end_ms.is_some_and(|end| end <= now_ms) {
+    pub fn apply_pending(&mut self, now_ms: u64) -> Option<u64> {
+        if self.all_are_stale || self.overrides_expire_ms.is_some_and(|end| end <= now_ms) {
             let raw_overrides = self.raw_overrides.iter();
             let raw_overrides = raw_overrides.map(|(key, value)| (key.as_str(), value.as_slice()));
             let (overrides, next_ms) = Overrides::read(raw_overrides).active_at(now_ms);
             self.overrides = overrides;
-            self.overrides_end_ms = next_ms.map(|next| now_ms.saturating_add(next));
+            self.overrides_expire_ms = next_ms.map(|next| now_ms.saturating_add(next));
             self.all_are_stale = true;
         }
         let stale = std::mem::take(&mut self.stale);
@@ -257,11 +257,12 @@ impl Table {
                 member.into_iter().for_each(weigh);
             }
         }
-        self.overrides_end_ms.map(|end| end.saturating_sub(now_ms))
+        self.overrides_expire_ms
+            .map(|end| end.saturating_sub(now_ms))
     }
 
     /// Records the store revision that the table reflects.
-    pub fn reached(&mut self, revision: i64) {
+    pub fn set_revision(&mut self, revision: i64) {
         self.revision = revision;
     }
 
@@ -277,7 +278,7 @@ impl Table {
             let first = self.labels.get(label).and_then(BTreeSet::first);
             first.is_some_and(|(_, owner)| owner == name)
         };
-        let labels = spellings(name).into_iter().map(|(_, label)| label);
+        let labels = dns_labels(name).into_iter().map(|(_, label)| label);
         labels.into_iter().find(has)
     }
 
@@ -299,7 +300,7 @@ impl Table {
 }
 
 /// Removes a value from a set, and removes the set if it becomes empty.
-fn take<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
+fn remove_from_set<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(value);
         if set.is_empty() {

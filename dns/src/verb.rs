@@ -30,13 +30,13 @@ pub fn is_own_name(registry: &RegistryArgs, name: &str) -> bool {
     let domains = config(registry)
         .map(|config| config.settings.domains)
         .unwrap_or_default();
-    let mut ends = domains
+    let mut suffixes = domains
         .iter()
         .map(|domain| format!(".{}.", domain.to_utf8().trim_end_matches('.')));
     !name.contains('/')
         && (name.ends_with(".in-addr.arpa.")
             || name.ends_with(".ip6.arpa.")
-            || ends.any(|end| name.ends_with(&end)))
+            || suffixes.any(|end| name.ends_with(&end)))
 }
 
 /// Explains a name. Exit codes: 0 it has records, 1 no records or the store is unreachable, 2 usage error.
@@ -69,8 +69,8 @@ pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
                 false => ExitCode::FAILURE,
             }
         }
-        Err(why) => {
-            eprintln!("error: read the registry: {why}");
+        Err(reason) => {
+            eprintln!("error: read the registry: {reason}");
             eprintln!("hint: set the store's address with --endpoints http://host:2379");
             ExitCode::FAILURE
         }
@@ -99,10 +99,10 @@ async fn read(config: Config) -> Result<Table, String> {
     };
     let mut table = Table::new(config.settings);
     for (key, entry) in snapshot.iter() {
-        table.change(key, Some(&entry.value));
+        table.record_change(key, Some(&entry.value));
     }
-    table.reached(snapshot.revision());
+    table.set_revision(snapshot.revision());
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    table.settle(now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0)));
+    table.apply_pending(now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0)));
     Ok(table)
 }

@@ -40,14 +40,14 @@ pub fn run(data: &[u8]) {
     });
     let entries: Vec<(&[u8], &[u8])> = entries.collect();
     for (key, value) in &entries {
-        table.change(key, Some(value));
+        table.record_change(key, Some(value));
     }
-    table.settle(0);
+    table.apply_pending(0);
     ask(message, &table, transport);
     for (key, _) in &entries {
-        table.change(key, None);
+        table.record_change(key, None);
     }
-    table.settle(0);
+    table.apply_pending(0);
     assert_eq!(
         table.counts(),
         Counts::default(),
@@ -74,7 +74,7 @@ fn ask(message: &[u8], table: &Table, transport: Transport) {
             let answer = table.answer(question, &mut SmallRng::seed_from_u64(1));
             let _ = table.explain(&query.name);
             let Some(answer) = answer else { return };
-            let bytes = asked.answered(&answer, Source::Table, transport);
+            let bytes = asked.encode_answer(&answer, Source::Table, transport);
             (asked, bytes)
         }
     };
