@@ -20,7 +20,7 @@ use end_to_end::wait;
 use end_to_end::zookeeper::ZooKeeper;
 use serde_json::json;
 use tokio::runtime::Runtime;
-use zookeeper::{Access, Client, Kind, Options};
+use zookeeper::{Acl, Client, CreateMode, Options};
 
 /// A running confd and its folder.
 struct Scene {
@@ -375,7 +375,7 @@ fn zookeeper_tells_of_its_leaves() {
     };
     let client = connect();
     let make = |path: &str, value: &str| {
-        let (open, kind) = (Access::Everybody, Kind::Persistent);
+        let (open, kind) = (Acl::Open, CreateMode::Persistent);
         let made = runtime.block_on(client.create(path, value.as_bytes(), open, kind));
         made.unwrap();
     };
@@ -550,7 +550,7 @@ fn zookeeper_shows_guarded_nodes_to_their_owner() {
     let address = server.address().to_string();
     let client = runtime.block_on(Client::connect(&address, &nora)).unwrap();
     for (path, value) in [("/app", ""), ("/app/name", "first")] {
-        let (guarded, kind) = (Access::Owner, Kind::Persistent);
+        let (guarded, kind) = (Acl::CreatorOnly, CreateMode::Persistent);
         let made = runtime.block_on(client.create(path, value.as_bytes(), guarded, kind));
         made.unwrap();
     }

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::Error;
 use crate::servers::Servers;
 use crate::session::{Call, Session, State, Watcher};
-use crate::wire::{Access, Reader, Stat, Writer, op};
+use crate::wire::{Acl, Reader, Stat, Writer, op};
 
 #[derive(Clone)]
 pub struct Options {
@@ -45,7 +45,7 @@ impl std::fmt::Debug for Options {
 
 /// The lifetime of a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum CreateMode {
     /// Exists until it is deleted.
     Persistent,
     /// Exists until the session ends.
@@ -72,10 +72,10 @@ impl Client {
         let digest = user.map(|(name, password)| format!("{name}:{password}"));
         let mut session = Session::new(servers.addresses, digest, options.detached, options.ttl);
         let connection = session.connect().await?;
-        let (calls, asked) = mpsc::unbounded_channel();
+        let (calls, calls_rx) = mpsc::unbounded_channel();
         let (sender, states) = watch::channel(State::Connected);
         let (id, ttl) = (session.id, session.ttl);
-        tokio::spawn(session.run(connection, asked, sender));
+        tokio::spawn(session.run(connection, calls_rx, sender));
         Ok(Self {
             calls,
             states,
@@ -121,37 +121,37 @@ impl Client {
         body: Writer,
         watch: Option<Watcher>,
     ) -> Result<Vec<u8>, Error> {
-        let (answer, answered) = oneshot::channel();
+        let (responder, response_rx) = oneshot::channel();
         let call = Call {
             op,
             body: body.0,
-            answer,
+            responder,
             watch,
         };
         // Both channels close only when the session ends.
-        let over = || match &*self.states.borrow() {
-            State::Over(error) => error.clone(),
+        let close_reason = || match &*self.states.borrow() {
+            State::Closed(error) => error.clone(),
             _ => Error::SessionExpired,
         };
         if self.calls.send(call).is_err() {
-            return Err(over());
+            return Err(close_reason());
         }
-        answered.await.unwrap_or_else(|_| Err(over()))
+        response_rx.await.unwrap_or_else(|_| Err(close_reason()))
     }
 
     /// Returns a node's value, or [`Error::NoNode`].
     pub async fn get_data(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
-        let answer = self.request(op::GET_DATA, self.path(path).bool(false), None);
-        let answer = answer.await?;
-        let mut reader = Reader(&answer);
+        let response = self.request(op::GET_DATA, self.path(path).bool(false), None);
+        let response = response.await?;
+        let mut reader = Reader(&response);
         Ok((reader.bytes()?.to_vec(), reader.stat()?))
     }
 
     /// Returns a node's metadata; `None` if the node does not exist.
-    pub async fn check_stat(&self, path: &str) -> Result<Option<Stat>, Error> {
-        let asked = self.request(op::EXISTS, self.path(path).bool(false), None);
-        match asked.await {
-            Ok(answer) => Reader(&answer).stat().map(Some),
+    pub async fn exists(&self, path: &str) -> Result<Option<Stat>, Error> {
+        let request = self.request(op::EXISTS, self.path(path).bool(false), None);
+        match request.await {
+            Ok(response) => Reader(&response).stat().map(Some),
             Err(Error::NoNode) => Ok(None),
             Err(error) => Err(error),
         }
@@ -159,8 +159,8 @@ impl Client {
 
     /// Returns the names of a node's children, or [`Error::NoNode`].
     pub async fn list_children(&self, path: &str) -> Result<Vec<String>, Error> {
-        let answer = self.request(op::GET_CHILDREN, self.path(path).bool(false), None);
-        Reader(&answer.await?).texts()
+        let response = self.request(op::GET_CHILDREN, self.path(path).bool(false), None);
+        Reader(&response.await?).strings()
     }
 
     /// Creates a node. Fails with [`Error::NodeExists`], or with [`Error::NoNode`] if the parent is missing.
@@ -168,21 +168,21 @@ impl Client {
         &self,
         path: &str,
         value: &[u8],
-        access: Access,
-        kind: Kind,
+        acl: Acl,
+        kind: CreateMode,
     ) -> Result<(), Error> {
-        let body = create(self.path(path), value, access, kind);
+        let body = create(self.path(path), value, acl, kind);
         self.request(op::CREATE, body, None).await.map(drop)
     }
 
     /// Creates an empty node and its missing ancestors. Existing nodes are unchanged.
-    pub async fn create_folder(&self, path: &str, access: Access) -> Result<(), Error> {
+    pub async fn create_folder(&self, path: &str, acl: Acl) -> Result<(), Error> {
         let mut missing = vec![path];
         while let Some(path) = missing.last() {
-            match self.create(path, b"", access, Kind::Persistent).await {
+            match self.create(path, b"", acl, CreateMode::Persistent).await {
                 Ok(()) | Err(Error::NodeExists) => drop(missing.pop()),
                 Err(Error::NoNode) => match path.rsplit_once('/') {
-                    Some((above, _)) if !above.is_empty() => missing.push(above),
+                    Some((parent, _)) if !parent.is_empty() => missing.push(parent),
                     _ => return Err(Error::NoNode),
                 },
                 Err(error) => return Err(error),
@@ -239,12 +239,12 @@ impl Client {
 /// Matches any node version.
 const ANY: i32 = -1;
 
-fn create(path: Writer, value: &[u8], access: Access, kind: Kind) -> Writer {
+fn create(path: Writer, value: &[u8], acl: Acl, kind: CreateMode) -> Writer {
     let flags = match kind {
-        Kind::Persistent => 0,
-        Kind::Ephemeral => 1,
+        CreateMode::Persistent => 0,
+        CreateMode::Ephemeral => 1,
     };
-    path.bytes(value).access(access).int(flags)
+    path.bytes(value).acl(acl).int(flags)
 }
 
 /// Receives changes until the connection is lost.
@@ -286,47 +286,47 @@ impl Transaction<'_> {
         self.body = write(body.int(op).bool(false).int(-1));
     }
 
-    fn at(&self, path: &str) -> String {
+    fn full_path(&self, path: &str) -> String {
         self.client.full_path(path)
     }
 
     /// Makes the transaction fail unless the node has this version.
     pub fn check(&mut self, path: &str, version: i32) {
-        let path = self.at(path);
+        let path = self.full_path(path);
         self.add(op::CHECK, |body| body.bytes(path.as_bytes()).int(version));
     }
 
-    pub fn create(&mut self, path: &str, value: &[u8], access: Access, kind: Kind) {
-        let path = self.at(path);
+    pub fn create(&mut self, path: &str, value: &[u8], acl: Acl, kind: CreateMode) {
+        let path = self.full_path(path);
         self.add(op::CREATE, |body| {
-            create(body.bytes(path.as_bytes()), value, access, kind)
+            create(body.bytes(path.as_bytes()), value, acl, kind)
         });
     }
 
     pub fn set_data(&mut self, path: &str, value: &[u8], version: i32) {
-        let path = self.at(path);
+        let path = self.full_path(path);
         self.add(op::SET_DATA, |body| {
             body.bytes(path.as_bytes()).bytes(value).int(version)
         });
     }
 
     pub fn delete(&mut self, path: &str, version: i32) {
-        let path = self.at(path);
+        let path = self.full_path(path);
         self.add(op::DELETE, |body| body.bytes(path.as_bytes()).int(version));
     }
 
     /// Sends the transaction. Returns the error of the first failed operation.
     pub async fn commit(self) -> Result<Committed, Error> {
         let body = self.body.int(ANY).bool(true).int(-1);
-        let answer = self.client.request(op::MULTI, body, None).await?;
-        results(&answer)
+        let response = self.client.request(op::MULTI, body, None).await?;
+        results(&response)
     }
 }
 
 /// Reads the results of a transaction, one for each write.
-fn results(answer: &[u8]) -> Result<Committed, Error> {
+fn results(response: &[u8]) -> Result<Committed, Error> {
     const FAILED: i32 = -1;
-    let mut reader = Reader(answer);
+    let mut reader = Reader(response);
     let mut mzxid = None;
     loop {
         let (op, last, _error) = (reader.int()?, reader.bool()?, reader.int()?);
@@ -334,7 +334,7 @@ fn results(answer: &[u8]) -> Result<Committed, Error> {
             _ if last => return Ok(Committed { mzxid }),
             // Operations before the failed one report code 0.
             FAILED => {
-                if let Some(error) = Error::of_code(reader.int()?) {
+                if let Some(error) = Error::from_code(reader.int()?) {
                     return Err(error);
                 }
             }

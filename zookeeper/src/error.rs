@@ -45,7 +45,7 @@ pub enum Error {
 
 impl Error {
     /// Converts an error code; `None` for 0, which is success.
-    pub(crate) fn of_code(code: i32) -> Option<Self> {
+    pub(crate) fn from_code(code: i32) -> Option<Self> {
         Some(match code {
             0 => return None,
             -4 => Self::ConnectionLoss,

@@ -11,7 +11,7 @@ mod servers;
 mod session;
 mod wire;
 
-pub use client::{Client, Committed, Kind, Options, Transaction, Watch};
+pub use client::{Client, Committed, CreateMode, Options, Transaction, Watch};
 pub use error::Error;
 pub use session::State;
-pub use wire::{Access, Stat};
+pub use wire::{Acl, Stat};

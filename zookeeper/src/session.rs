@@ -28,14 +28,14 @@ pub enum State {
     /// The connection is lost; the session may still live.
     Disconnected,
     /// The session has ended, for this reason.
-    Over(Error),
+    Closed(Error),
 }
 
 /// One request.
 pub(crate) struct Call {
     pub(crate) op: i32,
     pub(crate) body: Vec<u8>,
-    pub(crate) answer: Responder,
+    pub(crate) responder: Responder,
     /// A watcher to register with this request.
     pub(crate) watch: Option<Watcher>,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Watcher {
 }
 
 /// How a connection ended.
-enum End {
+enum Disconnect {
     /// All clients are gone.
     Unused,
     Failed(Error),
@@ -155,13 +155,13 @@ impl Session {
         let hello = Writer::default().int(0).long(self.last_zxid).int(ttl);
         let hello = hello.long(self.id).bytes(&self.password).bool(false);
         connection.send(&hello.frame()).await?;
-        let answer = connection.receive().await.map_err(|error| match error {
+        let response = connection.receive().await.map_err(|error| match error {
             Error::ConnectionLoss => {
                 Error::Unreachable(format!("{address} is not accepting sessions"))
             }
             _ => Error::Unreachable(format!("{address} does not speak the ZooKeeper protocol")),
         })?;
-        let mut reader = Reader(&answer);
+        let mut reader = Reader(&response);
         let (_version, ttl, id) = (reader.int()?, reader.int()?, reader.long()?);
         if id == 0 || ttl <= 0 {
             return Err(Error::SessionExpired);
@@ -170,9 +170,9 @@ impl Session {
         self.password = reader.bytes()?.to_vec();
         self.ttl = Duration::from_millis(ttl.unsigned_abs().into());
         if let Some(digest) = &self.digest {
-            let shown = Writer::default().int(AUTH).int(op::AUTH).int(0);
-            let shown = shown.bytes(b"digest").bytes(digest.as_bytes());
-            connection.send(&shown.frame()).await?;
+            let auth = Writer::default().int(AUTH).int(op::AUTH).int(0);
+            let auth = auth.bytes(b"digest").bytes(digest.as_bytes());
+            connection.send(&auth.frame()).await?;
         }
         Ok(connection)
     }
@@ -184,12 +184,15 @@ impl Session {
         mut calls: mpsc::UnboundedReceiver<Call>,
         states: watch::Sender<State>,
     ) {
-        let over = loop {
+        let close_reason = loop {
             states.send_replace(State::Connected);
-            let mut heard = Instant::now();
-            let error = match self.serve(&mut connection, &mut calls, &mut heard).await {
-                End::Unused => return,
-                End::Failed(error) => error,
+            let mut last_received = Instant::now();
+            let error = match self
+                .serve(&mut connection, &mut calls, &mut last_received)
+                .await
+            {
+                Disconnect::Unused => return,
+                Disconnect::Failed(error) => error,
             };
             if error.ends_session() {
                 break error;
@@ -197,7 +200,7 @@ impl Session {
             drop(connection);
             states.send_replace(State::Disconnected);
             // Allow a margin: the server may have received our last message after we received its last one.
-            let expires = heard + self.ttl * 7 / 5;
+            let expires = last_received + self.ttl * 7 / 5;
             connection = loop {
                 match self.connect().await {
                     Ok(connection) => break connection,
@@ -213,26 +216,26 @@ impl Session {
                 }
             };
         };
-        close(&mut calls, &states, &over);
+        close(&mut calls, &states, &close_reason);
     }
 
-    /// Serves requests on one connection. `heard` is the time of the server's last message.
+    /// Serves requests on one connection. `last_received` is the time of the server's last message.
     async fn serve(
         &mut self,
         connection: &mut Connection,
         calls: &mut mpsc::UnboundedReceiver<Call>,
-        heard: &mut Instant,
-    ) -> End {
+        last_received: &mut Instant,
+    ) -> Disconnect {
         let mut pending = Pending::default();
         let mut xid = 0_i32;
         let mut ping_at = Instant::now() + self.ttl / 5;
         let error = loop {
-            let silent_at = *heard + self.read_timeout();
+            let read_deadline = *last_received + self.read_timeout();
             let sent = tokio::select! {
                 // Cancel-safe: received bytes stay in the buffer.
-                answer = connection.receive() => {
-                    *heard = Instant::now();
-                    match answer.and_then(|answer| pending.take(&answer, &mut self.last_zxid)) {
+                response = connection.receive() => {
+                    *last_received = Instant::now();
+                    match response.and_then(|response| pending.dispatch(&response, &mut self.last_zxid)) {
                         Ok(()) => continue,
                         Err(error) => break error,
                     }
@@ -240,8 +243,8 @@ impl Session {
                 // Cancel-safe: no request is lost.
                 call = calls.recv() => {
                     let Some(call) = call else {
-                        self.leave(connection).await;
-                        return End::Unused;
+                        self.close(connection).await;
+                        return Disconnect::Unused;
                     };
                     // xids of 0 and below are reserved.
                     xid = xid.checked_add(1).unwrap_or(1);
@@ -251,7 +254,7 @@ impl Session {
                     bytes
                 }
                 () = sleep_until(ping_at) => Writer::default().int(PING).int(op::PING),
-                () = sleep_until(silent_at) => break Error::ConnectionLoss,
+                () = sleep_until(read_deadline) => break Error::ConnectionLoss,
             };
             ping_at = Instant::now() + self.ttl / 5;
             match timeout(self.read_timeout(), connection.send(&sent.frame())).await {
@@ -265,14 +268,14 @@ impl Session {
         } else {
             Error::ConnectionLoss
         };
-        for (_, answer) in pending.answers {
-            let _ = answer.send(Err(reported.clone()));
+        for (_, response) in pending.responders {
+            let _ = response.send(Err(reported.clone()));
         }
-        End::Failed(error)
+        Disconnect::Failed(error)
     }
 
     /// Closes the session unless it is detached.
-    async fn leave(&self, connection: &mut Connection) {
+    async fn close(&self, connection: &mut Connection) {
         if self.detached {
             return;
         }
@@ -291,32 +294,32 @@ impl Session {
 fn close(calls: &mut mpsc::UnboundedReceiver<Call>, states: &watch::Sender<State>, error: &Error) {
     calls.close();
     while let Ok(call) = calls.try_recv() {
-        let _ = call.answer.send(Err(error.clone()));
+        let _ = call.responder.send(Err(error.clone()));
     }
-    states.send_replace(State::Over(error.clone()));
+    states.send_replace(State::Closed(error.clone()));
 }
 
 /// The pending requests and watchers of one connection.
 #[derive(Default)]
 struct Pending {
     /// In request order, which is also the order of responses.
-    answers: VecDeque<(i32, Responder)>,
+    responders: VecDeque<(i32, Responder)>,
     watchers: Vec<Watcher>,
 }
 
 impl Pending {
     fn add(&mut self, xid: i32, call: Call) {
-        self.answers.push_back((xid, call.answer));
+        self.responders.push_back((xid, call.responder));
         // Register now, because a notification may arrive before the response. If the request fails, the caller drops
         // the receiver.
         self.watchers.extend(call.watch);
     }
 
     /// Dispatches a server message. An error closes the connection.
-    fn take(&mut self, bytes: &[u8], last_zxid: &mut i64) -> Result<(), Error> {
+    fn dispatch(&mut self, bytes: &[u8], last_zxid: &mut i64) -> Result<(), Error> {
         let mut reader = Reader(bytes);
         let (xid, change, code) = (reader.int()?, reader.long()?, reader.int()?);
-        let failed = Error::of_code(code);
+        let failed = Error::from_code(code);
         if let Some(error) = failed.clone().filter(Error::ends_session) {
             return Err(error);
         }
@@ -333,14 +336,14 @@ impl Pending {
             _ => {}
         }
         *last_zxid = change.max(*last_zxid);
-        let Some((expected, answer)) = self.answers.pop_front() else {
+        let Some((expected, responder)) = self.responders.pop_front() else {
             return Err(Error::Malformed);
         };
         if expected != xid {
-            let _ = answer.send(Err(Error::ConnectionLoss));
+            let _ = responder.send(Err(Error::ConnectionLoss));
             return Err(Error::Malformed);
         }
-        let _ = answer.send(match failed {
+        let _ = responder.send(match failed {
             Some(error) => Err(error),
             None => Ok(reader.0.to_vec()),
         });

@@ -33,13 +33,13 @@ pub struct Stat {
 
 /// The ACL of a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum Acl {
     /// All clients have all permissions.
-    Everybody,
+    Open,
     /// All clients may read; only the creator may write.
-    Readable,
+    WorldReadable,
     /// Only the creator may read or write.
-    Owner,
+    CreatorOnly,
 }
 
 /// Encodes a request.
@@ -70,17 +70,17 @@ impl Writer {
         written
     }
 
-    pub(crate) fn access(self, access: Access) -> Self {
+    pub(crate) fn acl(self, acl: Acl) -> Self {
         const READ: i32 = 1;
         const ALL: i32 = 31;
-        let entry = |written: Self, rights: i32, scheme: &str, id: &str| {
-            let written = written.int(rights).bytes(scheme.as_bytes());
+        let entry = |written: Self, permissions: i32, scheme: &str, id: &str| {
+            let written = written.int(permissions).bytes(scheme.as_bytes());
             written.bytes(id.as_bytes())
         };
-        match access {
-            Access::Everybody => entry(self.int(1), ALL, "world", "anyone"),
-            Access::Owner => entry(self.int(1), ALL, "auth", ""),
-            Access::Readable => {
+        match acl {
+            Acl::Open => entry(self.int(1), ALL, "world", "anyone"),
+            Acl::CreatorOnly => entry(self.int(1), ALL, "auth", ""),
+            Acl::WorldReadable => {
                 let written = entry(self.int(2), READ, "world", "anyone");
                 entry(written, ALL, "auth", "")
             }
@@ -133,7 +133,7 @@ impl<'b> Reader<'b> {
         String::from_utf8(bytes).map_err(|_| Error::Malformed)
     }
 
-    pub(crate) fn texts(&mut self) -> Result<Vec<String>, Error> {
+    pub(crate) fn strings(&mut self) -> Result<Vec<String>, Error> {
         let count = self.int()?;
         (0..count.max(0)).map(|_| self.text()).collect()
     }
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(long.bytes(), Err(Error::Malformed));
         assert_eq!(Reader(&[0xff; 4]).bytes(), Ok(&[][..]));
         assert_eq!(
-            Reader(&[0, 0, 0, 1, 0, 0, 0, 1, 0xff]).texts(),
+            Reader(&[0, 0, 0, 1, 0, 0, 0, 1, 0xff]).strings(),
             Err(Error::Malformed)
         );
     }

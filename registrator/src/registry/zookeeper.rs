@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::timeout;
-use zookeeper::{Access, Client, Error, Kind, Stat, State};
+use zookeeper::{Acl, Client, CreateMode, Error, Stat, State};
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
 use super::identity::{Identity, PREFIX};
@@ -114,10 +114,10 @@ impl ZooKeeper {
     }
 
     /// The ACL of new nodes.
-    fn acl(&self) -> Access {
+    fn acl(&self) -> Acl {
         match self.options.user {
-            Some(_) => Access::Readable,
-            None => Access::Everybody,
+            Some(_) => Acl::WorldReadable,
+            None => Acl::Open,
         }
     }
 
@@ -150,7 +150,7 @@ impl ZooKeeper {
         if let TxnOutcome::Conflict = session.transact(std::slice::from_ref(&write), None).await? {
             return Err(RegistryError::ConcurrentClaim);
         }
-        match session.client.check_stat(&write.key).await? {
+        match session.client.exists(&write.key).await? {
             Some(stat) if session.owns(&stat) => Ok(stat.version),
             _ => Err(RegistryError::ConcurrentClaim),
         }
@@ -192,7 +192,7 @@ async fn nodes_of_owner(
     presence: &str,
     roots: &[String],
 ) -> Result<BTreeMap<String, Vec<u8>>, Error> {
-    match client.check_stat(presence).await? {
+    match client.exists(presence).await? {
         None => Ok(BTreeMap::new()),
         Some(presence_stat) => nodes(client, roots, Some(presence_stat.ephemeral_owner)).await,
     }
@@ -238,7 +238,7 @@ struct ZooKeeperSession {
     client: Client,
     override_store: ZooKeeperOverrides,
     /// The ACL of new nodes.
-    acl: Access,
+    acl: Acl,
     /// Path of the presence node.
     presence: String,
     /// Its version as this process wrote it.
@@ -306,7 +306,7 @@ impl ZooKeeperSession {
             transaction.check(&self.presence, version);
         }
         for write in writes {
-            let stat = self.client.check_stat(&write.key).await?;
+            let stat = self.client.exists(&write.key).await?;
             if stat.map_or(0, |stat| stat.mzxid) != write.guard {
                 return Ok(TxnOutcome::Conflict);
             }
@@ -320,7 +320,7 @@ impl ZooKeeperSession {
                         transaction.delete(&write.key, stat.version);
                     }
                     let value = value.as_bytes();
-                    transaction.create(&write.key, value, self.acl, Kind::Ephemeral);
+                    transaction.create(&write.key, value, self.acl, CreateMode::Ephemeral);
                 }
                 (None, Some(stat)) => transaction.delete(&write.key, stat.version),
                 (None, None) => {}
@@ -330,7 +330,7 @@ impl ZooKeeperSession {
         let put = writes.iter().find(|write| write.value.is_some());
         let number = match (done.mzxid, put) {
             (None, Some(put)) => {
-                let stat = self.client.check_stat(&put.key).await?;
+                let stat = self.client.exists(&put.key).await?;
                 stat.map(|stat| stat.mzxid)
             }
             (number, _) => number,
@@ -379,7 +379,7 @@ impl ZooKeeperSession {
 
     /// Reads the current state of a transaction's keys after a guard failed.
     async fn read_conflict(&self, token: Token, txn: &Txn) -> Outcome {
-        match self.client.check_stat(&self.presence).await {
+        match self.client.exists(&self.presence).await {
             Ok(Some(stat)) if self.owns(&stat) && stat.version == self.presence_version => {}
             Ok(_) => return Err(RegistryError::TakenOver),
             Err(error) => return self.failed(token, error),
@@ -436,7 +436,7 @@ impl ZooKeeperSession {
                 // The client talks to its server more often than this.
                 State::Connected => expiry.renewed(ttl),
                 State::Disconnected => {}
-                State::Over(reason) => return reason.into(),
+                State::Closed(reason) => return reason.into(),
             }
             // Safe to cancel: it waits for a change and takes nothing.
             let _ = timeout(ttl / 3, states.changed()).await;

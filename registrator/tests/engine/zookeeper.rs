@@ -105,9 +105,7 @@ fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
     second.does(&["stop"]);
     first.does(&["stop"]);
     nodes.become_such("no node", <[Node]>::is_empty);
-    let parent = nodes
-        .runtime
-        .block_on(nodes.client.check_stat(&nodes.service));
+    let parent = nodes.runtime.block_on(nodes.client.exists(&nodes.service));
     assert_eq!(parent, Ok(None), "the service without instances stayed");
     agent.stop(StopPolicy::Keep);
 }

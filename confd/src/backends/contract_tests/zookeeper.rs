@@ -1,6 +1,6 @@
 //! A real ZooKeeper: behind a relay, and with a node that may not be read for a while.
 
-use ::zookeeper::{Access, Client, Kind, Options};
+use ::zookeeper::{Acl, Client, CreateMode, Options};
 use end_to_end::zookeeper::ZooKeeper;
 use tokio::runtime::Runtime;
 
@@ -17,7 +17,7 @@ fn zookeeper_s_answers_and_a_good_file() {
         .block_on(Client::connect(&servers, &options))
         .unwrap();
     for path in ["/app", "/app/a", "/app/b"] {
-        let made = client.create(path, b"", Access::Everybody, Kind::Persistent);
+        let made = client.create(path, b"", Acl::Open, CreateMode::Persistent);
         runtime.block_on(made).unwrap();
     }
     let relay = Relay::start(server.address().port());
@@ -37,8 +37,8 @@ fn zookeeper_s_answers_and_a_good_file() {
             step.create(
                 path,
                 value.to_string().as_bytes(),
-                Access::Everybody,
-                Kind::Persistent,
+                Acl::Open,
+                CreateMode::Persistent,
             );
         }
         runtime.block_on(step.commit()).unwrap();
@@ -57,14 +57,14 @@ fn a_node_that_may_not_be_read_keeps_a_good_file() {
     let client = runtime.block_on(Client::connect(&servers, &options));
     let client = client.unwrap();
     let make = |path: &str, value: &[u8]| {
-        let made = client.create(path, value, Access::Everybody, Kind::Persistent);
+        let made = client.create(path, value, Acl::Open, CreateMode::Persistent);
         runtime.block_on(made).unwrap();
     };
     // In one step, so that the node is always there.
     let replace = |value: &[u8], access| {
         let mut step = client.transaction();
         step.delete("/app/b", -1);
-        step.create("/app/b", value, access, Kind::Persistent);
+        step.create("/app/b", value, access, CreateMode::Persistent);
         runtime.block_on(step.commit()).unwrap();
     };
     make("/app", b"");
@@ -73,12 +73,12 @@ fn a_node_that_may_not_be_read_keeps_a_good_file() {
     let flags = format!("--backend zookeeper --node {servers}");
     let running = Scene::start(&flags, "/app", "");
     running.confdir.becomes("out", "1 1 ");
-    replace(b"2", Access::Owner);
+    replace(b"2", Acl::CreatorOnly);
     running.says("refused", "a node of another user");
     let starting = Scene::start(&flags, "/app", "1 1 ");
     starting.says("refused", "the same at the start");
     assert_eq!([running.file(), starting.file()], ["1 1 ", "1 1 "]);
-    replace(b"3", Access::Everybody);
+    replace(b"3", Acl::Open);
     running.confdir.becomes("out", "1 3 ");
     starting.confdir.becomes("out", "1 3 ");
 }

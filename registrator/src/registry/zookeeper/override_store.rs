@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Override};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use zookeeper::{Access, Client, Error, Kind, Watch};
+use zookeeper::{Acl, Client, CreateMode, Error, Watch};
 
 use super::{children, nodes, parent};
 use crate::registry::RegistryError;
@@ -18,13 +18,13 @@ use crate::registry::override_store::{OverrideStore, RETRY, with_expiry};
 pub(super) struct ZooKeeperOverrides {
     client: Client,
     /// The ACL of new nodes.
-    acl: Access,
+    acl: Acl,
     /// `None` before the first read, while disconnected, and with servers before 3.6, which lack recursive watches.
     watcher: Mutex<Option<Watch>>,
 }
 
 impl ZooKeeperOverrides {
-    pub(super) fn new(client: Client, acl: Access) -> Self {
+    pub(super) fn new(client: Client, acl: Acl) -> Self {
         Self {
             client,
             acl,
@@ -66,7 +66,9 @@ impl ZooKeeperOverrides {
         if let Some(parent) = parent(key) {
             self.client.create_folder(parent, self.acl).await?;
         }
-        let created = self.client.create(key, value, self.acl, Kind::Persistent);
+        let created = self
+            .client
+            .create(key, value, self.acl, CreateMode::Persistent);
         created.await
     }
 
