@@ -195,7 +195,8 @@ fn network(text: &str) -> Result<IpNet, ConfigError> {
 
 fn duration(text: Option<&str>, name: &'static str) -> Result<Option<Duration>, ConfigError> {
     let read = |text| {
-        syntax::duration::setting(text).ok_or_else(|| invalid(name, text, "a time such as 30s"))
+        syntax::duration::parse_setting(text)
+            .ok_or_else(|| invalid(name, text, "a time such as 30s"))
     };
     text.map(read).transpose()
 }

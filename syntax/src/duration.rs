@@ -92,7 +92,7 @@ pub fn parse(text: &str) -> Result<Duration, ParseDurationError> {
 
 /// Parses an agent setting. Like [`parse`], but trims whitespace and reads a bare number as seconds.
 #[must_use]
-pub fn setting(text: &str) -> Option<Duration> {
+pub fn parse_setting(text: &str) -> Option<Duration> {
     let text = text.trim();
     match text.parse() {
         Ok(seconds) if !text.starts_with('+') => Some(Duration::from_secs(seconds)),
@@ -100,10 +100,10 @@ pub fn setting(text: &str) -> Option<Duration> {
     }
 }
 
-/// Like [`setting`], in milliseconds.
+/// Like [`parse_setting`], in milliseconds.
 #[must_use]
-pub fn setting_ms(text: &str) -> Option<u64> {
-    setting(text)?.as_millis().try_into().ok()
+pub fn parse_setting_ms(text: &str) -> Option<u64> {
+    parse_setting(text)?.as_millis().try_into().ok()
 }
 
 fn digits(text: &str) -> (&str, &str) {
@@ -122,13 +122,13 @@ fn whole_nanos(digits: &str, scale: u128) -> Option<u128> {
 fn fraction_nanos(digits: &str, scale: u128) -> u128 {
     // 18 digits give sub-nanosecond precision even for hours, and the product cannot overflow.
     let digits = &digits[..digits.len().min(18)];
-    let places = u32::try_from(digits.len()).unwrap_or(0);
-    digits.parse().unwrap_or(0) * scale / 10_u128.pow(places)
+    let decimals = u32::try_from(digits.len()).unwrap_or(0);
+    digits.parse().unwrap_or(0) * scale / 10_u128.pow(decimals)
 }
 
 /// Formats a duration like Go: `1h30m0s`, `1.5s`, `20ms`, `0s`.
 #[must_use]
-pub fn written(time: Duration) -> String {
+pub fn format(time: Duration) -> String {
     let nanos = time.as_nanos();
     if nanos == 0 {
         return "0s".to_owned();
@@ -152,8 +152,8 @@ pub fn written(time: Duration) -> String {
 
 /// Formats `nanos / scale` without trailing zeros.
 fn decimal(nanos: u128, scale: u128) -> String {
-    let places = scale.ilog10() as usize;
-    let fraction = format!("{:0places$}", nanos % scale);
+    let decimals = scale.ilog10() as usize;
+    let fraction = format!("{:0decimals$}", nanos % scale);
     match fraction.trim_end_matches('0') {
         "" => (nanos / scale).to_string(),
         fraction => format!("{}.{fraction}", nanos / scale),
@@ -191,7 +191,7 @@ mod tests {
             ("1d", None),
             ("99999999999999999999", None),
         ] {
-            assert_eq!(setting_ms(text), ms, "{text:?}");
+            assert_eq!(parse_setting_ms(text), ms, "{text:?}");
         }
     }
 
@@ -258,7 +258,7 @@ mod tests {
             (60_000_000_000, "1m0s"),
             (5_400_500_000_000, "1h30m0.5s"),
         ] {
-            assert_eq!(written(Duration::from_nanos(nanos)), text);
+            assert_eq!(format(Duration::from_nanos(nanos)), text);
         }
     }
 
@@ -266,7 +266,7 @@ mod tests {
         #[test]
         fn written_and_read_again(nanos in 0..i64::MAX as u64) {
             let time = Duration::from_nanos(nanos);
-            prop_assert_eq!(parse(&written(time)), Ok(time));
+            prop_assert_eq!(parse(&format(time)), Ok(time));
         }
 
         #[test]

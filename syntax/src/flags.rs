@@ -22,19 +22,19 @@ const HELP: &str = "help";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
     /// The argument matches no command, or is ambiguous.
-    #[error("unknown command {word:?} for {program:?}")]
+    #[error("unknown command {arg:?} for {program:?}")]
     Command {
-        word: String,
+        arg: String,
         /// The program name and any parent commands.
         program: String,
     },
     #[error("unknown flag: --{0}")]
     Flag(String),
-    #[error("unknown shorthand flag: {letter:?} in -{word}")]
-    Letter {
+    #[error("unknown shorthand flag: {letter:?} in -{arg}")]
+    Shorthand {
         letter: char,
         /// The rest of the argument, starting at that letter.
-        word: String,
+        arg: String,
     },
     #[error("flag needs an argument: {0}")]
     NoValue(String),
@@ -133,13 +133,13 @@ pub fn normalize(
         let mut full = vec![program.get_name()];
         full.extend(found.path.iter().map(String::as_str));
         return Err(UsageError::Command {
-            word: found.args[at].to_string_lossy().into_owned(),
+            arg: found.args[at].to_string_lossy().into_owned(),
             program: full.join(" "),
         });
     }
-    let line = Line::read(found.command, found.args)?;
+    let line = CommandLine::read(found.command, found.args)?;
     let mut normalized: Vec<OsString> = found.path.iter().map(OsString::from).collect();
-    if asks_for_help || line.asks_for_help || is_family {
+    if asks_for_help || line.wants_help || is_family {
         normalized.push("--help".into());
         return Ok(normalized);
     }
@@ -180,13 +180,13 @@ impl<'a> ResolvedCommand<'a> {
 fn first_positional(command: &Command, args: &VecDeque<OsString>) -> Option<usize> {
     let mut at = 0;
     while at < args.len() {
-        let word = args[at].as_bytes();
-        let takes_next = match word {
+        let arg = args[at].as_bytes();
+        let takes_next = match arg {
             b"--" => return None,
             [b'-', b'-', name @ ..] => {
-                !name.contains(&b'=') && !by_name(command, name).is_some_and(may_stand_alone)
+                !name.contains(&b'=') && !by_name(command, name).is_some_and(has_optional_value)
             }
-            [b'-', letter] => !by_letter(command, *letter).is_some_and(may_stand_alone),
+            [b'-', letter] => !by_shorthand(command, *letter).is_some_and(has_optional_value),
             [b'-', ..] | [] => false,
             _ => return Some(at),
         };
@@ -198,21 +198,24 @@ fn first_positional(command: &Command, args: &VecDeque<OsString>) -> Option<usiz
 /// Finds a subcommand by its name or by a unique prefix.
 fn find_subcommand<'a>(
     command: &'a Command,
-    word: &OsStr,
+    arg: &OsStr,
     extra_commands: &[&str],
 ) -> Option<&'a Command> {
-    let word = word.to_str()?;
-    if let Some(exact) = command.find_subcommand(word) {
+    let arg = arg.to_str()?;
+    if let Some(exact) = command.find_subcommand(arg) {
         return Some(exact);
     }
-    let begins = |one: &&Command| one.get_name().starts_with(word);
-    let fitting: Vec<&Command> = command.get_subcommands().filter(begins).collect();
-    match fitting.as_slice() {
+    let has_prefix = |one: &&Command| one.get_name().starts_with(arg);
+    let matching: Vec<&Command> = command.get_subcommands().filter(has_prefix).collect();
+    match matching.as_slice() {
         [only] => Some(only),
         several => {
-            let stays = |one: &&&Command| !extra_commands.contains(&one.get_name());
-            let mut staying = several.iter().filter(stays);
-            staying.next().filter(|_| staying.next().is_none()).copied()
+            let is_original = |one: &&&Command| !extra_commands.contains(&one.get_name());
+            let mut originals = several.iter().filter(is_original);
+            originals
+                .next()
+                .filter(|_| originals.next().is_none())
+                .copied()
         }
     }
 }
@@ -225,7 +228,7 @@ fn by_name<'a>(command: &'a Command, name: &[u8]) -> Option<&'a Arg> {
     })
 }
 
-fn by_letter(command: &Command, letter: u8) -> Option<&Arg> {
+fn by_shorthand(command: &Command, letter: u8) -> Option<&Arg> {
     let letter = char::from(letter);
     command
         .get_arguments()
@@ -233,46 +236,46 @@ fn by_letter(command: &Command, letter: u8) -> Option<&Arg> {
 }
 
 /// Whether the flag takes no value, or only one after `=`.
-fn may_stand_alone(flag: &Arg) -> bool {
-    is_switch(flag) || asks_for_help(flag) || flag.is_require_equals_set()
+fn has_optional_value(flag: &Arg) -> bool {
+    is_switch(flag) || is_help_flag(flag) || flag.is_require_equals_set()
 }
 
 fn is_switch(flag: &Arg) -> bool {
     matches!(flag.get_action(), ArgAction::SetTrue)
 }
 
-fn asks_for_help(flag: &Arg) -> bool {
+fn is_help_flag(flag: &Arg) -> bool {
     use ArgAction::{Help, HelpLong, HelpShort};
     matches!(flag.get_action(), Help | HelpShort | HelpLong)
 }
 
 /// The parsed arguments of a command.
 #[derive(Default)]
-struct Line<'a> {
+struct CommandLine<'a> {
     /// In the order in which they were given.
     flags: Vec<(&'a Arg, OsString)>,
     /// Positional arguments.
     positional: Vec<OsString>,
     /// The arguments after `--`, if present.
     last: Option<Vec<OsString>>,
-    asks_for_help: bool,
+    wants_help: bool,
 }
 
-impl<'a> Line<'a> {
+impl<'a> CommandLine<'a> {
     /// Parses with pflag's rules.
     fn read(command: &'a Command, mut args: VecDeque<OsString>) -> Result<Self, UsageError> {
         let mut line = Self::default();
-        while let Some(word) = args.pop_front() {
-            match word.as_bytes() {
+        while let Some(arg) = args.pop_front() {
+            match arg.as_bytes() {
                 b"--" => {
                     line.last = Some(args.into());
                     break;
                 }
                 [b'-', b'-', rest @ ..] => line.long(command, rest, &mut args)?,
                 [b'-', letters @ ..] if !letters.is_empty() => {
-                    line.letters(command, letters, &mut args)?;
+                    line.shorthands(command, letters, &mut args)?;
                 }
-                _ => line.positional.push(word),
+                _ => line.positional.push(arg),
             }
         }
         Ok(line)
@@ -282,22 +285,22 @@ impl<'a> Line<'a> {
     fn long(
         &mut self,
         command: &'a Command,
-        word: &[u8],
+        arg: &[u8],
         args: &mut VecDeque<OsString>,
     ) -> Result<(), UsageError> {
-        let shown = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if matches!(word.first(), Some(b'-' | b'=')) {
-            return Err(UsageError::Syntax(format!("--{}", shown(word))));
+        let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if matches!(arg.first(), Some(b'-' | b'=')) {
+            return Err(UsageError::Syntax(format!("--{}", lossy(arg))));
         }
-        let (name, value) = match word.iter().position(|byte| *byte == b'=') {
-            Some(at) => (&word[..at], Some(owned(&word[at + 1..]))),
-            None => (word, None),
+        let (name, value) = match arg.iter().position(|byte| *byte == b'=') {
+            Some(at) => (&arg[..at], Some(owned(&arg[at + 1..]))),
+            None => (arg, None),
         };
-        let flag = by_name(command, name).ok_or_else(|| UsageError::Flag(shown(name)))?;
-        let missing = || UsageError::NoValue(format!("--{}", shown(name)));
+        let flag = by_name(command, name).ok_or_else(|| UsageError::Flag(lossy(name)))?;
+        let missing = || UsageError::NoValue(format!("--{}", lossy(name)));
         let value = match value {
             Some(value) => value,
-            None if may_stand_alone(flag) => "true".into(),
+            None if has_optional_value(flag) => "true".into(),
             None => args.pop_front().ok_or_else(missing)?,
         };
         self.set_flag(flag, value);
@@ -305,26 +308,26 @@ impl<'a> Line<'a> {
     }
 
     /// `-f`, `-f value`, `-fvalue`, `-f=value`, or several switches in one argument.
-    fn letters(
+    fn shorthands(
         &mut self,
         command: &'a Command,
-        word: &[u8],
+        arg: &[u8],
         args: &mut VecDeque<OsString>,
     ) -> Result<(), UsageError> {
-        let mut left = word;
-        while let [letter, rest @ ..] = left {
-            let shown = String::from_utf8_lossy(left);
-            let unknown = || UsageError::Letter {
+        let mut remaining = arg;
+        while let [letter, rest @ ..] = remaining {
+            let lossy = String::from_utf8_lossy(remaining);
+            let unknown = || UsageError::Shorthand {
                 letter: char::from(*letter),
-                word: shown.clone().into_owned(),
+                arg: lossy.clone().into_owned(),
             };
-            let flag = by_letter(command, *letter).ok_or_else(unknown)?;
-            let missing = || UsageError::NoValue(format!("{:?} in -{shown}", char::from(*letter)));
-            left = &[];
+            let flag = by_shorthand(command, *letter).ok_or_else(unknown)?;
+            let missing = || UsageError::NoValue(format!("{:?} in -{lossy}", char::from(*letter)));
+            remaining = &[];
             let value = match rest {
                 [b'=', value @ ..] if !value.is_empty() => owned(value),
-                _ if may_stand_alone(flag) => {
-                    left = rest;
+                _ if has_optional_value(flag) => {
+                    remaining = rest;
                     "true".into()
                 }
                 [] => args.pop_front().ok_or_else(missing)?,
@@ -336,8 +339,8 @@ impl<'a> Line<'a> {
     }
 
     fn set_flag(&mut self, flag: &'a Arg, value: OsString) {
-        if asks_for_help(flag) {
-            self.asks_for_help = true;
+        if is_help_flag(flag) {
+            self.wants_help = true;
         } else {
             self.flags.push((flag, value));
         }
@@ -351,8 +354,8 @@ impl<'a> Line<'a> {
     ) -> Result<(), UsageError> {
         for (at, (flag, value)) in self.flags.iter().enumerate() {
             let later = &self.flags[at + 1..];
-            let collects = matches!(flag.get_action(), ArgAction::Append);
-            if !collects
+            let is_repeatable = matches!(flag.get_action(), ArgAction::Append);
+            if !is_repeatable
                 && later
                     .iter()
                     .any(|(other, _)| other.get_id() == flag.get_id())
@@ -364,36 +367,36 @@ impl<'a> Line<'a> {
                 (None, short) => format!("-{}", short.unwrap_or_default()),
             };
             if is_switch(flag) {
-                if switched(flag, &name, value)? {
+                if parse_switch(flag, &name, value)? {
                     normalized.push(name.into());
                 }
             } else if matches!(flag.get_action(), ArgAction::Version) {
                 normalized.push(name.into());
             } else if !value.is_empty() {
-                let mut word = OsString::from(name);
-                word.push("=");
-                word.push(value);
-                normalized.push(word);
+                let mut arg = OsString::from(name);
+                arg.push("=");
+                arg.push(value);
+                normalized.push(arg);
             }
         }
         // Some commands pass the arguments after `--` to another program.
-        let keeps_apart = command.get_positionals().any(Arg::is_last_set);
+        let has_trailing_args = command.get_positionals().any(Arg::is_last_set);
         let last = self.last.unwrap_or_default();
-        let (before, behind) = if keeps_apart {
+        let (before, after) = if has_trailing_args {
             (self.positional, last)
         } else {
             (Vec::new(), [self.positional, last].concat())
         };
         normalized.extend(before);
-        if !behind.is_empty() {
+        if !after.is_empty() {
             normalized.push("--".into());
-            normalized.extend(behind);
+            normalized.extend(after);
         }
         Ok(())
     }
 }
 
-fn switched(flag: &Arg, name: &str, value: &OsStr) -> Result<bool, UsageError> {
+fn parse_switch(flag: &Arg, name: &str, value: &OsStr) -> Result<bool, UsageError> {
     let value = value.to_string_lossy();
     boolean(&value).map_err(|reason| UsageError::Switch {
         value: value.into_owned(),

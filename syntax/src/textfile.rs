@@ -13,13 +13,13 @@ const BOM_UTF16_BE: &[u8] = b"\xFE\xFF";
 
 /// Why a file is not text.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum NotText {
+pub enum EncodingError {
     /// Every second byte is zero, and there is no byte-order mark.
     #[error("is UTF-16 without a byte-order mark; save it as UTF-8")]
-    Utf16Unmarked,
+    Utf16WithoutBom,
     /// A UTF-16 byte-order mark is followed by invalid UTF-16.
     #[error("has a UTF-16 byte-order mark but is not valid UTF-16; save it as UTF-8")]
-    Utf16Broken,
+    Utf16Invalid,
     /// An older encoding, such as Windows-1252, or no text at all.
     #[error("is not UTF-8: line {line} has the byte 0x{byte:02X}; save it as UTF-8")]
     Other {
@@ -30,14 +30,14 @@ pub enum NotText {
     },
 }
 
-impl From<NotText> for io::Error {
-    fn from(why: NotText) -> Self {
-        Self::new(io::ErrorKind::InvalidData, why)
+impl From<EncodingError> for io::Error {
+    fn from(reason: EncodingError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, reason)
     }
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark. Removes the mark.
-pub fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
+pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
     if let Some(rest) = bytes.strip_prefix(BOM_UTF16_LE) {
         return utf16(rest, u16::from_le_bytes);
     }
@@ -48,12 +48,12 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
         bytes.drain(..BOM_UTF8.len());
     }
     if bytes.len() >= 4 && (is_every_second_zero(&bytes, 0) || is_every_second_zero(&bytes, 1)) {
-        return Err(NotText::Utf16Unmarked);
+        return Err(EncodingError::Utf16WithoutBom);
     }
     String::from_utf8(bytes).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
         let bytes = error.as_bytes();
-        NotText::Other {
+        EncodingError::Other {
             line: bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1,
             byte: bytes[at],
         }
@@ -74,7 +74,7 @@ pub fn json_as_yaml(text: &str) -> Cow<'_, str> {
         let (before, escape) = rest.split_at(at);
         joined.push_str(before);
         is_quoted ^= before.matches('"').count() % 2 == 1;
-        let (taken, character) = match surrogates(escape).filter(|_| is_quoted) {
+        let (consumed, character) = match surrogates(escape).filter(|_| is_quoted) {
             Some(character) => (ESCAPE_BYTES * 2, Some(character)),
             // An escaped backslash or quote does not start an escape or end a string.
             None if escape[1..].starts_with(['\\', '"']) => (2, None),
@@ -82,9 +82,9 @@ pub fn json_as_yaml(text: &str) -> Cow<'_, str> {
         };
         match character {
             Some(character) => joined.push(character),
-            None => joined.push_str(&escape[..taken]),
+            None => joined.push_str(&escape[..consumed]),
         }
-        rest = &escape[taken..];
+        rest = &escape[consumed..];
     }
     if joined.is_empty() {
         return Cow::Borrowed(text);
@@ -122,21 +122,21 @@ pub fn lookalike(text: &str, line: usize) -> Option<String> {
     };
     let lines = text.lines().enumerate().take(line);
     let found = lines.flat_map(|(at, text)| {
-        let odd = move |character| Some((at + 1, character, named(character)?));
-        text.chars().filter_map(odd)
+        let unexpected = move |character| Some((at + 1, character, named(character)?));
+        text.chars().filter_map(unexpected)
     });
     let (line, character, name) = found.last()?;
     let code = u32::from(character);
     Some(format!("line {line} has {name} (U+{code:04X}); retype it"))
 }
 
-fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let text = char::decode_utf16(pairs.iter().map(|pair| number(*pair)));
     let text: Result<String, _> = text.collect();
     text.ok()
         .filter(|_| rest.is_empty())
-        .ok_or(NotText::Utf16Broken)
+        .ok_or(EncodingError::Utf16Invalid)
 }
 
 /// Detects UTF-16 from the first 64 bytes: each ASCII character has a zero byte next to it.
@@ -172,10 +172,13 @@ mod tests {
     #[test]
     fn others_are_refused_with_the_place() {
         let unmarked = utf16_of("port: 80\n", u16::to_le_bytes);
-        assert_eq!(decode(unmarked), Err(NotText::Utf16Unmarked));
+        assert_eq!(decode(unmarked), Err(EncodingError::Utf16WithoutBom));
         let unmarked = utf16_of("port: 80\n", u16::to_be_bytes);
-        assert_eq!(decode(unmarked), Err(NotText::Utf16Unmarked));
-        assert_eq!(decode(b"\xFF\xFEa".to_vec()), Err(NotText::Utf16Broken));
+        assert_eq!(decode(unmarked), Err(EncodingError::Utf16WithoutBom));
+        assert_eq!(
+            decode(b"\xFF\xFEa".to_vec()),
+            Err(EncodingError::Utf16Invalid)
+        );
         let error = decode(b"a: 1\nname: sh\xF6p\n".to_vec()).unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -144,7 +144,7 @@ impl CheckSpec {
         let mut time = |name: &str, default: u64, min: u64| {
             match labels.get(name) {
             None => default,
-            Some(text) => syntax::duration::setting_ms(text).filter(|ms| *ms >= min).unwrap_or_else(|| {
+            Some(text) => syntax::duration::parse_setting_ms(text).filter(|ms| *ms >= min).unwrap_or_else(|| {
                 faults.push(format!("label check.{name}: {text:?} is not a duration of at least {min} ms, such as 5s"));
                 default
             }),

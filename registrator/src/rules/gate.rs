@@ -74,7 +74,7 @@ impl Gate {
             }
         }
         if let Some(text) = container.labels.get(TIMEOUT_LABEL) {
-            match syntax::duration::setting_ms(text) {
+            match syntax::duration::parse_setting_ms(text) {
                 Some(ms) => self.timeout_ms = Some(ms),
                 None => warnings.push(format!(
                     "label {TIMEOUT_LABEL}: {text:?} is not a duration such as 10s"

@@ -121,7 +121,7 @@ impl Scheme {
                 self.layouts = Some(names.filter(|name| !name.is_empty()).collect());
             }
             "drain.delay" => {
-                let delay = syntax::duration::setting_ms(value);
+                let delay = syntax::duration::parse_setting_ms(value);
                 self.drain_delay_ms =
                     Some(delay.ok_or_else(|| invalid_value(value, "a duration such as 10s"))?);
             }

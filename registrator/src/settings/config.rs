@@ -205,7 +205,8 @@ impl Config {
         // For gliderlabs registrator 0 means "not set", and existing command lines spell it out.
         let is_set = |text: &String| registry.is_none() || text != "0";
         if let Some(text) = args.ttl.clone().filter(is_set) {
-            let ttl = syntax::duration::setting(&text).filter(|ttl| *ttl >= Duration::from_secs(1));
+            let ttl =
+                syntax::duration::parse_setting(&text).filter(|ttl| *ttl >= Duration::from_secs(1));
             let seconds = ttl
                 .map(|ttl| ttl.as_secs())
                 .filter(|seconds| *seconds <= TTL_SECONDS_MAX);
@@ -214,7 +215,8 @@ impl Config {
                 .ok_or_else(|| invalid("ttl", &text, "a duration from 1s to 24h, such as 30s"))?;
         }
         if let Some(text) = args.ttl_refresh.as_ref().filter(|text| is_set(text)) {
-            let refresh = syntax::duration::setting(text).filter(|refresh| refresh.as_secs() > 0);
+            let refresh =
+                syntax::duration::parse_setting(text).filter(|refresh| refresh.as_secs() > 0);
             let fits = args.ttl.is_some()
                 && refresh.is_some_and(|r| {
                     i64::try_from(r.as_secs()).is_ok_and(|r| r < config.ttl_seconds)
@@ -229,7 +231,7 @@ impl Config {
         }
         // For gliderlabs registrator 0 means "never". Our resync is cheap and rewrites nothing, so it stays on.
         if let Some(text) = args.resync.filter(is_set) {
-            config.resync = syntax::duration::setting(&text)
+            config.resync = syntax::duration::parse_setting(&text)
                 .filter(|resync| *resync >= Duration::from_secs(1))
                 .ok_or_else(|| {
                     invalid("resync", &text, "a duration of at least 1s, such as 60s")
@@ -274,7 +276,7 @@ impl Config {
                 policy.map_err(|_| invalid("gate", &text, "off, wait or mark"))?;
         }
         if let Some(text) = args.gate_timeout {
-            let timeout = syntax::duration::setting_ms(&text);
+            let timeout = syntax::duration::parse_setting_ms(&text);
             let expected = "a duration such as 10s";
             config.rules.gate.timeout_ms =
                 Some(timeout.ok_or_else(|| invalid("gate-timeout", &text, expected))?);
@@ -337,7 +339,7 @@ impl Config {
         };
         config.rules.routes = args.routes.map(allowed).transpose()?;
         if let Some(text) = args.route_hold {
-            config.route_hold = syntax::duration::setting(&text)
+            config.route_hold = syntax::duration::parse_setting(&text)
                 .filter(|hold| (5..=86_400).contains(&hold.as_secs()))
                 .ok_or_else(|| invalid("route-hold", &text, "a duration from 5s to 24h"))?;
         }

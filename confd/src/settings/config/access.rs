@@ -402,11 +402,11 @@ impl Args {
         else {
             // A short `--interval` asks for files to follow that quickly, so poll at least as often.
             let interval = flag_or_file(&self.interval, file.duration("interval")?);
-            let interval = interval.and_then(|text| syntax::duration::setting(&text));
+            let interval = interval.and_then(|text| syntax::duration::parse_setting(&text));
             let interval = interval.filter(|time| !time.is_zero());
             return Ok(interval.map_or(POLL_DEFAULT, |time| time.min(POLL_DEFAULT)));
         };
-        match syntax::duration::setting(&text).filter(|time| !time.is_zero()) {
+        match syntax::duration::parse_setting(&text).filter(|time| !time.is_zero()) {
             Some(time) => Ok(time),
             None => Err(ConfigError::Value {
                 option: "--poll-interval",

@@ -74,7 +74,7 @@ impl Exec {
         let kill_timeout = match kill_timeout {
             None => KILL_TIMEOUT_DEFAULT,
             Some(text) => {
-                let time = syntax::duration::setting(&text);
+                let time = syntax::duration::parse_setting(&text);
                 time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a duration"))?
             }
         };

@@ -16,7 +16,7 @@ pub(super) fn duration(
     let Some(text) = given else {
         return Ok(default);
     };
-    syntax::duration::setting(&text).ok_or(ConfigError::Value {
+    syntax::duration::parse_setting(&text).ok_or(ConfigError::Value {
         option,
         value: text,
         problem: "is not a duration",

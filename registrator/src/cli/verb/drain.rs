@@ -96,7 +96,7 @@ pub(super) async fn run(
     }
     override_value.reason = args.reason.clone().or(override_value.reason);
     let time = |text: &str| {
-        syntax::duration::setting(text)
+        syntax::duration::parse_setting(text)
             .ok_or_else(|| format!("--timeout: {text:?} is not a duration such as 30s"))
     };
     let limit = args.timeout.as_deref().map(time).transpose()?;
@@ -215,7 +215,7 @@ async fn target(
 
 /// Parses the value of `--for`.
 fn parse_ttl(text: &str) -> Result<Duration, String> {
-    let found = syntax::duration::setting(text).filter(|ttl| ttl.as_secs() > 0);
+    let found = syntax::duration::parse_setting(text).filter(|ttl| ttl.as_secs() > 0);
     found.ok_or_else(|| format!("--for: {text:?} is not a duration such as 10m"))
 }
 

@@ -92,7 +92,7 @@ fn with_options(
         format!("its option {key}: {text:?} is not {expected}")
     };
     if let Some(text) = option("timeout") {
-        let seconds = syntax::duration::setting(text)
+        let seconds = syntax::duration::parse_setting(text)
             .and_then(|duration| u32::try_from(duration.as_secs()).ok());
         let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
         let expected = "a duration from 1s to 24h";

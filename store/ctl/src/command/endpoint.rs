@@ -135,7 +135,7 @@ impl Defrag {
         let mut failed = false;
         for endpoint in self.selection.endpoints(globals).await? {
             let started = Instant::now();
-            let took = || syntax::duration::written(started.elapsed());
+            let took = || syntax::duration::format(started.elapsed());
             let request = async {
                 with_timeout(
                     globals,
@@ -183,7 +183,7 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
         let error = check_health(endpoint, globals).await.err();
         let health = Health {
             endpoint: endpoint.clone(),
-            took: syntax::duration::written(started.elapsed()),
+            took: syntax::duration::format(started.elapsed()),
             error: error.as_ref().map(ToString::to_string),
         };
         (health, error)
