@@ -39,8 +39,8 @@ pub fn response(code: StatusCode, kind: &'static str, body: String) -> Response 
     response
 }
 
-/// Serves until the future is dropped. `answer` receives the path of each request.
-pub async fn serve<A>(listener: TcpListener, answer: impl Fn(&str) -> A + Clone + Send + 'static)
+/// Serves until the future is dropped. `respond` receives the path of each request.
+pub async fn serve<A>(listener: TcpListener, respond: impl Fn(&str) -> A + Clone + Send + 'static)
 where
     A: Future<Output = Response> + Send + 'static,
 {
@@ -55,13 +55,13 @@ where
                 continue;
             }
         };
-        let answer = answer.clone();
+        let respond = respond.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-            let answer = is_read.then(|| answer(request.uri().path()));
+            let respond = is_read.then(|| respond(request.uri().path()));
             async move {
-                Ok::<_, Infallible>(match answer {
-                    Some(answer) => answer.await,
+                Ok::<_, Infallible>(match respond {
+                    Some(respond) => respond.await,
                     None => response(
                         StatusCode::METHOD_NOT_ALLOWED,
                         TEXT,

@@ -106,8 +106,8 @@ impl Exposition {
     ) {
         let bucket = format!("{name}_bucket");
         let mut cumulated = 0;
-        for (bound, within) in buckets {
-            cumulated += within;
+        for (bound, in_bucket) in buckets {
+            cumulated += in_bucket;
             self.sample(
                 &bucket,
                 &[labels, &[("le", &bound.to_string())]].concat(),

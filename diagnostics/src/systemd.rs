@@ -11,12 +11,12 @@ use tokio::sync::watch;
 /// systemd's documentation recommends two pings per watchdog timeout.
 const PINGS_PER_TIMEOUT: u32 = 2;
 
-/// Reports an agent's status until dropped. `line` summarises a status; `answers` checks that the agent's loop still
+/// Reports an agent's status until dropped. `line` summarises a status; `is_alive` checks that the agent's loop still
 /// responds. The agent is ready at once, so units ordered after it do not wait for an unreachable store.
-pub async fn keep<S, A: Future<Output = bool>>(
+pub async fn run<S, A: Future<Output = bool>>(
     mut status: watch::Receiver<S>,
     line: fn(&S) -> String,
-    answers: impl Fn() -> A,
+    is_alive: impl Fn() -> A,
 ) {
     let mut last_line = line(&status.borrow_and_update());
     ready(&last_line);
@@ -29,7 +29,7 @@ pub async fn keep<S, A: Future<Output = bool>>(
             }
         }
     };
-    tokio::join!(report, watchdog(answers));
+    tokio::join!(report, watchdog(is_alive));
 }
 
 pub fn ready(status: &str) {
@@ -40,8 +40,8 @@ pub fn stopping() {
     notify("STOPPING=1\nSTATUS=stopping\n");
 }
 
-/// Pings the watchdog while `answers` returns true. Never returns.
-pub async fn watchdog<A: Future<Output = bool>>(answers: impl Fn() -> A) {
+/// Pings the watchdog while `is_alive` returns true. Never returns.
+pub async fn watchdog<A: Future<Output = bool>>(is_alive: impl Fn() -> A) {
     let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
     let Some(micros) = number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0) else {
@@ -50,7 +50,7 @@ pub async fn watchdog<A: Future<Output = bool>>(answers: impl Fn() -> A) {
     let mut pings = tokio::time::interval(Duration::from_micros(micros) / PINGS_PER_TIMEOUT);
     loop {
         pings.tick().await;
-        if answers().await {
+        if is_alive().await {
             notify("WATCHDOG=1\n");
         }
     }

@@ -6,7 +6,7 @@ use crate::daemon::status::Status;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(agent: &Agent) {
-    diagnostics::systemd::keep(agent.status(), line, || agent.ping()).await;
+    diagnostics::systemd::run(agent.status(), line, || agent.ping()).await;
 }
 
 /// The line that `systemctl status` shows.

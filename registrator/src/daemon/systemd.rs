@@ -6,7 +6,7 @@ use crate::decide::status::Status;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(agent: &Agent) {
-    diagnostics::systemd::keep(agent.status(), line, || agent.is_alive()).await;
+    diagnostics::systemd::run(agent.status(), line, || agent.is_alive()).await;
 }
 
 /// Returns the line that `systemctl status` shows.
