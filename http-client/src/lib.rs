@@ -31,7 +31,7 @@ const EXCERPT_CHARS_MAX: usize = 200;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// CA certificates that verify the server; `None` uses the system's.
-    pub authorities: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// Client certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
@@ -67,13 +67,13 @@ pub fn target(address: &str, scheme: &str, port: u16) -> Result<Target, BadAddre
         address: address.to_owned(),
         problem,
     };
-    let whole = match address.contains("://") {
+    let url = match address.contains("://") {
         true => address.to_owned(),
         false => format!("{scheme}://{address}"),
     };
-    let (scheme, rest) = whole.split_once("://").unwrap_or(("", &whole));
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", &url));
     if scheme.starts_with("unix") {
-        return Target::parse(&whole).map_err(|error| bad(error.to_string()));
+        return Target::parse(&url).map_err(|error| bad(error.to_string()));
     }
     let rest = rest.trim_end_matches('/');
     if rest.is_empty() || rest.contains('/') {
@@ -81,11 +81,11 @@ pub fn target(address: &str, scheme: &str, port: u16) -> Result<Target, BadAddre
     }
     // Only a colon after the brackets of an IPv6 address starts the port.
     let host_end = rest.rfind(']').map_or(0, |at| at + 1);
-    let whole = match rest[host_end..].contains(':') {
+    let url = match rest[host_end..].contains(':') {
         true => format!("{scheme}://{rest}"),
         false => format!("{scheme}://{rest}:{port}"),
     };
-    Target::parse(&whole).map_err(|error| bad(error.to_string()))
+    Target::parse(&url).map_err(|error| bad(error.to_string()))
 }
 
 /// The delay in a `Retry-After` header: seconds or a future date (RFC 9110, section 10.2.3).
@@ -165,7 +165,7 @@ impl Client {
                     .identity
                     .clone()
                     .map(|(certificate, key)| CertificateFiles { certificate, key }),
-                authorities: files.authorities.clone(),
+                authorities: files.ca_file.clone(),
                 outbound: true,
                 ..Settings::default()
             };

@@ -366,7 +366,7 @@ impl Args {
 
     fn tls_files(&self, file: &File) -> Result<TlsFiles, ConfigError> {
         Ok(TlsFiles {
-            authorities: self.file_of(&self.cacert, file, "client_cakeys")?,
+            ca_file: self.file_of(&self.cacert, file, "client_cakeys")?,
             identity: self.identity(file)?,
         })
     }

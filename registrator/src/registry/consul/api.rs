@@ -65,7 +65,7 @@ impl Api {
     /// Fails if the certificates or the token are invalid.
     pub(super) fn new(options: &Options) -> Result<Self, RegistryError> {
         let files = TlsFiles {
-            authorities: options.ca_file.clone(),
+            ca_file: options.ca_file.clone(),
             identity: options.identity.clone(),
         };
         let mut headers = HeaderMap::new();
