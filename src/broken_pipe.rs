@@ -4,14 +4,14 @@
 
 use std::panic::{self, PanicHookInfo};
 
-use crate::failure::DONE;
+use crate::failure::SUCCESS;
 
 /// Installs the hook for all threads. Other panics are reported as before.
 pub(crate) fn install_hook() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic: &PanicHookInfo<'_>| {
         if panic.payload_as_str().is_some_and(is_broken_pipe) {
-            std::process::exit(DONE.into());
+            std::process::exit(SUCCESS.into());
         }
         report(panic);
     }));

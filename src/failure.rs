@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use store_server::process::fatal::Exit;
 
-pub(crate) const DONE: u8 = 0;
+pub(crate) const SUCCESS: u8 = 0;
 const FAILED: u8 = 1;
 /// Invalid command line; clap uses the same status.
 const USAGE: u8 = 2;
@@ -21,7 +21,7 @@ pub(crate) const FORCED: u8 = 130;
 
 /// Every exit status, with its meaning.
 pub(crate) const STATUSES: &[(u8, &str)] = &[
-    (DONE, "success; after SIGTERM or Ctrl-C: clean shutdown"),
+    (SUCCESS, "success; after SIGTERM or Ctrl-C: clean shutdown"),
     (FAILED, "failure: see the error line and the hint"),
     (
         USAGE,
@@ -70,15 +70,15 @@ impl Failure {
     }
 
     /// An error with its causes, in one line.
-    pub(crate) fn of(error: &dyn Error) -> Self {
+    pub(crate) fn from_error(error: &dyn Error) -> Self {
         Self::new(diagnostics::chain(error).replace('\n', " "))
     }
 
     /// A usage error made from an error and its causes.
-    pub(crate) fn misuse(error: &dyn Error) -> Self {
+    pub(crate) fn usage_error(error: &dyn Error) -> Self {
         Self {
             status: USAGE,
-            ..Self::of(error)
+            ..Self::from_error(error)
         }
     }
 

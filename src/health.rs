@@ -60,7 +60,7 @@ impl Args {
         });
         let mut all: Vec<Component> = given.collect();
         if all.is_empty() {
-            all = running();
+            all = running_components();
         }
         if all.is_empty() {
             return Err(Failure::new("no running muster process found").hint(
@@ -91,7 +91,7 @@ impl Args {
 }
 
 /// Finds processes with the same executable and the same mount namespace, that is, in this container.
-fn running() -> Vec<Component> {
+fn running_components() -> Vec<Component> {
     let own = Path::new("/proc/self");
     let (Ok(program), Ok(mounts)) = (own.join("exe").read_link(), mounts(own)) else {
         return Vec::new();
@@ -126,13 +126,13 @@ fn list(bytes: &[u8]) -> Vec<OsString> {
         .strip_suffix(b"\0")
         .unwrap_or(bytes)
         .split(|byte| *byte == 0);
-    args.map(|word| OsString::from_vec(word.to_vec())).collect()
+    args.map(|arg| OsString::from_vec(arg.to_vec())).collect()
 }
 
 /// Derives a process's component and status URL from its arguments and environment.
 fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> {
-    let args = name::spelled_out(args);
-    let args: Vec<&str> = args.iter().filter_map(|word| word.to_str()).collect();
+    let args = name::expand_args(args);
+    let args: Vec<&str> = args.iter().filter_map(|arg| arg.to_str()).collect();
     let variable = |name: &str| {
         let mut all = environment
             .iter()
@@ -151,9 +151,9 @@ fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> 
         }
         "up" => {
             // With `--endpoints` there is no embedded store to check.
-            let elsewhere = flag(&args, "endpoints").is_some();
+            let has_remote_store = flag(&args, "endpoints").is_some();
             let text = flag(&args, "listen-client-urls").unwrap_or(STORE_DEFAULT);
-            (!elsewhere).then(|| probe_url(text))
+            (!has_remote_store).then(|| probe_url(text))
         }
         "registrator" => flag(&args, "listen").map(probe_url),
         "confd" => flag(&args, "listen")
@@ -178,8 +178,8 @@ fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> 
 /// The value of `-name` or `--name`, given as the next argument or after `=`.
 fn flag<'a>(args: &[&'a str], name: &str) -> Option<&'a str> {
     let mut rest = args.iter();
-    while let Some(word) = rest.next() {
-        let bare = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
+    while let Some(arg) = rest.next() {
+        let bare = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
         match bare.and_then(|bare| bare.strip_prefix(name)) {
             Some("") => return rest.next().copied(),
             Some(value) if value.starts_with('=') => return Some(&value[1..]),
@@ -222,7 +222,7 @@ fn probe(url: &str, timeout: Duration) -> Result<(), String> {
         }
         let response = Client::with_tls(target, None).get(path, timeout).await;
         let response = response.map_err(|cause| cause.to_string())?;
-        verdict(response.status, &response.body)
+        check_response(response.status, &response.body)
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -233,7 +233,7 @@ fn probe(url: &str, timeout: Duration) -> Result<(), String> {
 }
 
 /// Accepts status 200. Otherwise returns the status and body as one line.
-fn verdict(status: u16, body: &[u8]) -> Result<(), String> {
+fn check_response(status: u16, body: &[u8]) -> Result<(), String> {
     if status == 200 {
         return Ok(());
     }
@@ -339,9 +339,9 @@ mod tests {
 
     #[test]
     fn an_answer_is_judged_by_its_status() {
-        assert_eq!(verdict(200, b"ok"), Ok(()));
+        assert_eq!(check_response(200, b"ok"), Ok(()));
         assert_eq!(
-            verdict(503, b"no\n leader\n"),
+            check_response(503, b"no\n leader\n"),
             Err("503 no leader".to_owned())
         );
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

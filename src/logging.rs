@@ -26,17 +26,17 @@ pub(crate) struct Logging {
     /// A file that receives a copy of the log.
     file: Option<PathBuf>,
     /// The log flags from the command line, for components that set up their own logging.
-    pub(crate) words: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
 }
 
 impl Logging {
     /// Removes the log flags from the command line and parses them. Falls back to `MUSTER_LOG_FORMAT`,
     /// `MUSTER_LOG_LEVEL` and etcd's `ETCD_LOG_LEVEL`.
-    pub(crate) fn taken_from(
-        words: &mut Vec<OsString>,
+    pub(crate) fn extract(
+        args: &mut Vec<OsString>,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Failure> {
-        let [format, level, file] = [FORMAT, LEVEL, FILE].map(|name| take_last(words, name));
+        let [format, level, file] = [FORMAT, LEVEL, FILE].map(|name| take_last(args, name));
         let level = level.filter(|level| !level.is_empty());
         let given = [(FORMAT, &format), (LEVEL, &level), (FILE, &file)].into_iter();
         let given = given.filter_map(|(name, value)| Some((name, value.as_ref()?)));
@@ -63,7 +63,7 @@ impl Logging {
             json,
             directives: level.as_deref().map(directives).transpose()?,
             file: file.map(PathBuf::from),
-            words: taken,
+            args: taken,
         })
     }
 
@@ -148,34 +148,34 @@ fn directives(level: &str) -> Result<String, Failure> {
 }
 
 /// Removes every occurrence of a flag and returns the last value.
-fn take_last(words: &mut Vec<OsString>, name: &str) -> Option<String> {
+fn take_last(args: &mut Vec<OsString>, name: &str) -> Option<String> {
     let mut last = None;
-    while let Some(value) = take(words, name) {
+    while let Some(value) = take(args, name) {
         last = Some(value);
     }
     last
 }
 
 /// Removes the first `--name value` or `--name=value` before any `--`. A single dash works too.
-fn take(words: &mut Vec<OsString>, name: &str) -> Option<String> {
-    for at in 1..words.len() {
-        let word = words[at].to_str().unwrap_or_default().to_owned();
-        if word == "--" {
+fn take(args: &mut Vec<OsString>, name: &str) -> Option<String> {
+    for at in 1..args.len() {
+        let arg = args[at].to_str().unwrap_or_default().to_owned();
+        if arg == "--" {
             return None;
         }
-        let Some(rest) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+        let Some(rest) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
             continue;
         };
         let Some(rest) = rest.strip_prefix(name) else {
             continue;
         };
         if let Some(value) = rest.strip_prefix('=') {
-            words.remove(at);
+            args.remove(at);
             return Some(value.to_owned());
         }
         if rest.is_empty() {
-            let value = words.get(at + 1)?.to_str()?.to_owned();
-            words.drain(at..at + 2);
+            let value = args.get(at + 1)?.to_str()?.to_owned();
+            args.drain(at..at + 2);
             return Some(value);
         }
     }
@@ -200,7 +200,7 @@ mod tests {
                 .find(|(known, _)| *known == name)
                 .map(|(_, value)| (*value).to_owned())
         };
-        let logging = Logging::taken_from(&mut words, looked_up)?;
+        let logging = Logging::extract(&mut words, looked_up)?;
         let left: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         Ok((logging, left.join(" ")))
     }
@@ -235,7 +235,7 @@ mod tests {
             let directives = level.map(|level| format!("{level},{LIBRARIES}"));
             assert_eq!(logging.directives, directives, "{line}");
             let given = usize::from(level.is_some()) + usize::from(json);
-            assert_eq!(logging.words.len(), given, "{line}");
+            assert_eq!(logging.args.len(), given, "{line}");
             assert_eq!(words, left);
         }
     }
@@ -247,7 +247,7 @@ mod tests {
             ("MUSTER_LOG_LEVEL", "info,raft=debug"),
         ];
         let (logging, _) = read("muster up", &environment).unwrap();
-        assert!(logging.json == Some(true) && logging.words.is_empty());
+        assert!(logging.json == Some(true) && logging.args.is_empty());
         assert_eq!(logging.directives.as_deref(), Some("info,raft=debug"));
         let (logging, _) = read(
             "muster up --log-format text --log-level trace",
@@ -256,7 +256,7 @@ mod tests {
         .unwrap();
         assert_eq!(logging.or_json(Some(true)).json, Some(false));
         assert_eq!(logging.directives.as_deref(), Some("trace"));
-        assert_eq!(logging.words, ["--log-format=text", "--log-level=trace"]);
+        assert_eq!(logging.args, ["--log-format=text", "--log-level=trace"]);
     }
 
     #[test]

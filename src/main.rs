@@ -123,21 +123,21 @@ fn main() -> ExitCode {
     if is_registrator() {
         disable_huge_pages();
     }
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let invoked_as = name::invoked_as(&words);
-    let mut words = name::spelled_out(words);
-    let notes = name::translated(&mut words);
-    let logging = match Logging::taken_from(&mut words, |name| std::env::var(name).ok()) {
+    let args: Vec<OsString> = std::env::args_os().collect();
+    let invoked_as = name::invoked_as(&args);
+    let mut args = name::expand_args(args);
+    let notes = name::translate_confd_flags(&mut args);
+    let logging = match Logging::extract(&mut args, |name| std::env::var(name).ok()) {
         Ok(logging) => logging,
         Err(failure) => return failure.report(),
     };
-    if let Some(mut verb) = manual::help_of_verb(&words) {
+    if let Some(mut verb) = manual::verb_help(&args) {
         return match verb.print_help() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
         };
     }
-    let cli = match parse(words) {
+    let cli = match parse(args) {
         Ok(cli) => cli,
         Err(error) => error.exit(),
     };
@@ -150,26 +150,26 @@ fn main() -> ExitCode {
 /// Detects the registrator before any long-lived allocation is made.
 fn is_registrator() -> bool {
     let mut first = std::env::args_os().take(2);
-    first.any(|word| Path::new(&word).file_name() == Some("registrator".as_ref()))
+    first.any(|arg| Path::new(&arg).file_name() == Some("registrator".as_ref()))
 }
 
 /// Disables transparent huge pages. The allocator requests them, which suits the store but wastes memory in a
 /// registrator of a few megabytes. Two pages (4 MiB) are already allocated before `main`, so the process executes
 /// itself again: the setting survives `exec` (prctl(2), `PR_SET_THP_DISABLE`) and the pages do not.
 fn disable_huge_pages() {
-    let mut words = std::env::args_os();
-    let name = words.next().unwrap_or_default();
+    let mut args = std::env::args_os();
+    let name = args.next().unwrap_or_default();
     // A kernel without that setting has nothing to switch off.
     if let Ok(false) = rustix::thread::transparent_huge_pages_are_disabled()
         && rustix::thread::disable_transparent_huge_pages(true).is_ok()
     {
-        let mut again = std::process::Command::new(SELF_EXE);
-        again.arg0(name).args(words);
+        let mut reexec = std::process::Command::new(SELF_EXE);
+        reexec.arg0(name).args(args);
         if std::env::var_os(PURGE_DELAY).is_none() {
-            again.env(PURGE_DELAY, "0");
+            reexec.env(PURGE_DELAY, "0");
         }
         // `exec` returns only on failure. Continue in this process then.
-        let _ = again.exec();
+        let _ = reexec.exec();
         return;
     }
     // Restore the process name, which the kernel took from `/proc/self/exe`.
@@ -200,7 +200,7 @@ fn run(
         }
         // The store sets up logging from its own flags.
         Command::Store(store) => {
-            let flags = logging.words.iter().cloned().chain(store.flags);
+            let flags = logging.args.iter().cloned().chain(store.flags);
             Ok(store_runtime()?.block_on(store_server::lifecycle::program::run(flags, invoked_as)))
         }
         Command::Registrator(args) => {
@@ -210,7 +210,7 @@ fn run(
         Command::Confd(args) => {
             let config = args
                 .resolve()
-                .map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
+                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             // confd's configuration file may set the log level and format.
             let logging = logging.or_json(config.log_json);
             logging.start(&config.log_level);
@@ -289,12 +289,12 @@ fn build_runtime(mut builder: Builder) -> Result<Runtime, Failure> {
     })
 }
 
-fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let matches = Cli::command()
         .help_template(HELP_TEMPLATE)
         .after_help(after_help())
         .mut_subcommands(store_ctl::without_empty_variables)
-        .try_get_matches_from(words)?;
+        .try_get_matches_from(args)?;
     Cli::from_arg_matches(&matches)
 }
 

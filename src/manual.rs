@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::name::ALIASES;
 
 /// The program's own name, as opposed to its aliases.
-pub(crate) const OWN: &str = "muster";
+pub(crate) const PROGRAM_NAME: &str = "muster";
 
 /// 40, half a line: longer words need break points for the line to be justified.
 const WORD_BYTES_MAX: usize = 40;
@@ -30,7 +30,7 @@ pub(crate) struct Completions {
     #[arg(value_enum)]
     shell: Shell,
     /// Program name to complete: muster, etcd, etcdctl, etcdutl, registrator or confd
-    #[arg(long, value_name = "NAME", default_value = OWN)]
+    #[arg(long, value_name = "NAME", default_value = PROGRAM_NAME)]
     name: String,
 }
 
@@ -52,17 +52,17 @@ pub(crate) struct Man {
 
 impl Completions {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
-        let mut tree = called(&self.name).ok_or_else(|| unknown(&self.name))?;
+        let mut tree = command_tree(&self.name).ok_or_else(|| unknown(&self.name))?;
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut tree, &self.name, &mut script);
-        printed(&script)
+        print_output(&script)
     }
 }
 
 impl Man {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         if let Some(folder) = &self.out {
-            return written(folder).map_err(|cause| {
+            return write_pages(folder).map_err(|cause| {
                 Failure::new(format!(
                     "write manual pages into {}: {cause}",
                     folder.display()
@@ -72,40 +72,40 @@ impl Man {
         }
         let (tree, rest) = match self.words.split_first() {
             Some((name, rest))
-                if ALIASES.iter().any(|(other, _)| other == name) && !is_ours(name) =>
+                if ALIASES.iter().any(|(other, _)| other == name) && !is_subcommand(name) =>
             {
-                (called(name), rest)
+                (command_tree(name), rest)
             }
-            _ => (called(OWN), self.words.as_slice()),
+            _ => (command_tree(PROGRAM_NAME), self.words.as_slice()),
         };
-        let mut command = tree.ok_or_else(|| unknown(OWN))?;
+        let mut command = tree.ok_or_else(|| unknown(PROGRAM_NAME))?;
         command.build();
-        let mut place = &command;
+        let mut current = &command;
         for word in rest {
-            let found = place.find_subcommand(word);
-            place = found.ok_or_else(|| {
+            let found = current.find_subcommand(word);
+            current = found.ok_or_else(|| {
                 Failure::usage(format!("there is no command {}", self.words.join(" ")))
                     .hint("`muster help` shows the commands, `muster ctl help` those of etcdctl")
             })?;
         }
-        let page = page(place).map_err(|cause| Failure::new(cause.to_string()))?;
-        printed(&page)
+        let page = page(current).map_err(|cause| Failure::new(cause.to_string()))?;
+        print_output(&page)
     }
 }
 
 /// Whether an alias is also a muster subcommand, whose page is shown instead.
-fn is_ours(name: &str) -> bool {
+fn is_subcommand(name: &str) -> bool {
     crate::Command::has_subcommand(name)
 }
 
 fn unknown(name: &str) -> Failure {
     let names: Vec<&str> = ALIASES.iter().map(|(name, _)| *name).collect();
     Failure::usage(format!("unknown program name {name}"))
-        .hint(format!("known: {OWN}, {}", names.join(", ")))
+        .hint(format!("known: {PROGRAM_NAME}, {}", names.join(", ")))
 }
 
 /// Writes to standard output. A closed pipe is not an error.
-pub(crate) fn printed(text: &[u8]) -> Result<ExitCode, Failure> {
+pub(crate) fn print_output(text: &[u8]) -> Result<ExitCode, Failure> {
     match std::io::stdout().write_all(text) {
         Err(cause) if cause.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::new(format!("write to stdout: {cause}")))
@@ -121,36 +121,38 @@ pub(crate) const SHORTCUTS: [(&str, &str); 2] = [
 ];
 
 /// The registrator subcommand whose help the arguments request, if any. clap would print the agent's help instead.
-pub(crate) fn help_of_verb(words: &[OsString]) -> Option<clap::Command> {
-    let (part, rest) = words.get(1..)?.split_first()?;
-    let asks = rest.iter().any(|word| word == "--help" || word == "-h");
-    let verb = rest.first().filter(|_| asks && part == "registrator")?;
+pub(crate) fn verb_help(args: &[OsString]) -> Option<clap::Command> {
+    let (part, rest) = args.get(1..)?.split_first()?;
+    let wants_help = rest.iter().any(|word| word == "--help" || word == "-h");
+    let verb = rest
+        .first()
+        .filter(|_| wants_help && part == "registrator")?;
     registrator::declared_verb(verb.to_str()?)
 }
 
 /// The complete command tree for a program name.
-pub(crate) fn called(name: &str) -> Option<clap::Command> {
-    if name == OWN {
+pub(crate) fn command_tree(name: &str) -> Option<clap::Command> {
+    if name == PROGRAM_NAME {
         let own = crate::Cli::command();
         let parts: Vec<String> = own
             .get_subcommands()
             .map(|part| part.get_name().to_owned())
             .collect();
-        let whole = |tree: clap::Command, part: String| match declared(&part) {
+        let with_part = |tree: clap::Command, part: String| match clap_command(&part) {
             Some(real) => tree.mut_subcommand(part, |short| {
                 let about = short.get_about().cloned().unwrap_or_default();
                 real.about(about)
             }),
             None => tree,
         };
-        let tree = parts.into_iter().fold(own, whole);
+        let tree = parts.into_iter().fold(own, with_part);
         let short = |tree: clap::Command, (name, about): (&'static str, &'static str)| {
             tree.subcommands(registrator::declared_verb(name).map(|verb| verb.about(about)))
         };
         return Some(SHORTCUTS.iter().copied().fold(tree, short));
     }
     let (name, part) = ALIASES.iter().find(|(other, _)| *other == name)?;
-    let tree = match declared(part) {
+    let tree = match clap_command(part) {
         Some(tree) => tree,
         None => crate::Cli::command().find_subcommand(part)?.clone(),
     };
@@ -165,7 +167,7 @@ pub(crate) fn called(name: &str) -> Option<clap::Command> {
 }
 
 /// The clap declaration of a command that has its own parser.
-fn declared(part: &str) -> Option<clap::Command> {
+fn clap_command(part: &str) -> Option<clap::Command> {
     let all = [
         ("store", store_server::config::args::clap_command()),
         ("ctl", store_ctl::Cli::command()),
@@ -214,9 +216,9 @@ fn full_name(command: &clap::Command) -> String {
 }
 
 /// Writes all pages of muster and its aliases.
-fn written(folder: &Path) -> std::io::Result<ExitCode> {
-    let names = std::iter::once(OWN).chain(ALIASES.iter().map(|(name, _)| *name));
-    for mut tree in names.filter_map(called) {
+fn write_pages(folder: &Path) -> std::io::Result<ExitCode> {
+    let names = std::iter::once(PROGRAM_NAME).chain(ALIASES.iter().map(|(name, _)| *name));
+    for mut tree in names.filter_map(command_tree) {
         tree.build();
         let mut waiting = vec![&tree];
         while let Some(command) = waiting.pop() {
@@ -258,7 +260,7 @@ mod tests {
             ("registrator", "registrator"),
             ("confd", "confd"),
         ] {
-            let mut tree = called(name).unwrap();
+            let mut tree = command_tree(name).unwrap();
             tree.build();
             let all = commands(&tree);
             let names: Vec<&str> = all.iter().filter_map(|one| one.get_bin_name()).collect();
@@ -266,26 +268,26 @@ mod tests {
             for command in all {
                 assert!(
                     command.get_about().is_some() || command.get_name() == "help",
-                    "{:?} says nothing",
+                    "{:?} has no help text",
                     command.get_bin_name()
                 );
                 for flag in command.get_opts().chain(command.get_arguments()) {
                     let says = flag.get_help().is_some() || flag.is_hide_set();
                     assert!(
                         says || flag.is_positional(),
-                        "{:?} {} says nothing",
+                        "{:?} {} has no help text",
                         command.get_bin_name(),
                         flag.get_id()
                     );
                 }
             }
         }
-        assert!(called("other").is_none());
+        assert!(command_tree("other").is_none());
     }
 
     #[test]
     fn the_store_s_flags_stand_in_its_page() {
-        let mut tree = called("etcd").unwrap();
+        let mut tree = command_tree("etcd").unwrap();
         tree.build();
         let page = String::from_utf8(page(&tree).unwrap()).unwrap();
         for flag in ["data\\-dir", "wal\\-dir"] {

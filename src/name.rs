@@ -40,13 +40,13 @@ const PARTS: &[&str] = &[
 const ETCD_SUBCOMMANDS: &[&str] = &["gateway", "grpc-proxy"];
 
 /// Inserts the subcommand for an alias, expands shortcuts, and rewrites `help <command>` to `<command> --help`.
-pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let called = called(&arguments);
-    if let Some((_, subcommand)) = ALIASES.iter().find(|(name, _)| Some(*name) == called) {
+pub(crate) fn expand_args(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    let program = program_name(&arguments);
+    if let Some((_, subcommand)) = ALIASES.iter().find(|(name, _)| Some(*name) == program) {
         arguments.insert(1, OsString::from(subcommand));
         // The store prints its etcd version; the other aliases print muster's version.
-        let asks = *subcommand != "store" && arguments.len() == 3;
-        if asks && (arguments[2] == "--version" || arguments[2] == "-version") {
+        let has_one_argument = *subcommand != "store" && arguments.len() == 3;
+        if has_one_argument && (arguments[2] == "--version" || arguments[2] == "-version") {
             arguments[1] = OsString::from("--version");
             arguments.pop();
         }
@@ -57,32 +57,32 @@ pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
         arguments[1] = arguments[2].clone();
         arguments[2] = OsString::from("--help");
     }
-    if arguments.get(1).is_some_and(|word| word == "store")
+    if arguments.get(1).is_some_and(|arg| arg == "store")
         && arguments
             .get(2)
-            .is_some_and(|word| ETCD_SUBCOMMANDS.iter().any(|part| word == *part))
+            .is_some_and(|arg| ETCD_SUBCOMMANDS.iter().any(|part| arg == *part))
     {
         arguments.remove(1);
     }
     // Map the `completion` command of etcdctl and etcdutl to `muster completions`.
-    let completes = arguments.get(2).is_some_and(|word| word == "completion");
+    let is_completion = arguments.get(2).is_some_and(|arg| arg == "completion");
     let name = match arguments.get(1) {
         Some(part) if part == "ctl" => Some("etcdctl"),
         Some(part) if part == "utl" => Some("etcdutl"),
         _ => None,
     };
-    if let Some(name) = name.filter(|_| completes) {
+    if let Some(name) = name.filter(|_| is_completion) {
         arguments[1] = OsString::from("completions");
         arguments.remove(2);
         arguments.extend(["--name", name].map(OsString::from));
     }
     if arguments
         .get(1)
-        .is_some_and(|word| word == "drain" || word == "undrain")
+        .is_some_and(|arg| arg == "drain" || arg == "undrain")
     {
         arguments.insert(1, OsString::from("registrator"));
     }
-    if arguments.get(1).is_some_and(|word| word == "registrator") {
+    if arguments.get(1).is_some_and(|arg| arg == "registrator") {
         let rest = arguments.split_off(2);
         arguments.extend(registrator::settings::upstream::expand_args(rest));
     }
@@ -91,7 +91,7 @@ pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
 
 /// Whether the store is started as `etcd`.
 pub(crate) fn invoked_as(arguments: &[OsString]) -> InvokedAs {
-    if called(arguments) == Some("etcd") {
+    if program_name(arguments) == Some("etcd") {
         InvokedAs::Etcd
     } else {
         InvokedAs::Muster
@@ -99,17 +99,17 @@ pub(crate) fn invoked_as(arguments: &[OsString]) -> InvokedAs {
 }
 
 /// The name the program was started under.
-fn called(arguments: &[OsString]) -> Option<&str> {
+fn program_name(arguments: &[OsString]) -> Option<&str> {
     Path::new(arguments.first()?).file_name()?.to_str()
 }
 
 /// Translates the original confd's flags. Returns one note for each flag that has no effect.
-pub(crate) fn translated(arguments: &mut Vec<OsString>) -> Vec<String> {
+pub(crate) fn translate_confd_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
     if arguments.get(1).is_none_or(|part| part != "confd") {
         return Vec::new();
     }
     let translated = confd::settings::dialect::translate(arguments.split_off(2));
-    if called(arguments) == Some("confd") {
+    if program_name(arguments) == Some("confd") {
         arguments.push("--as-original".into());
     }
     arguments.extend(translated.args);
@@ -181,7 +181,7 @@ mod tests {
         for (given, expected) in table {
             let given = given.iter().map(OsString::from).collect();
             let expected: Vec<OsString> = expected.iter().map(OsString::from).collect();
-            assert_eq!(spelled_out(given), expected);
+            assert_eq!(expand_args(given), expected);
         }
     }
 }

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction};
 use store_utl::Exit;
 
 use crate::failure::{Failure, STATUSES};
-use crate::manual::{self, OWN, SHORTCUTS};
+use crate::manual::{self, PROGRAM_NAME, SHORTCUTS};
 use crate::name::ALIASES;
 
 /// Environment variables that are read outside clap, with the command that reads each.
@@ -69,12 +69,12 @@ impl Reference {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         let mut text = String::new();
         for (kind, entry) in entries() {
-            let is_asked = self.kind.as_ref().is_none_or(|wanted| kind == wanted)
+            let is_requested = self.kind.as_ref().is_none_or(|wanted| kind == wanted)
                 && self
                     .begin
                     .as_ref()
                     .is_none_or(|begin| entry.starts_with(begin));
-            if is_asked {
+            if is_requested {
                 text.push_str(&format!("{kind} {entry}\n"));
             }
         }
@@ -82,7 +82,7 @@ impl Reference {
             return Err(Failure::new("there is no such entry")
                 .hint("`muster reference --help` lists the kinds"));
         }
-        manual::printed(text.as_bytes())
+        manual::print_output(text.as_bytes())
     }
 }
 
@@ -98,11 +98,11 @@ fn entries() -> Vec<(&'static str, String)> {
     for flag in LOG_FLAGS {
         all.push(("flag", format!("muster … {flag}")));
     }
-    if let Some(tree) = manual::called(OWN) {
-        declared(tree, OWN, &mut all);
+    if let Some(tree) = manual::command_tree(PROGRAM_NAME) {
+        add_command_tree(tree, PROGRAM_NAME, &mut all);
     }
     // `ctl` has a different command tree for the v2 API.
-    declared(
+    add_command_tree(
         store_ctl::declared_v2(),
         "ETCDCTL_API=2 muster ctl",
         &mut all,
@@ -128,11 +128,11 @@ fn entries() -> Vec<(&'static str, String)> {
             }
         }
     }
-    in_order(all)
+    group_by_kind(all)
 }
 
 /// Groups the entries by kind and removes duplicates.
-fn in_order(all: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
+fn group_by_kind(all: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
     const KINDS: [&str; 12] = [
         "name", "command", "flag", "variable", "route", "label", "key", "function", "filter",
         "test", "metric", "status",
@@ -153,16 +153,16 @@ fn in_order(all: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
 }
 
 /// Adds the commands, flags and variables of a command tree.
-fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, String)>) {
+fn add_command_tree(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, String)>) {
     // Propagates global flags to every subcommand.
     tree.build();
     let mut waiting = vec![(&tree, name.to_owned(), Vec::new())];
-    while let Some((command, path, above)) = waiting.pop() {
-        if path != OWN {
+    while let Some((command, path, inherited)) = waiting.pop() {
+        if path != PROGRAM_NAME {
             all.push(("command", path.clone()));
         }
-        let is_known = |arg: &&Arg| above.contains(arg.get_id());
-        let asks = |arg: &&Arg| {
+        let is_known = |arg: &&Arg| inherited.contains(arg.get_id());
+        let is_builtin_flag = |arg: &&Arg| {
             matches!(
                 arg.get_action(),
                 ArgAction::Help | ArgAction::HelpShort | ArgAction::HelpLong | ArgAction::Version
@@ -170,20 +170,20 @@ fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, St
         };
         for arg in command
             .get_arguments()
-            .filter(|arg| !is_known(arg) && !asks(arg))
+            .filter(|arg| !is_known(arg) && !is_builtin_flag(arg))
         {
-            let place = match arg.is_global_set() {
+            let target = match arg.is_global_set() {
                 true => format!("{path} …"),
                 false => path.clone(),
             };
             let spellings = flags(command, arg);
             if !spellings.is_empty() {
-                all.push(("flag", format!("{place} {}", spellings.join(" "))));
+                all.push(("flag", format!("{target} {}", spellings.join(" "))));
             }
             if let Some(variable) = arg.get_env() {
                 all.push((
                     "variable",
-                    format!("{place} {}", variable.to_string_lossy()),
+                    format!("{target} {}", variable.to_string_lossy()),
                 ));
             }
             // Each store flag is also an environment variable and a configuration file key.
@@ -201,7 +201,8 @@ fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, St
         let globals: Vec<clap::Id> = globals.map(|arg| arg.get_id().clone()).collect();
         let is_listed = |part: &&clap::Command| {
             let name = part.get_name();
-            name != "help" && !(path == OWN && SHORTCUTS.iter().any(|(verb, _)| *verb == name))
+            name != "help"
+                && !(path == PROGRAM_NAME && SHORTCUTS.iter().any(|(verb, _)| *verb == name))
         };
         let parts: Vec<&clap::Command> = command.get_subcommands().filter(is_listed).collect();
         // `waiting` is a stack, so push in reverse.
@@ -237,9 +238,9 @@ fn flags(command: &clap::Command, arg: &Arg) -> Vec<String> {
     let may_stand_alone = arg
         .get_num_args()
         .is_some_and(|count| count.min_values() == 0);
-    let alone = may_stand_alone.then(|| names.clone()).into_iter().flatten();
+    let bare = may_stand_alone.then(|| names.clone()).into_iter().flatten();
     let with_value = names.iter().map(|name| format!("{name}={value}"));
-    alone.chain(with_value).collect()
+    bare.chain(with_value).collect()
 }
 
 /// The first value that the flag accepts, out of its possible values, its value name and [`EXAMPLES`].
@@ -257,13 +258,15 @@ fn example(command: &clap::Command, arg: &Arg, long: &str) -> Option<String> {
     }
     let known = arg.get_possible_values().into_iter();
     let known = known.map(|value| value.get_name().to_owned());
-    let called = arg.get_value_names().and_then(|names| names.first());
-    let called = called.filter(|name| name.bytes().all(|byte| byte.is_ascii_uppercase()));
+    let value_name = arg.get_value_names().and_then(|names| names.first());
+    let value_name = value_name.filter(|name| name.bytes().all(|byte| byte.is_ascii_uppercase()));
     let others = EXAMPLES.iter().map(|value| (*value).to_owned());
-    let mut all = known.chain(called.map(ToString::to_string)).chain(others);
+    let mut all = known
+        .chain(value_name.map(ToString::to_string))
+        .chain(others);
     all.find(|value| {
-        let words = ["muster", &format!("--{long}={value}"), "--help"];
-        let read = command.clone().try_get_matches_from(words);
+        let args = ["muster", &format!("--{long}={value}"), "--help"];
+        let read = command.clone().try_get_matches_from(args);
         read.is_err_and(|end| end.kind() == ErrorKind::DisplayHelp)
     })
 }

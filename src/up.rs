@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{FORCED, Failure};
-use crate::up::board::{Board, changes};
+use crate::up::board::{StatusBoard, changes};
 use crate::up::parts::Parts;
 pub(crate) use crate::up::settings::Args;
 use crate::up::settings::Settings;
@@ -26,9 +26,9 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
 /// others are stopped.
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
-    let settings = Settings::checked(args)?;
+    let settings = Settings::validate(args)?;
     let mut signals = Signals::new()?;
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut parts = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
         started = Parts::start(&settings) => started?,
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     };
     tokio::select! {
         // Safe to cancel: it only waits and prints.
-        () = show(&mut parts, began) => {}
+        () = show(&mut parts, started_at) => {}
         () = signals.next() => {}
     }
     print_line("stopping (once more to force)");
@@ -51,17 +51,17 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
 }
 
 /// Prints the status block once all components are ready or [`READY_TIMEOUT`] has passed, then prints changes forever.
-async fn show(parts: &mut Parts, began: Instant) {
-    let mut shown = loop {
+async fn show(parts: &mut Parts, started: Instant) {
+    let mut displayed = loop {
         let board = parts.board().await;
-        if parts.ready() || began.elapsed() > READY_TIMEOUT {
+        if parts.ready() || started.elapsed() > READY_TIMEOUT {
             break board;
         }
         parts.changed().await;
     };
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     print_line(&format!(
-        "muster is up ({}, in {seconds:.1} s); Ctrl-C stops it\n{shown}",
+        "muster is up ({}, in {seconds:.1} s); Ctrl-C stops it\n{displayed}",
         env!("CARGO_PKG_VERSION")
     ));
     // A terminal gets the whole block again; a pipe or log gets one line per change.
@@ -70,18 +70,18 @@ async fn show(parts: &mut Parts, began: Instant) {
         parts.changed().await;
         tokio::time::sleep(DEBOUNCE).await;
         let now = parts.board().await;
-        if now != shown {
+        if now != displayed {
             if is_terminal {
                 print_line(&format!("\n{now}"));
             } else {
-                print_changes(&shown, &now);
+                print_changes(&displayed, &now);
             }
-            shown = now;
+            displayed = now;
         }
     }
 }
 
-fn print_changes(before: &Board, now: &Board) {
+fn print_changes(before: &StatusBoard, now: &StatusBoard) {
     for line in changes(before, now) {
         print_line(&line);
     }

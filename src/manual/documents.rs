@@ -6,11 +6,11 @@ use std::path::Path;
 
 use clap::error::ErrorKind;
 
-use super::{OWN, called};
+use super::{PROGRAM_NAME, command_tree};
 use crate::name;
 
 /// Shell tokens that end a command.
-const ENDS: [&str; 9] = ["#", ">", "2>&1", "|", "&&", "||", "&", "<", "--"];
+const TERMINATORS: [&str; 9] = ["#", ">", "2>&1", "|", "&&", "||", "&", "<", "--"];
 
 /// Commands of a document, with their lines: those in back quotes and those that begin a line of a code block.
 fn commands(text: &str) -> Vec<(usize, String)> {
@@ -43,8 +43,8 @@ fn commands(text: &str) -> Vec<(usize, String)> {
 /// Strips leading environment assignments.
 fn without_variables(line: &str) -> &str {
     let mut rest = line;
-    while let Some((word, tail)) = rest.split_once(' ') {
-        let name = word.split_once('=').map_or("", |(name, _)| name);
+    while let Some((arg, tail)) = rest.split_once(' ') {
+        let name = arg.split_once('=').map_or("", |(name, _)| name);
         let is_name =
             |char: char| char.is_ascii_uppercase() || char == '_' || char.is_ascii_digit();
         if name.is_empty() || !name.chars().all(is_name) {
@@ -63,38 +63,40 @@ fn words(command: &str) -> Vec<OsString> {
         .chain(command.find(';'))
         .min();
     let command = &command[..end.unwrap_or(command.len())];
-    let mut words = Vec::new();
-    let mut word = String::new();
+    let mut args = Vec::new();
+    let mut arg = String::new();
     let mut quote = None;
     for char in command.chars().chain([' ']) {
         match (char, quote) {
             ('"' | '\'', None) => quote = Some(char),
             (_, Some(open)) if char == open => quote = None,
             (';', None) => break,
-            (' ', None) if word.is_empty() => {}
-            (' ', None) => words.push(std::mem::take(&mut word)),
-            _ => word.push(char),
+            (' ', None) if arg.is_empty() => {}
+            (' ', None) => args.push(std::mem::take(&mut arg)),
+            _ => arg.push(char),
         }
     }
-    words.extend((!word.is_empty()).then_some(word));
-    let literal = words.into_iter().take_while(|word| {
+    args.extend((!arg.is_empty()).then_some(arg));
+    let literal = args.into_iter().take_while(|arg| {
         // Stop at a placeholder.
-        !ENDS.contains(&word.as_str()) && !word.starts_with(['[', '(', '<', '>'])
+        !TERMINATORS.contains(&arg.as_str()) && !arg.starts_with(['[', '(', '<', '>'])
     });
     literal
-        .filter(|word| !word.contains('…'))
-        .map(|word| word.trim_end_matches(',').into())
+        .filter(|arg| !arg.contains('…'))
+        .map(|arg| arg.trim_end_matches(',').into())
         .collect()
 }
 
 /// Returns the parse error of an invalid command.
 fn fault(command: &str) -> Option<String> {
-    let words = name::spelled_out(words(command));
-    if words.len() < 2 {
+    let args = name::expand_args(words(command));
+    if args.len() < 2 {
         return None;
     }
-    let refused = called(OWN)?.try_get_matches_from(words).err()?;
-    let wrong = matches!(
+    let refused = command_tree(PROGRAM_NAME)?
+        .try_get_matches_from(args)
+        .err()?;
+    let invalid = matches!(
         refused.kind(),
         ErrorKind::UnknownArgument
             | ErrorKind::InvalidSubcommand
@@ -102,8 +104,8 @@ fn fault(command: &str) -> Option<String> {
             | ErrorKind::ArgumentConflict
             | ErrorKind::TooManyValues
     );
-    let told = refused.to_string();
-    wrong.then(|| told.lines().next().unwrap_or_default().to_owned())
+    let message = refused.to_string();
+    invalid.then(|| message.lines().next().unwrap_or_default().to_owned())
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn commands_in_documents_are_commands() {
     let mut seen = 0;
     let mut faults = Vec::new();
     for path in files.map(|file| file.unwrap().path()) {
-        if path.extension().is_none_or(|ending| ending != "md") {
+        if path.extension().is_none_or(|extension| extension != "md") {
             continue;
         }
         let text = std::fs::read_to_string(&path).unwrap();
@@ -132,7 +134,7 @@ fn commands_in_documents_are_commands() {
 }
 
 #[test]
-fn what_is_no_command_is_noticed() {
+fn invalid_commands_are_reported() {
     let text = "Say `muster ctl git` or `muster ctl get`.\n```sh\nX=1 muster store --date-dir \\\n  y\nmuster drain web --wiat   words\n```\n";
     let found = commands(text);
     let lines: Vec<usize> = found.iter().map(|(line, _)| *line).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Board {
+pub(crate) struct StatusBoard {
     /// The parts that run here, in the order they were started.
     pub(crate) parts: Vec<Part>,
     /// Service name to its instances, in order.
@@ -26,7 +26,7 @@ pub(crate) struct Part {
     /// `store`, `registrator`, `confd` or `dns`.
     pub(crate) name: &'static str,
     /// The component's listen address, engine or folder.
-    pub(crate) place: String,
+    pub(crate) location: String,
     /// A short status text.
     pub(crate) state: String,
 }
@@ -50,23 +50,23 @@ pub(crate) struct Resource {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Problem {
-    pub(crate) what: String,
+    pub(crate) message: String,
     pub(crate) hint: Option<String>,
 }
 
-impl fmt::Display for Board {
+impl fmt::Display for StatusBoard {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = self
+        let location_width = self
             .parts
             .iter()
-            .map(|part| part.place.chars().count())
+            .map(|part| part.location.chars().count())
             .max()
             .unwrap_or(0);
         for part in &self.parts {
             writeln!(
                 out,
-                "  {:12} {:place$}  {}",
-                part.name, part.place, part.state
+                "  {:12} {:location_width$}  {}",
+                part.name, part.location, part.state
             )?;
         }
         writeln!(out, "services")?;
@@ -81,8 +81,8 @@ impl fmt::Display for Board {
             .unwrap_or(0)
             .max(12);
         for (service, instances) in &self.services {
-            let shown: Vec<String> = instances.iter().map(Instance::to_string).collect();
-            writeln!(out, "  {service:name$} {}", shown.join("  "))?;
+            let displayed: Vec<String> = instances.iter().map(Instance::to_string).collect();
+            writeln!(out, "  {service:name$} {}", displayed.join("  "))?;
         }
         if !self.routes.is_empty() {
             writeln!(out, "routes")?;
@@ -118,7 +118,7 @@ impl fmt::Display for Board {
         if !self.problems.is_empty() {
             writeln!(out, "wrong")?;
             for problem in &self.problems {
-                writeln!(out, "  {}", problem.what)?;
+                writeln!(out, "  {}", problem.message)?;
                 if let Some(hint) = &problem.hint {
                     writeln!(out, "  hint: {hint}")?;
                 }
@@ -143,7 +143,7 @@ impl fmt::Display for Instance {
 
 /// One line for each difference between two boards. Used for logs and pipes, where repeated blocks would hide the
 /// changes.
-pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
+pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
     let mut lines = Vec::new();
     for (service, instances) in &now.services {
         let old = before.services.get(service).map_or(&[][..], Vec::as_slice);
@@ -152,8 +152,9 @@ pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
             for instance in instances.iter().filter(|instance| !old.contains(instance)) {
                 let _ = write!(line, ", + {instance}");
             }
-            let here = |gone: &&Instance| instances.iter().all(|one| one.address != gone.address);
-            for instance in old.iter().filter(here) {
+            let is_removed =
+                |gone: &&Instance| instances.iter().all(|one| one.address != gone.address);
+            for instance in old.iter().filter(is_removed) {
                 let _ = write!(line, ", - {}", instance.address);
             }
             lines.push(line);
@@ -196,7 +197,7 @@ pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
         .iter()
         .filter(|problem| !before.problems.contains(problem))
     {
-        lines.push(format!("wrong: {}", problem.what));
+        lines.push(format!("wrong: {}", problem.message));
         lines.extend(problem.hint.iter().map(|hint| format!("hint: {hint}")));
     }
     for problem in before
@@ -204,7 +205,7 @@ pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
         .iter()
         .filter(|problem| !now.problems.contains(problem))
     {
-        lines.push(format!("no longer: {}", problem.what));
+        lines.push(format!("no longer: {}", problem.message));
     }
     for note in now.notes.iter().filter(|note| !before.notes.contains(note)) {
         lines.push(format!("note: {note}"));
@@ -216,17 +217,17 @@ pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn board() -> Board {
+    fn board() -> StatusBoard {
         let part = |name, place: &str, state: &str| Part {
             name,
-            place: place.into(),
+            location: place.into(),
             state: state.into(),
         };
         let instance = |address: &str, state: &str| Instance {
             address: address.into(),
             state: state.into(),
         };
-        Board {
+        StatusBoard {
             parts: vec![
                 part("store", "http://127.0.0.1:2379", "serving"),
                 part("registrator", "unix:///var/run/docker.sock", "2 containers"),
@@ -254,7 +255,7 @@ mod tests {
     fn a_board_reads_like_a_table() {
         let mut board = board();
         board.problems.push(Problem {
-            what: "nginx: reload_cmd exits with 1".into(),
+            message: "nginx: reload_cmd exits with 1".into(),
             hint: Some("run it by hand".into()),
         });
         let expected = "  store        http://127.0.0.1:2379        serving
@@ -285,7 +286,7 @@ wrong
         });
         now.resources[0].state = "reload failed".into();
         now.problems.push(Problem {
-            what: "reload failed".into(),
+            message: "reload failed".into(),
             hint: None,
         });
         let told = changes(&before, &now);
@@ -303,7 +304,7 @@ wrong
             "{back:?}"
         );
         assert_eq!(
-            changes(&before, &Board::default()),
+            changes(&before, &StatusBoard::default()),
             ["service web: gone", "route http://web.test/: gone"]
         );
     }

@@ -10,7 +10,7 @@ use store_server::lifecycle::server::Server;
 use tokio::sync::watch;
 
 use crate::failure::Failure;
-use crate::up::board::{Board, Instance, Part, Problem, Resource};
+use crate::up::board::{Instance, Part, Problem, Resource, StatusBoard};
 use crate::up::settings::{Kind, Settings};
 use confd::decide::agent::Phase;
 
@@ -63,7 +63,7 @@ impl Parts {
             let data = config.data_dir.display().to_string();
             let server = Server::start(config.clone())
                 .await
-                .map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
+                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let server = &self.store.insert((server, data)).0;
             server
                 .ready()
@@ -73,21 +73,21 @@ impl Parts {
         if let Some(config) = &settings.registrator {
             let policy = config.on_stop;
             let agent = Registrator::start(config.clone())
-                .map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
+                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
             self.registrator = Some((agent, status, policy));
         }
         if let Some(config) = &settings.confd {
-            let place = config.confdir.display().to_string();
+            let location = config.confdir.display().to_string();
             let agent = confd::Agent::start(config.clone())
                 .await
-                .map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
+                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
-            self.confd = Some((agent, status, place));
+            self.confd = Some((agent, status, location));
         }
         if let Some(config) = &settings.dns {
             let agent = dns::Agent::start(config.clone())
-                .map_err(|error| Failure::of(&error).maybe_hint(error.hint("--dns=")))?;
+                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint("--dns=")))?;
             let status = agent.status();
             self.dns = Some((agent, status));
         }
@@ -165,10 +165,10 @@ impl Parts {
     }
 
     /// Collects the status of all components.
-    pub(crate) async fn board(&self) -> Board {
-        let mut board = Board {
+    pub(crate) async fn board(&self) -> StatusBoard {
+        let mut board = StatusBoard {
             example: self.example,
-            ..Board::default()
+            ..StatusBoard::default()
         };
         if let Some((server, data)) = &self.store {
             add_store(&mut board, server, data).await;
@@ -179,8 +179,8 @@ impl Parts {
                 board.routes = addresses(&status.borrow(), port);
             }
         }
-        if let Some((_, status, place)) = &self.confd {
-            add_confd(&mut board, &status.borrow(), place);
+        if let Some((_, status, location)) = &self.confd {
+            add_confd(&mut board, &status.borrow(), location);
         }
         if let Some((_, status)) = &self.dns {
             add_dns(&mut board, &status.borrow());
@@ -191,21 +191,21 @@ impl Parts {
     }
 }
 
-async fn add_store(board: &mut Board, server: &Server, data: &str) {
+async fn add_store(board: &mut StatusBoard, server: &Server, data: &str) {
     let addresses: Vec<String> = server
         .client_addrs()
         .iter()
         .map(|address| format!("http://{address}"))
         .collect();
     let state = match server.handle().status().await {
-        Ok(answer) => {
-            for alarm in &answer.body.alarms {
+        Ok(response) => {
+            for alarm in &response.body.alarms {
                 board.problems.push(Problem {
-                    what: format!("store: alarm {alarm:?}"),
+                    message: format!("store: alarm {alarm:?}"),
                     hint: None,
                 });
             }
-            if answer.body.leader == 0 {
+            if response.body.leader == 0 {
                 "waiting for a leader"
             } else {
                 "serving"
@@ -215,7 +215,7 @@ async fn add_store(board: &mut Board, server: &Server, data: &str) {
     };
     board.parts.push(Part {
         name: "store",
-        place: addresses.join(", "),
+        location: addresses.join(", "),
         state: format!("{state}, data in {data}"),
     });
 }
@@ -238,7 +238,7 @@ fn addresses(status: &RegistratorStatus, port: u16) -> BTreeMap<String, String> 
         .collect()
 }
 
-fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
+fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatus) {
     let instances: usize = status.services.values().map(Vec::len).sum();
     let state = if !status.engine.up {
         "waiting for the container engine".to_owned()
@@ -255,7 +255,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
     board.parts.push(Part {
         name: "registrator",
         // An engine error is listed with the problems instead.
-        place: match status.engine.up {
+        location: match status.engine.up {
             true => status.engine.detail.clone(),
             false => String::new(),
         },
@@ -265,7 +265,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
         .services
         .iter()
         .map(|(name, instances)| {
-            let mut shown: Vec<Instance> = instances
+            let mut displayed: Vec<Instance> = instances
                 .iter()
                 .map(|instance| Instance {
                     address: std::net::SocketAddr::new(instance.address, instance.port).to_string(),
@@ -276,8 +276,8 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
                     },
                 })
                 .collect();
-            shown.sort();
-            (name.clone(), shown)
+            displayed.sort();
+            (name.clone(), displayed)
         })
         .collect();
     board.services = services;
@@ -294,7 +294,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
         }));
     if !status.engine.up && status.faults.iter().all(|fault| fault.subject != "engine") {
         board.problems.push(Problem {
-            what: format!("engine: not reachable, {}", status.engine.detail),
+            message: format!("engine: not reachable, {}", status.engine.detail),
             hint: Some(
                 "check that `docker info` works here, or set the engine's address with --docker-host".to_owned(),
             ),
@@ -303,16 +303,16 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
     board
         .problems
         .extend(status.faults.iter().map(|fault| Problem {
-            what: format!("{}: {}", fault.subject, fault.text),
+            message: format!("{}: {}", fault.subject, fault.text),
             hint: fault.hint.clone(),
         }));
 }
 
-fn add_dns(board: &mut Board, status: &dns::Status) {
+fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
     // Abbreviate a long list; the status page has all addresses.
-    let places: Vec<String> = status.listening.iter().map(ToString::to_string).collect();
-    let place = match &places[..] {
-        [first, _, _, ..] => format!("{first} and {} more", places.len() - 1),
+    let locations: Vec<String> = status.listening.iter().map(ToString::to_string).collect();
+    let location = match &locations[..] {
+        [first, _, _, ..] => format!("{first} and {} more", locations.len() - 1),
         few => few.join(", "),
     };
     let state = match status.ready {
@@ -325,12 +325,12 @@ fn add_dns(board: &mut Board, status: &dns::Status) {
     };
     board.parts.push(Part {
         name: "dns",
-        place,
+        location,
         state,
     });
     board.problems.extend(status.nameless.iter().map(|name| {
         Problem {
-            what: format!("dns: service {name:?} has no DNS name"),
+            message: format!("dns: service {name:?} has no DNS name"),
             hint: Some(
                 "its name is too long for DNS or taken by another service; rename the service"
                     .to_owned(),
@@ -339,7 +339,7 @@ fn add_dns(board: &mut Board, status: &dns::Status) {
     }));
 }
 
-fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
+fn add_confd(board: &mut StatusBoard, status: &confd::Status, location: &str) {
     let current = status
         .resources
         .iter()
@@ -352,7 +352,7 @@ fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
     };
     board.parts.push(Part {
         name: "confd",
-        place: place.to_owned(),
+        location: location.to_owned(),
         state,
     });
     for one in &status.resources {
@@ -371,22 +371,22 @@ fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
             .map(|stale| &stale.problem)
             .chain(&one.load_fault)
         {
-            let what = format!("{}: {}", one.name, problem.message);
+            let message = format!("{}: {}", one.name, problem.message);
             board.problems.push(Problem {
-                what,
+                message,
                 hint: problem.hint.clone(),
             });
         }
     }
     board
         .problems
-        .extend(status.problems.iter().map(|what| Problem {
-            what: what.clone(),
+        .extend(status.problems.iter().map(|message| Problem {
+            message: message.clone(),
             hint: None,
         }));
     if let Some(error) = &status.source.error {
         board.problems.push(Problem {
-            what: format!("confd: {error}"),
+            message: format!("confd: {error}"),
             hint: status.source.hint.clone(),
         });
     }

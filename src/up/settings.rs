@@ -130,7 +130,7 @@ pub(crate) struct Args {
 
 impl Args {
     /// A password without a user is ignored: the environment may set it for another program.
-    fn password_of_user(&self) -> Option<String> {
+    fn effective_password(&self) -> Option<String> {
         self.user.as_ref().and(self.password.clone())
     }
 }
@@ -177,7 +177,7 @@ impl Settings {
     }
 
     /// Validates the flags and returns the first error.
-    pub(crate) fn checked(args: &Args) -> Result<Self, Failure> {
+    pub(crate) fn validate(args: &Args) -> Result<Self, Failure> {
         let wanted = |kind| !args.without.contains(&kind);
         let data_dir = args.data_dir.clone().map_or_else(default_data_dir, Ok)?;
         let store = match (&args.endpoints, wanted(Kind::Store)) {
@@ -229,7 +229,7 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     // No peer port: a cluster of several members needs `muster store`.
     flags.listen_peer_urls = Some(String::new());
     StoreConfig::validate(flags)
-        .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
 }
 
 fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failure> {
@@ -237,7 +237,7 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
         docker_host: args.docker_host.clone(),
         endpoints: Some(endpoints.to_owned()),
         user: args.user.clone(),
-        password: args.password_of_user(),
+        password: args.effective_password(),
         cacert: args.cacert.clone(),
         cert: args.cert.clone(),
         key: args.key.clone(),
@@ -251,7 +251,7 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
         ..registrator::Args::default()
     };
     RegistratorConfig::resolve(&flags)
-        .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
 }
 
 /// Returns `None` if the default folder does not exist and no proxy was requested.
@@ -281,7 +281,7 @@ fn confd(
     let flags = confd::Args {
         endpoints: Some(endpoints.to_owned()),
         user: args.user.clone(),
-        password: args.password_of_user(),
+        password: args.effective_password(),
         cacert: args.cacert.clone(),
         cert: args.cert.clone(),
         key: args.key.clone(),
@@ -296,9 +296,9 @@ fn confd(
     };
     let config = flags
         .resolve()
-        .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))?;
-    let config =
-        confd::with_front(config).map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    let config = confd::with_front(config)
+        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
     notes.extend(
         config
             .front
@@ -313,19 +313,19 @@ fn dns(args: &Args, listen: &str, endpoints: &str) -> Result<dns::Config, Failur
     let declared = dns::Args::augment_args(clap::Command::new("dns"));
     let parsed = declared.try_get_matches_from(["dns"]);
     let parsed = parsed.and_then(|parsed| dns::Args::from_arg_matches(&parsed));
-    let mut flags = parsed.map_err(|error| Failure::misuse(&error).maybe_hint(help()))?;
+    let mut flags = parsed.map_err(|error| Failure::usage_error(&error).maybe_hint(help()))?;
     flags.listen = Some(listen.to_owned());
     flags.registry = dns::RegistryArgs {
         endpoints: Some(endpoints.to_owned()),
         user: args.user.clone(),
-        password: args.password_of_user(),
+        password: args.effective_password(),
         cacert: args.cacert.clone(),
         cert: args.cert.clone(),
         key: args.key.clone(),
         ..flags.registry
     };
     dns::Config::resolve(&flags)
-        .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
 }
 
 /// `/var/lib/muster` for root, the XDG data folder for other users.
