@@ -13,7 +13,7 @@ use parts::http;
 use crate::journal::Journal;
 
 /// 3 fast senders plus a slow one cover every phase of a reload without loading the machine.
-const QUICK_SENDERS: usize = 3;
+const FAST_SENDERS: usize = 3;
 /// 4 ms between two requests of a sender: about 600 requests a second in all.
 const PAUSE: Duration = Duration::from_millis(4);
 /// The slow sender's requests take 200 ms, so one is always in flight when a container stops.
@@ -25,7 +25,7 @@ const FAILURES_KEPT: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StepStats {
     /// Answered with 200.
-    pub(crate) answered: u64,
+    pub(crate) succeeded: u64,
     /// Not answered, or with another status.
     pub(crate) failed: u64,
     /// Highest latency among the fast requests.
@@ -46,11 +46,11 @@ impl Client {
     pub(crate) fn start(proxy: SocketAddr, host: &str, journal: &Journal) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let steps = Arc::new(Mutex::new(vec![StepStats::default()]));
-        let senders = (0..=QUICK_SENDERS)
+        let senders = (0..=FAST_SENDERS)
             .map(|sender| {
                 let (stop, steps, journal) =
                     (Arc::clone(&stop), Arc::clone(&steps), journal.clone());
-                let path = if sender == QUICK_SENDERS {
+                let path = if sender == FAST_SENDERS {
                     SLOW_PATH
                 } else {
                     "/"
@@ -88,7 +88,7 @@ impl Client {
     pub(crate) fn total(&self) -> (u64, u64) {
         let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         (
-            steps.iter().skip(1).map(|step| step.answered).sum(),
+            steps.iter().skip(1).map(|step| step.succeeded).sum(),
             steps.iter().skip(1).map(|step| step.failed).sum(),
         )
     }
@@ -113,13 +113,13 @@ fn send(
     while !stop.load(Ordering::Relaxed) {
         // A request belongs to the step in which it began.
         let step = steps.lock().unwrap_or_else(PoisonError::into_inner).len() - 1;
-        let began = Instant::now();
+        let started = Instant::now();
         let outcome = http::get_from(proxy, host, path);
-        let (took, now) = (began.elapsed(), SystemTime::now());
+        let (elapsed, now) = (started.elapsed(), SystemTime::now());
         let outcome = match outcome {
             Ok(response) if response.status == 200 => {
                 if let Some(instance) = response.header("x-instance") {
-                    journal.answered(instance, now);
+                    journal.record_response(instance, now);
                 }
                 Ok(())
             }
@@ -130,9 +130,9 @@ fn send(
         let count = &mut steps[step];
         match outcome {
             Ok(()) => {
-                count.answered += 1;
+                count.succeeded += 1;
                 if path == "/" {
-                    count.slowest = count.slowest.max(took);
+                    count.slowest = count.slowest.max(elapsed);
                 }
             }
             Err(reason) => {
@@ -140,7 +140,7 @@ fn send(
                 if count.failures.len() < FAILURES_KEPT {
                     count.failures.push(format!(
                         "GET {path}: {reason} after {} ms",
-                        took.as_millis()
+                        elapsed.as_millis()
                     ));
                 }
             }

@@ -22,7 +22,7 @@ use crate::shutdown::Shutdown;
 const PROXY_PORT: u16 = 8080;
 const STORE_PORT: u16 = 2379;
 /// 120 s: a step takes under a second, but up to 100 times longer on a machine that is busy compiling.
-const SETTLE: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Deployment {
     client: Option<Client>,
@@ -39,21 +39,21 @@ pub(crate) struct Deployment {
     /// The service name. It includes the proxy port to avoid collisions with other containers.
     service: String,
     endpoint: String,
-    work: tempfile::TempDir,
+    work_dir: tempfile::TempDir,
 }
 
 impl Deployment {
     /// Starts muster and the observers, and builds the image from the program `web`. Starts no container or client.
     pub(crate) fn start(muster: &Path, web: &Path, shutdown: &Shutdown) -> Result<Self, String> {
         let engine = Engine::try_of_machine()?;
-        let work = host::work_folder()?;
+        let work_dir = host::work_folder()?;
         let port_lock = PortLock::wait(shutdown)?;
         let port = host::free_port(PROXY_PORT, "nginx")?;
         let service = format!("demo-{port}");
         let proxy = SocketAddr::from(([127, 0, 0, 1], port));
         let store_port = host::free_port(STORE_PORT, "the store")?;
         let endpoint = format!("http://127.0.0.1:{store_port}");
-        let (muster, file) = start_muster(muster, work.path(), &endpoint, proxy, shutdown)?;
+        let (muster, file) = start_muster(muster, work_dir.path(), &endpoint, proxy, shutdown)?;
         drop(port_lock);
         shutdown.check()?;
         let image = engine.own_web_image(web, &format!("muster-demo-web:{port}"))?;
@@ -73,7 +73,7 @@ impl Deployment {
             shutdown: shutdown.clone(),
             service,
             endpoint,
-            work,
+            work_dir,
         })
     }
 
@@ -96,8 +96,8 @@ impl Deployment {
         &self.endpoint
     }
 
-    pub(crate) fn work(&self) -> &Path {
-        self.work.path()
+    pub(crate) fn work_dir(&self) -> &Path {
+        self.work_dir.path()
     }
 
     /// The URL to open in a browser.
@@ -155,7 +155,7 @@ impl Deployment {
             started.filter(|id| named(id)).cloned().collect()
         };
         let what = "registry, file and nginx to agree";
-        self.shutdown.wait_until(what, SETTLE, || {
+        self.shutdown.wait_until(what, SETTLE_TIMEOUT, || {
             if let Some(status) = muster.exited() {
                 return Ok(Err(format!(
                     "muster up exited: {status}\n{}",
@@ -180,11 +180,11 @@ impl Deployment {
                 return Err(format!("the file has {served:?}, the store {registry:?}"));
             }
             // Each nginx worker balances independently, so reaching all instances takes several rounds.
-            let answering = web::instances_of(proxy, &host_name(proxy), 4 * registry.len())?;
-            let answering = ours(&|id| answering.contains(id));
-            if answering != expected {
+            let responding = web::instances_of(proxy, &host_name(proxy), 4 * registry.len())?;
+            let responding = ours(&|id| responding.contains(id));
+            if responding != expected {
                 return Err(format!(
-                    "nginx routes to {answering:?}, expected {expected:?}"
+                    "nginx routes to {responding:?}, expected {expected:?}"
                 ));
             }
             Ok(Ok(()))
@@ -194,7 +194,7 @@ impl Deployment {
     /// Stops `muster up` with SIGTERM. Fails unless it exits with 0 in time.
     pub(crate) fn stop_muster(&mut self) -> Result<(), String> {
         self.muster.signal(Signal::TERM);
-        let ended = wait::try_until("muster up to exit after SIGTERM", SETTLE, || {
+        let ended = wait::try_until("muster up to exit after SIGTERM", SETTLE_TIMEOUT, || {
             self.muster
                 .exited()
                 .ok_or_else(|| "still running".to_owned())
@@ -251,7 +251,7 @@ fn start_muster(
     let mut command = host::with_parent_death_signal(&command);
     // A separate process group: the demo handles Ctrl-C and stops the client first.
     let mut process = Process::spawn("muster up", command.process_group(0));
-    let file = shutdown.wait_until("muster up to be ready", SETTLE, || {
+    let file = shutdown.wait_until("muster up to be ready", SETTLE_TIMEOUT, || {
         if let Some(status) = process.exited() {
             return Ok(Err(format!(
                 "muster up exited: {status}\n{}",

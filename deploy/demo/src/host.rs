@@ -33,15 +33,15 @@ impl PortLock {
     }
 }
 
-/// Returns the first free port from `usual`, and prints a note if that is a different port.
-pub(crate) fn free_port(usual: u16, whose: &str) -> Result<u16, String> {
-    let mut ports = usual..usual.saturating_add(PORTS);
+/// Returns the first free port from `default_port`, and prints a note if that is a different port.
+pub(crate) fn free_port(default_port: u16, component: &str) -> Result<u16, String> {
+    let mut ports = default_port..default_port.saturating_add(PORTS);
     let free = ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
     let port = free.ok_or_else(|| {
-        format!("no free port found from {usual}\nhint: `ss -ltnp` lists the ports in use")
+        format!("no free port found from {default_port}\nhint: `ss -ltnp` lists the ports in use")
     })?;
-    if port != usual {
-        println!("port {usual} is taken: {whose} listens on {port}");
+    if port != default_port {
+        println!("port {default_port} is taken: {component} listens on {port}");
     }
     Ok(port)
 }

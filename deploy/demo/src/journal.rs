@@ -18,13 +18,13 @@ pub(crate) struct Timeline {
     /// Its line is in the file on disk.
     pub(crate) rendered: Option<SystemTime>,
     /// First answer through nginx.
-    pub(crate) answered: Option<SystemTime>,
+    pub(crate) first_response: Option<SystemTime>,
     /// The engine's `kill` event.
     pub(crate) signalled: Option<SystemTime>,
     /// Its line has left the file.
-    pub(crate) unrendered: Option<SystemTime>,
+    pub(crate) removed_from_file: Option<SystemTime>,
     /// Last answer through nginx so far.
-    pub(crate) answered_last: Option<SystemTime>,
+    pub(crate) last_response: Option<SystemTime>,
 }
 
 /// Shared by the observers and the client.
@@ -43,7 +43,7 @@ struct Inner {
     /// Every version of the file, the last one being on disk now.
     files: Vec<(String, SystemTime)>,
     /// First and last answer of each instance.
-    answers: BTreeMap<String, (SystemTime, SystemTime)>,
+    responses: BTreeMap<String, (SystemTime, SystemTime)>,
 }
 
 impl Journal {
@@ -75,11 +75,11 @@ impl Journal {
     }
 
     /// Records a response from `instance` through nginx.
-    pub(crate) fn answered(&self, instance: &str, when: SystemTime) {
+    pub(crate) fn record_response(&self, instance: &str, when: SystemTime) {
         let mut inner = self.inner();
-        match inner.answers.get_mut(instance) {
+        match inner.responses.get_mut(instance) {
             Some((_, last)) => *last = when.max(*last),
-            None => drop(inner.answers.insert(instance.to_owned(), (when, when))),
+            None => drop(inner.responses.insert(instance.to_owned(), (when, when))),
         }
     }
 
@@ -103,7 +103,7 @@ impl Journal {
             let mut events = inner
                 .engine
                 .iter()
-                .filter(|(who, what, _)| who == instance && what == action);
+                .filter(|(id, what, _)| id == instance && what == action);
             events.next().map(|(_, _, when)| *when)
         };
         let put = inner.puts.iter().find(|(key, ..)| key.contains(instance));
@@ -111,19 +111,19 @@ impl Journal {
         let address = put.and_then(|(_, address, _)| address.as_deref());
         let serves = |text: &str| addresses(text).any(|one| Some(one) == address);
         let rendered = inner.files.iter().position(|(text, _)| serves(text));
-        let unrendered = rendered.and_then(|from| {
+        let removed_from_file = rendered.and_then(|from| {
             let mut later = inner.files[from..].iter();
             later.find(|(text, _)| !serves(text)).map(|(_, when)| *when)
         });
-        let answers = inner.answers.get(instance);
+        let answers = inner.responses.get(instance);
         Timeline {
             started: engine("start"),
             registered,
             rendered: rendered.map(|at| inner.files[at].1),
-            answered: answers.map(|(first, _)| *first),
+            first_response: answers.map(|(first, _)| *first),
             signalled: engine("kill"),
-            unrendered,
-            answered_last: answers.map(|(_, last)| *last),
+            removed_from_file,
+            last_response: answers.map(|(_, last)| *last),
         }
     }
 }
@@ -179,8 +179,8 @@ mod tests {
         );
         journal.record_engine_event("abc", "start", at(10));
         journal.record_file("server 10.0.0.2:80 weight=100;\n".into(), at(15));
-        journal.answered("abc", at(20));
-        journal.answered("abc", at(30));
+        journal.record_response("abc", at(20));
+        journal.record_response("abc", at(30));
         journal.record_engine_event("abc", "kill", at(28));
         journal.record_file(String::new(), at(31));
         journal.record_key("/services/web/n-abc-80", None, at(40));
@@ -191,14 +191,14 @@ mod tests {
                 started: Some(at(10)),
                 registered: Some(at(12)),
                 rendered: Some(at(15)),
-                answered: Some(at(20)),
+                first_response: Some(at(20)),
                 signalled: Some(at(28)),
-                unrendered: Some(at(31)),
-                answered_last: Some(at(30)),
+                removed_from_file: Some(at(31)),
+                last_response: Some(at(30)),
             }
         );
         assert_eq!(
-            between(timeline.started, timeline.answered),
+            between(timeline.started, timeline.first_response),
             Some(Duration::from_millis(10))
         );
         assert_eq!(journal.timeline_of("unknown"), Timeline::default());

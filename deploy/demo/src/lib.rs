@@ -69,7 +69,7 @@ fn run_steps(args: &Args, shutdown: &Shutdown) -> Result<Vec<String>, String> {
     let mut deployment = Deployment::start(&args.muster, &args.web, shutdown)?;
     println!("  store      {}", deployment.endpoint());
     println!("  nginx      {}", deployment.url());
-    println!("  files      {}", deployment.work().display());
+    println!("  files      {}", deployment.work_dir().display());
     let mut failed_checks = Vec::new();
     deployment.start_client();
     let steps: [Step; 4] = [three_containers, scale_to_five, kill_one, stop_one];
@@ -80,7 +80,7 @@ fn run_steps(args: &Args, shutdown: &Shutdown) -> Result<Vec<String>, String> {
         })?;
     }
     if !args.once {
-        stay_up(&deployment, shutdown);
+        run_until_interrupted(&deployment, shutdown);
     }
     if let Some(client) = deployment.client() {
         let (answered, failed) = client.total();
@@ -108,8 +108,8 @@ fn three_containers(
     deployment.settle()?;
     // Containers are serving now, so failures count from here on.
     next_step(deployment);
-    settled(deployment, number, failed_checks, Failures::Counted)?;
-    report::arrivals(&timelines(deployment));
+    finish_step(deployment, number, failed_checks, Failures::Counted)?;
+    report::print_start_latencies(&timelines(deployment));
     Ok(())
 }
 
@@ -122,10 +122,10 @@ fn scale_to_five(
     next_step(deployment);
     let before = deployment.expected();
     deployment.scale_to(5)?;
-    settled(deployment, number, failed_checks, Failures::Counted)?;
+    finish_step(deployment, number, failed_checks, Failures::Counted)?;
     let mut added = timelines(deployment);
     added.retain(|(instance, _)| !before.contains(instance));
-    report::arrivals(&added);
+    report::print_start_latencies(&added);
     Ok(())
 }
 
@@ -140,8 +140,8 @@ fn kill_one(
         return Ok(());
     };
     container.try_does(&["kill"])?;
-    settled(deployment, number, failed_checks, Failures::Reported)?;
-    report::departure(
+    finish_step(deployment, number, failed_checks, Failures::Reported)?;
+    report::print_stop_latency(
         container.short_id(),
         &deployment.journal().timeline_of(container.short_id()),
     );
@@ -165,8 +165,8 @@ fn stop_one(
         return Ok(());
     };
     container.try_does(&["stop"])?;
-    settled(deployment, number, failed_checks, Failures::Counted)?;
-    report::departure(
+    finish_step(deployment, number, failed_checks, Failures::Counted)?;
+    report::print_stop_latency(
         container.short_id(),
         &deployment.journal().timeline_of(container.short_id()),
     );
@@ -187,7 +187,7 @@ enum Failures {
 }
 
 /// Waits until store, file and nginx agree, lets more requests run, and reports the step.
-fn settled(
+fn finish_step(
     deployment: &mut Deployment,
     number: usize,
     failed_checks: &mut Vec<String>,
@@ -198,12 +198,12 @@ fn settled(
         return Ok(());
     };
     // 300 more requests are enough to expose a failure caused by the change.
-    let seen = client.count(number).answered;
+    let seen = client.count(number).succeeded;
     deployment
         .shutdown()
         .wait_until("more requests to succeed", wait::LONG, || {
             let count = client.count(number);
-            if count.answered >= seen + 300 {
+            if count.succeeded >= seen + 300 {
                 Ok(Ok(()))
             } else {
                 Err(format!("{count:?}"))
@@ -239,7 +239,7 @@ fn timelines(deployment: &Deployment) -> Vec<(String, Timeline)> {
 }
 
 /// Keeps running until Ctrl-C and prints the registry when it changes.
-fn stay_up(deployment: &Deployment, shutdown: &Shutdown) {
+fn run_until_interrupted(deployment: &Deployment, shutdown: &Shutdown) {
     println!(
         "\nthe demo stays up; Ctrl-C stops it and removes its containers. Things to try in another terminal:"
     );

@@ -45,7 +45,7 @@ pub(crate) fn upstreams(file: &str) {
 }
 
 /// Prints the time from each container's start to each stage.
-pub(crate) fn arrivals(timelines: &[(String, Timeline)]) {
+pub(crate) fn print_start_latencies(timelines: &[(String, Timeline)]) {
     println!(
         "time from container start to:           key in store   file on disk   first response"
     );
@@ -54,27 +54,27 @@ pub(crate) fn arrivals(timelines: &[(String, Timeline)]) {
             "  {instance:36} {:>12}   {:>12}   {:>12}",
             ms(between(timeline.started, timeline.registered)),
             ms(between(timeline.started, timeline.rendered)),
-            ms(between(timeline.started, timeline.answered)),
+            ms(between(timeline.started, timeline.first_response)),
         );
     }
 }
 
 /// Prints the time from the signal until the instance was out of service.
-pub(crate) fn departure(instance: &str, timeline: &Timeline) {
+pub(crate) fn print_stop_latency(instance: &str, timeline: &Timeline) {
     println!(
         "time from the signal to:                      removal from file         last response"
     );
     println!(
         "  {instance:36} {:>23}   {:>19}",
-        ms(between(timeline.signalled, timeline.unrendered)),
-        ms(between(timeline.signalled, timeline.answered_last)),
+        ms(between(timeline.signalled, timeline.removed_from_file)),
+        ms(between(timeline.signalled, timeline.last_response)),
     );
 }
 
 pub(crate) fn requests(count: &StepStats) {
     println!(
         "requests in this step: {} answered, {} failed; slowest fast request {}",
-        count.answered,
+        count.succeeded,
         count.failed,
         ms(Some(count.slowest))
     );

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// 8 KiB: what nginx allows for a request head by default.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
-/// 60 s: longer than any test asks for, so that a mistyped `/slow/` cannot hold a connection for ever.
+/// 60 s: longer than any test asks for, so that a mistyped `/slow/` cannot hold a connection forever.
 const SLOW_MS_MAX: u64 = 60_000;
 
 /// Serves one connection until the peer closes it, sends an invalid request, or draining ends keep-alive.
@@ -38,7 +38,7 @@ pub(crate) async fn serve(
         }
         let close = request.close || *draining.borrow();
         if stream
-            .write_all(request.answer(&instance, close).as_bytes())
+            .write_all(request.response(&instance, close).as_bytes())
             .await
             .is_err()
             || close
@@ -106,7 +106,7 @@ impl Request {
         Self { path, close, delay }
     }
 
-    fn answer(&self, instance: &str, close: bool) -> String {
+    fn response(&self, instance: &str, close: bool) -> String {
         let body = format!("{instance} answers {}\n", self.path);
         let connection = if close { "close" } else { "keep-alive" };
         format!(
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn an_answer_tells_who_and_whether_the_connection_stays() {
         let request = Request::parse(b"GET /x HTTP/1.1\r\n\r\n");
-        let answer = request.answer("web-1", true);
+        let answer = request.response("web-1", true);
         assert!(answer.ends_with("\r\n\r\nweb-1 answers /x\n"), "{answer}");
         assert!(
             answer.contains("Content-Length: 17\r\n") && answer.contains("Connection: close\r\n"),

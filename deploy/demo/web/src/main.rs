@@ -99,7 +99,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
     let mut connections = JoinSet::new();
     let mut end = None;
     loop {
-        let leave_at = async {
+        let exit_deadline = async {
             match end {
                 Some(end) => tokio::time::sleep_until(end).await,
                 None => std::future::pending().await,
@@ -113,7 +113,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             _ = terminate.recv() => start_drain(&draining, &mut end, settings.drain),
             _ = interrupt.recv() => start_drain(&draining, &mut end, settings.drain),
-            () = leave_at => break,
+            () = exit_deadline => break,
         }
     }
     drop(listener);
