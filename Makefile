@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 export PATH := $(HOME)/.cargo/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
 
-# Applies a membership in the group `docker` that is newer than the login.
+# Applies a new membership in the group `docker` without a new login.
 WITH_DOCKER := scripts/with-docker.sh
 
 # Prints how long a step took.
@@ -21,76 +21,76 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^## /{printf "\n%s\n", substr($$0, 4)} /^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
 
 .PHONY: demo
-demo: ## the whole loop on this machine: containers, registry, nginx on a free port from 8080 (ONCE=1: run through and exit)
+demo: ## run the demo on this machine: containers, registry, nginx on a free port from 8080 (ONCE=1: run all steps and exit)
 	@scripts/demo.sh $(if $(filter-out 0,$(ONCE)),--once)
 
 .PHONY: test
-test: deps ## all tests, end-to-end ones included (real Docker engine, nginx, etcdctl)
+test: deps ## run all tests, including end-to-end tests (real Docker engine, nginx, etcdctl)
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
 	@$(PHASE) "simulated worlds" $(MAKE) --no-print-directory simulate
 	$(WITH_DOCKER) cargo test --workspace --no-fail-fast
 
 .PHONY: style
-style: deps ## formatting, shell scripts and the web page; changes nothing, compiles nothing
+style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
 	@$(PHASE) formatting cargo fmt --all --check
 	@$(PHASE) "scripts and web page" scripts/lint.sh
 
 .PHONY: lint
-lint: style ## the same, and clippy with warnings denied
+lint: style ## run `make style`, then clippy with warnings denied
 	@$(PHASE) clippy cargo clippy --workspace --all-targets -- -D warnings
 
 .PHONY: verify
-verify: lint test ## the gate, changes nothing: `make lint`, then `make test`
+verify: lint test ## run `make lint`, then `make test`; changes nothing
 
 .PHONY: fix
-fix: deps ## apply what clippy can repair, then format
+fix: deps ## apply clippy's fixes, then format
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
 ## Releases
 
 .PHONY: image
-image: ## the image muster:latest, from scratch, with an inventory; under 25 MiB
+image: ## build the image muster:latest, from scratch, with an SBOM; under 25 MiB
 	@scripts/deps.sh --for demo
 	$(WITH_DOCKER) scripts/image.sh
 
 .PHONY: package
-package: ## a Debian package with units, templates, guides and manual pages: target/package/
+package: ## build a Debian package with units, templates, guides and manual pages: target/package/
 	@scripts/deps.sh --for build
 	scripts/package.sh
 
 .PHONY: release
-release: ## archives, package, inventory and checksums of this version: target/release-<version>/
+release: ## build archives, package, SBOM and checksums of this version: target/release-<version>/
 	@scripts/deps.sh --for build
 	scripts/release.sh
 
 .PHONY: reproduce
-reproduce: ## make the release again, from a clone elsewhere, and compare its bytes with the first; half an hour
+reproduce: ## rebuild the release in a separate clone and compare the checksums; takes half an hour
 	scripts/reproduce.sh
 
 ## Parts
 
 .PHONY: deps
-deps: ## install what is missing on Debian or Ubuntu (protoc, Docker engine, nginx, haproxy, etcd to test with, …)
+deps: ## install missing dependencies on Debian or Ubuntu (protoc, Docker engine, nginx, haproxy, etcd to test with, …)
 	@scripts/deps.sh
 
 .PHONY: build
-build: ## the muster binary, optimised: target/release/muster
+build: ## build the optimised binary: target/release/muster
 	@scripts/deps.sh --for build
 	cargo build --release -p muster
 
 .PHONY: book
-book: deps ## the guides as a book: target/book/index.html
+book: deps ## build the guides as a book: target/book/index.html
 	$(CACHE)/clients/mdbook/bin/mdbook build
 
-# With muster's features, so that nothing is built that the tests do not need.
+# Selects muster's features too, so that the build of the tests is reused.
 .PHONY: simulate
-simulate: ## the store in 100 simulated worlds that try to break it (more: SEEDS=600, or target/debug/simulate --minutes 60)
+simulate: ## run the fault simulation with 100 seeds (more: SEEDS=600, or target/debug/simulate --minutes 60)
 	cargo build --quiet -p muster -p store-sim --bin simulate
 	target/debug/simulate --seeds $(or $(SEEDS),100)
 
 .PHONY: fuzz
-fuzz: deps ## fuzz the parsers of external input (MINUTES=60 for each target, side by side)
+fuzz: deps ## fuzz the parsers of external input (MINUTES=60 for each target, in parallel)
 	scripts/fuzz.sh run $(or $(MINUTES),60)
 
 .PHONY: fuzz-keep
@@ -98,19 +98,19 @@ fuzz-keep: ## merge the fuzzer's new inputs into fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
-torture: deps ## 600 simulated worlds, 200 sequences beside etcd, lintian; then three real members killed, paused, cut off and filled up for MINUTES=10 per scenario, two at a time
+torture: deps ## run 600 simulation seeds, 200 differential tests against etcd and lintian; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
 	DIFFERENTIAL_SEEDS=0..200 cargo test --test all -- --include-ignored differential:: lintian
 	cargo build --release --quiet -p muster
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --nocapture
 
 .PHONY: peers
-peers: deps ## tests with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
+peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
 	scripts/peers.sh
 	cargo test --test all -- --ignored dns:: routes::
 
 .PHONY: upgrade
-upgrade: deps ## three members go from an earlier commit or release to this one and back, under load (FROM=42a8863)
+upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)
 	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all faults::versions -- --nocapture
 
 .PHONY: fmt
@@ -120,12 +120,12 @@ fmt: ## format the code
 BENCH := target/release/bench --etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json docs/benchmarks.json
 
 .PHONY: failover
-failover: deps ## write outage when a leader goes away, beside etcd (ETCD=PROGRAM); writes docs/failover.md
+failover: deps ## measure the write outage after a leader failure, compared with etcd (ETCD=PROGRAM); writes docs/failover.md
 	cargo build --release -p muster -p bench
 	$(BENCH) --rounds 3 --case failover --case handover --document docs/failover.md
 
 .PHONY: bench
-bench: deps ## side by side with etcd (ETCD=PROGRAM), about twenty minutes; writes docs/benchmarks.md
+bench: deps ## benchmark against etcd (ETCD=PROGRAM), about twenty minutes; writes docs/benchmarks.md
 	cargo build --release -p muster -p bench
 	$(BENCH) --document docs/benchmarks.md
 
