@@ -30,11 +30,16 @@ case $target in
     x86_64-unknown-linux-gnu) flags+=" -C link-arg=-Wl,--icf=all" ;;
     aarch64-unknown-linux-gnu) export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc ;;
 esac
+# Packed relocations save about 1 MB. The startup code of glibc applies them from 2.36 on.
+link=()
+if [ "$target" = x86_64-unknown-linux-gnu ] && printf 'glibc 2.36\n%s\n' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
+    link=(-C "link-arg=-Wl,-z,pack-relative-relocs")
+fi
 env_target=${target//-/_}
 export "CFLAGS_$env_target=$cflags"
 export RUSTFLAGS=$flags
 unset CARGO_ENCODED_RUSTFLAGS
 # A separate target folder, because these flags would invalidate the regular builds.
 folder=${MUSTER_DIST_DIR:-$root/target/dist}
-cargo build --locked --quiet --profile dist -p muster --target "$target" --target-dir "$folder" >&2
+cargo rustc --locked --quiet --profile dist -p muster --bin muster --target "$target" --target-dir "$folder" -- "${link[@]}" >&2
 echo "$folder/$target/dist/muster"
