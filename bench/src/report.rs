@@ -29,6 +29,8 @@ pub(crate) enum Metric {
     FloorMs,
     /// Latency of a minimal server that syncs before it responds.
     EchoMs,
+    /// A round trip followed by a sync.
+    ReadAndSyncMs,
     /// Near 1, the generator limited the rate, and only `CpuUs` describes the server.
     GeneratorCores,
 }
@@ -37,7 +39,12 @@ impl Metric {
     fn format(self, value: f64) -> String {
         let unit = match self {
             Self::PerSecond => "/s",
-            Self::MedianMs | Self::P99Ms | Self::StartMs | Self::FloorMs | Self::EchoMs => " ms",
+            Self::MedianMs
+            | Self::P99Ms
+            | Self::StartMs
+            | Self::FloorMs
+            | Self::EchoMs
+            | Self::ReadAndSyncMs => " ms",
             Self::CpuUs => " µs",
             Self::ResidentMib => " MiB",
             Self::GeneratorCores => " cores",

@@ -90,6 +90,21 @@ pub(super) async fn put_one(run: Run<'_>) -> Result<Figures> {
     let mut figures = calls(run, &cluster, 1, PUT, put_request).await?;
     figures.insert(Metric::FloorMs, floor);
     figures.insert(Metric::EchoMs, synced_echo_ms(&cluster)?);
+
+    // Code runs slower after a sync than in a tight loop, so the two parts of the floor are also timed in alternation.
+    let file = File::options()
+        .write(true)
+        .open(cluster.folder().join("sync"))?;
+    let (mut client, mut offset) = (Client::connect(cluster.address()).await?, 0);
+    let absent = read(run.scaled(KEYS));
+    let read_and_sync = async move || {
+        client.call::<()>(RANGE, &absent).await?;
+        offset = (offset + VALUE.len() as u64) % SYNC_FILE_BYTES;
+        file.write_all_at(VALUE, offset)?;
+        Ok(file.sync_data()?)
+    };
+    let alternating = load::timed(run, cluster.process(), [read_and_sync]).await?;
+    figures.insert(Metric::ReadAndSyncMs, alternating[&Metric::MedianMs]);
     Ok(figures)
 }
 
