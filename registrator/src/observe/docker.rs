@@ -5,6 +5,7 @@
 
 mod errors;
 mod inspect;
+mod socket;
 mod transport;
 
 use std::path::Path;

@@ -14,7 +14,6 @@ const API_MIN: (u32, u32) = (1, 41);
 /// Returns the connection error with a remedy, if one is known.
 pub(super) fn with_hint(host: &str, error: &Error) -> String {
     let kind = match error {
-        Error::SocketNotFoundError(_) => Some(ErrorKind::NotFound),
         Error::IOError { err } => Some(err.kind()),
         _ => diagnostics::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
     };
@@ -101,7 +100,7 @@ mod tests {
         assert!(told.contains(&format!("--group-add {gid}")), "{told}");
         let told = with_hint(
             "unix:///nowhere",
-            &Error::SocketNotFoundError("/nowhere".to_owned()),
+            &io::Error::from(ErrorKind::NotFound).into(),
         );
         assert!(told.contains("--docker-host"), "{told}");
         assert_eq!(with_hint(&host, &io::Error::other("busy").into()), "busy");
@@ -111,7 +110,7 @@ mod tests {
     async fn the_cause_is_found_below_the_client_library_s_errors() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let host = format!("unix://{}", file.path().display());
-        let client = bollard::Docker::connect_with_host(&host).unwrap();
+        let client = super::super::transport::client(&host, None, None).unwrap();
         drop(file);
         let error = client.ping().await.unwrap_err();
         assert!(

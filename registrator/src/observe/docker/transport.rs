@@ -57,8 +57,11 @@ pub(super) fn client(
             config: tls_config(tls).map_err(invalid)?,
         }
     } else {
-        return Docker::connect_with_host(host)
-            .map_err(|error| super::errors::with_hint(host, &error));
+        let client = match host.strip_prefix("unix://") {
+            Some(path) => super::socket::client(Path::new(path), RESPONSE_TIMEOUT),
+            None => Docker::connect_with_host(host),
+        };
+        return client.map_err(|error| super::errors::with_hint(host, &error));
     };
     client_with_transport(transport)
 }

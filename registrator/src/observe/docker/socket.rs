@@ -1,0 +1,93 @@
+//! The transport for an engine's Unix socket. It reuses connections during a burst of requests. The client library opens
+//! one per request, which took a fifth of the agent's CPU time at a start with 1,000 containers.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bollard::errors::Error;
+use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
+use futures::FutureExt as _;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::net::UnixStream;
+
+/// 1 s: far below the idle timeout of any engine or socket proxy, so a request never races with their close.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Creates a client for the socket at `path`. Connects only when a request is sent.
+pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Docker, Error> {
+    let path: Arc<Path> = path.into();
+    let connector = tower::service_fn(move |_| {
+        let path = Arc::clone(&path);
+        async move { UnixStream::connect(path).await.map(TokioIo::new) }.boxed()
+    });
+    let client = Client::builder(TokioExecutor::new())
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_timer(TokioTimer::new())
+        .build(connector);
+    // The URL only supplies the `Host` header.
+    Docker::connect_with_custom_transport(
+        move |request: BollardRequest| {
+            let response = client.request(request);
+            async move { Ok(response.await?) }
+        },
+        Some("http://docker"),
+        response_timeout.as_secs(),
+        API_DEFAULT_VERSION,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::future::{pending, ready};
+
+    use hyper::Response;
+    use hyper::server::conn::http1::Builder;
+    use hyper::service::service_fn;
+    use tokio::net::UnixListener;
+
+    use super::*;
+
+    /// Responds with the number of the connection. The first `stalled` connections never get a response.
+    fn serve(path: &Path, stalled: usize) {
+        let listener = UnixListener::bind(path).unwrap();
+        tokio::spawn(async move {
+            for number in 0.. {
+                let (stream, _) = listener.accept().await.unwrap();
+                let respond = service_fn(move |_| match number < stalled {
+                    true => pending().left_future(),
+                    false => {
+                        ready(Ok::<_, Infallible>(Response::new(number.to_string()))).right_future()
+                    }
+                });
+                tokio::spawn(Builder::new().serve_connection(TokioIo::new(stream), respond));
+            }
+        });
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_requests_shares_connections() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("engine.sock");
+        serve(&path, 0);
+        let docker = client(&path, Duration::from_secs(120)).unwrap();
+        let mut connections = std::collections::BTreeSet::new();
+        for _ in 0..100 {
+            connections.insert(docker.ping().await.unwrap());
+        }
+        assert!(connections.len() <= 10, "{connections:?}");
+    }
+
+    #[tokio::test]
+    async fn stalled_requests_do_not_block_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("engine.sock");
+        serve(&path, 20);
+        let docker = client(&path, Duration::from_secs(120)).unwrap();
+        let pings = (0..21).map(|_| docker.ping().boxed());
+        let (first, ..) = futures::future::select_all(pings).await;
+        assert_eq!(first.unwrap(), "20");
+    }
+}
