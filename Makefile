@@ -25,10 +25,14 @@ demo: ## run the demo on this machine: containers, registry, nginx on a free por
 	@scripts/demo.sh $(if $(filter-out 0,$(ONCE)),--once)
 
 .PHONY: test
-test: deps ## run all tests, including end-to-end tests (real Docker engine, nginx, etcdctl)
+test: deps ## run the tests, including end-to-end tests (real Docker engine, nginx, etcdctl)
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
-	@$(PHASE) "simulated worlds" $(MAKE) --no-print-directory simulate
-	$(WITH_DOCKER) cargo test --workspace --no-fail-fast
+	@$(WITH_DOCKER) scripts/test.sh
+
+# The skipped tests belong to `make peers`, or are programs that other tests start.
+.PHONY: long
+long: deps ## run the long end-to-end tests: faults on real members, Kubernetes, systemd, Patroni, lintian
+	$(WITH_DOCKER) cargo test --test all -- --ignored --skip dns:: --skip routes:: --skip demo::program
 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
@@ -98,11 +102,11 @@ fuzz-keep: ## merge the fuzzer's new inputs into fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
-torture: deps ## run 600 simulation seeds, 200 differential tests against etcd and lintian; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
+torture: long ## run `make long`, 600 simulation seeds and 200 differential tests against etcd; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
-	DIFFERENTIAL_SEEDS=0..200 cargo test --test all -- --include-ignored differential:: lintian
+	DIFFERENTIAL_SEEDS=0..200 cargo test --test all differential::
 	cargo build --release --quiet -p muster
-	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --nocapture
+	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --include-ignored --nocapture
 
 .PHONY: peers
 peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
@@ -111,22 +115,22 @@ peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved a
 
 .PHONY: upgrade
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)
-	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all faults::versions -- --nocapture
+	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all faults::versions -- --include-ignored --nocapture
 
 .PHONY: fmt
 fmt: ## format the code
 	cargo fmt --all
 
-BENCH := target/release/bench --etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json docs/benchmarks.json
+# Measures the program as it is published.
+BENCH := program=$$(scripts/dist.sh) && cargo run --release -p bench -- --muster "$$program" \
+	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json docs/benchmarks.json
 
 .PHONY: failover
 failover: deps ## measure the write outage after a leader failure, compared with etcd (ETCD=PROGRAM); writes docs/failover.md
-	cargo build --release -p muster -p bench
 	$(BENCH) --rounds 3 --case failover --case handover --document docs/failover.md
 
 .PHONY: bench
-bench: deps ## benchmark against etcd (ETCD=PROGRAM), about twenty minutes; writes docs/benchmarks.md
-	cargo build --release -p muster -p bench
+bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the build; writes docs/benchmarks.md
 	$(BENCH) --document docs/benchmarks.md
 
 .PHONY: instructions

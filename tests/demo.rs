@@ -126,6 +126,7 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn ended_at_any_moment_it_leaves_nothing() {
     let _place = processor::quiet();
     for moment in ["starting muster", "  store ", "1. three", "2. scale"] {

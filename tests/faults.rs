@@ -166,6 +166,7 @@ fn members_that_are_killed() {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn members_that_are_paused() {
     scenario("paused", || {
         let mut trial = Trial::start(three());
@@ -197,6 +198,7 @@ fn members_that_are_paused() {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn members_that_are_cut_off() {
     scenario("cut off", || {
         let trial = Trial::start(three());
@@ -238,6 +240,7 @@ fn members_that_are_cut_off() {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn links_that_lose_and_delay() {
     scenario("lossy", || {
         let trial = Trial::start(three());
@@ -276,6 +279,7 @@ fn until_full(trial: &Trial, member: usize, disk: &SmallDisk) {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn a_member_whose_disk_is_full() {
     const SMALL: usize = 0;
     scenario("full disk", || {
@@ -325,6 +329,7 @@ fn ask(trial: &Trial, at: usize, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn members_that_come_and_go() {
     let [first, second, third, fourth, fifth] = [0, 1, 2, 3, 4];
     scenario("come and go", || {

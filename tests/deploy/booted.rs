@@ -86,6 +86,7 @@ impl Drop for Machine {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn the_units_run_and_a_store_that_hangs_is_started_again() {
     let machine = Machine::boot();
     // As shipped but for the time after which one hangs.

@@ -198,6 +198,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn three_hosts_survive_the_loss_of_any_one() {
     // Loopback addresses stand for the hosts'; each is its own for the members of this process.
     let third = std::process::id() % 250 + 1;

@@ -83,6 +83,7 @@ fn answer(front: &Pod, servers: &[&end_to_end::docker::Container]) {
 /// All members of the store are replaced one after the other, as by a rolling update: each comes back at another address, with
 /// its own data. A front end beside them finds what is registered.
 #[test]
+#[ignore = "run by `make long`"]
 fn the_pods_are_a_cluster_and_its_front_end() {
     let network = Network::new();
     let store = objects("store.yaml");

@@ -144,7 +144,7 @@ fn lintian(package: &Path) -> (bool, String) {
 }
 
 #[test]
-#[ignore = "builds a static program and renders every manual page; run by `make torture`"]
+#[ignore = "builds a static program and renders every manual page; run by `make long`"]
 fn lintian_accepts_the_package() {
     let work = tempfile::tempdir().unwrap();
     let first = package(work.path());

@@ -114,6 +114,7 @@ fn bring(trial: &mut Trial, from: &Version, to: &Version) {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn members_that_go_to_another_version_and_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let (other, own) = (Version::other(&folder), Version::of(Path::new(MUSTER)));
