@@ -15,6 +15,9 @@ use tokio::net::UnixStream;
 /// 1 s: far below the idle timeout of any engine or socket proxy, so a request never races with their close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// 32 KiB per connection: holds any response header. The default of 400 KiB would stay allocated after a large listing.
+const BUFFER_BYTES_MAX: usize = 32 << 10;
+
 /// Creates a client for the socket at `path`. Connects only when a request is sent.
 pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Docker, Error> {
     let path: Arc<Path> = path.into();
@@ -25,6 +28,7 @@ pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Docker, 
     let client = Client::builder(TokioExecutor::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_timer(TokioTimer::new())
+        .http1_max_buf_size(BUFFER_BYTES_MAX)
         .build(connector);
     // The URL only supplies the `Host` header.
     Docker::connect_with_custom_transport(
