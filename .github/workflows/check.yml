@@ -1,4 +1,4 @@
-# Runs everything that `make test` does, on each change.
+# Runs `.ci/run` on each change.
 name: check
 
 on:
