@@ -3,6 +3,7 @@
 mod agents;
 mod chain;
 mod failover;
+mod floor;
 mod requests;
 mod state;
 mod streams;
@@ -23,8 +24,8 @@ const CONNECTIONS: usize = 100;
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
-    /// The figure that the table shows.
-    pub(crate) headline: Metric,
+    /// The figures that the table shows.
+    pub(crate) headline: &'static [Metric],
     pub(crate) by_default: bool,
     pub(crate) run: fn(Run<'_>) -> Running<'_>,
 }
@@ -47,120 +48,120 @@ impl Run<'_> {
 pub(crate) const CASES: &[Case] = &[
     Case {
         name: "put",
-        about: "durable puts, 1,000 clients",
-        headline: Metric::PerSecond,
+        about: "durable puts, 1,000 clients; CPU per put",
+        headline: &[Metric::PerSecond, Metric::CpuUs],
         by_default: true,
         run: |run| Box::pin(requests::put(run)),
     },
     Case {
         name: "put-one",
-        about: "durable put, one client",
-        headline: Metric::MedianMs,
+        about: "durable put, one client; as a multiple of a round trip followed by a sync",
+        headline: &[Metric::MedianMs, Metric::OverFloor],
         by_default: true,
         run: |run| Box::pin(requests::put_one(run)),
     },
     Case {
         name: "range",
         about: "linearizable reads, 1,000 clients",
-        headline: Metric::PerSecond,
+        headline: &[Metric::PerSecond],
         by_default: true,
         run: |run| Box::pin(requests::range(run)),
     },
     Case {
         name: "keep-alive",
         about: "lease renewals on 1,000 streams",
-        headline: Metric::PerSecond,
+        headline: &[Metric::PerSecond],
         by_default: true,
         run: |run| Box::pin(streams::keep_alive(run)),
     },
     Case {
         name: "watch-create",
         about: "watchers created on 1,000 streams",
-        headline: Metric::PerSecond,
+        headline: &[Metric::PerSecond],
         by_default: true,
         run: |run| Box::pin(streams::watch_create(run, CLIENTS)),
     },
     Case {
         name: "watch-streams",
         about: "memory, 10,000 watch streams on 1,000 connections",
-        headline: Metric::ResidentMib,
+        headline: &[Metric::ResidentMib],
         by_default: true,
         run: |run| Box::pin(streams::watch_streams(run)),
     },
     Case {
         name: "million",
         about: "memory, a million keys",
-        headline: Metric::ResidentMib,
+        headline: &[Metric::ResidentMib],
         by_default: true,
         run: |run| Box::pin(state::million(run)),
     },
     Case {
         name: "first-start",
         about: "first start to first read",
-        headline: Metric::StartMs,
+        headline: &[Metric::StartMs],
         by_default: true,
         run: |run| Box::pin(state::first_start(run)),
     },
     Case {
         name: "recovery",
         about: "start after `kill -9`, five million keys",
-        headline: Metric::StartMs,
+        headline: &[Metric::StartMs],
         by_default: true,
         run: |run| Box::pin(state::recovery(run)),
     },
     Case {
         name: "confd",
         about: "put to replaced file; muster's confd, 1,000 resources, 10,000 keys",
-        headline: Metric::MedianMs,
+        headline: &[Metric::MedianMs],
         by_default: true,
         run: |run| Box::pin(agents::confd(run)),
     },
     Case {
         name: "registrator",
-        about: "start of muster's registrator to the last key of 1,000 containers",
-        headline: Metric::StartMs,
+        about: "start of muster's registrator to the last key of 1,000 containers; its memory",
+        headline: &[Metric::StartMs, Metric::ResidentMib],
         by_default: true,
         run: |run| Box::pin(agents::registrator(run)),
     },
     Case {
         name: "watch-create-sparse",
         about: "watchers created on 100 streams, each on its own connection",
-        headline: Metric::PerSecond,
+        headline: &[Metric::PerSecond],
         by_default: false,
         run: |run| Box::pin(streams::watch_create(run, CONNECTIONS)),
     },
     Case {
         name: "routes",
         about: "put to replaced file of 1,000 routes",
-        headline: Metric::MedianMs,
+        headline: &[Metric::MedianMs],
         by_default: false,
         run: |run| Box::pin(agents::routes(run)),
     },
     Case {
         name: "dns",
         about: "put to changed DNS answer, 1,000 names",
-        headline: Metric::MedianMs,
+        headline: &[Metric::MedianMs],
         by_default: false,
         run: |run| Box::pin(agents::dns(run)),
     },
     Case {
         name: "start-to-answer",
         about: "container start to first response through nginx",
-        headline: Metric::MedianMs,
+        headline: &[Metric::MedianMs],
         by_default: false,
         run: |run| Box::pin(chain::start_to_answer(run)),
     },
     Case {
         name: "failover",
         about: "write outage after `kill -9` of the leader",
-        headline: Metric::MedianMs,
+        headline: &[Metric::MedianMs],
         by_default: false,
         run: |run| Box::pin(failover::outage(run, Signal::KILL)),
     },
     Case {
         name: "handover",
         about: "write outage after SIGTERM to the leader",
-        headline: Metric::MedianMs,
+        headline: &[Metric::MedianMs],
         by_default: false,
         run: |run| Box::pin(failover::outage(run, Signal::TERM)),
     },

@@ -25,12 +25,10 @@ pub(crate) enum Metric {
     CpuUs,
     ResidentMib,
     StartMs,
-    /// The lower bound of a durable put: one round trip plus one sync.
-    FloorMs,
-    /// Latency of a minimal server that syncs before it responds.
-    EchoMs,
-    /// A round trip followed by a sync.
-    ReadAndSyncMs,
+    /// A put's latency divided by that of a round trip followed by a sync.
+    OverFloor,
+    /// The same, with round trips and syncs timed in separate loops, where each is faster.
+    OverSeparateFloor,
     /// Near 1, the generator limited the rate, and only `CpuUs` describes the server.
     GeneratorCores,
 }
@@ -39,12 +37,8 @@ impl Metric {
     fn format(self, value: f64) -> String {
         let unit = match self {
             Self::PerSecond => "/s",
-            Self::MedianMs
-            | Self::P99Ms
-            | Self::StartMs
-            | Self::FloorMs
-            | Self::EchoMs
-            | Self::ReadAndSyncMs => " ms",
+            Self::MedianMs | Self::P99Ms | Self::StartMs => " ms",
+            Self::OverFloor | Self::OverSeparateFloor => " ×",
             Self::CpuUs => " µs",
             Self::ResidentMib => " MiB",
             Self::GeneratorCores => " cores",
@@ -95,8 +89,18 @@ impl Measurement {
         }
     }
 
+    /// The three cells of a table row, with one line for each metric.
+    fn cells(&self, metrics: &[Metric]) -> String {
+        let lines: Vec<_> = metrics.iter().map(|metric| self.line(*metric)).collect();
+        let cell = |column: usize| {
+            let texts: Vec<_> = lines.iter().map(|line| line[column].as_str()).collect();
+            texts.join("<br>")
+        };
+        [0, 1, 2].map(cell).join(" | ")
+    }
+
     /// Both medians, then the median and the range of the ratios of each round.
-    fn cells(&self, metric: Metric) -> String {
+    fn line(&self, metric: Metric) -> [String; 3] {
         let values = [Store::Etcd, Store::Muster].map(|store| {
             let values = self
                 .rounds
@@ -116,7 +120,7 @@ impl Measurement {
         let [etcd, muster] = values.map(|mut values| {
             quantile(&mut values, 0.5).map_or_else(String::new, |median| metric.format(median))
         });
-        format!("{etcd} | {muster} | {ratio}")
+        [etcd, muster, ratio]
     }
 }
 
@@ -229,8 +233,14 @@ mod tests {
             measurement.add(Store::Muster, [(Metric::PerSecond, muster)].into());
         }
         assert_eq!(
-            measurement.cells(Metric::PerSecond),
+            measurement.cells(&[Metric::PerSecond]),
             "200/s | 400/s | 3.00 (1.00–4.00)"
+        );
+        measurement.add(Store::Etcd, [(Metric::CpuUs, 80.0)].into());
+        measurement.add(Store::Muster, [(Metric::CpuUs, 16.0)].into());
+        assert_eq!(
+            measurement.cells(&[Metric::PerSecond, Metric::CpuUs]),
+            "200/s<br>80.0 µs | 400/s<br>16.0 µs | 3.00 (1.00–4.00)<br>0.20 (0.20–0.20)"
         );
         assert_eq!(quantile(&mut [4.0, 1.0], 0.5), Some(2.5));
     }
