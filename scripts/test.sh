@@ -18,7 +18,11 @@ simulate=$!
 scripts/phase.sh "registrator on a real engine" cargo test --workspace --test engine >"$logs/engine" 2>&1 </dev/null &
 engine=$!
 set +m
-trap 'for lane in $(jobs -pr); do kill -- "-$lane"; done; rm -rf "$logs"' EXIT
+clean_up() {
+    for lane in $(jobs -pr); do kill -- "-$lane"; done
+    rm -rf "$logs"
+}
+trap clean_up EXIT
 
 failed=()
 MUSTER_SUITES_ELSEWHERE="all engine" scripts/phase.sh "unit tests and small suites" cargo test --workspace --no-fail-fast ||
