@@ -429,8 +429,7 @@ impl Runner {
         match event {
             Some(event) => {
                 self.publish_now = false;
-                self.step(Input::Store(event), effects);
-                self.refresh_for_each(effects);
+                self.step_and_expand(Input::Store(event), effects);
             }
             // The source has ended; polling it again would spin.
             None => self.source = None,
@@ -440,16 +439,13 @@ impl Runner {
     fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
         self.jobs.redact(&mut result, self.machine.snapshot());
         self.jobs.log(&result);
-        self.step(
-            Input::Done {
-                name: result.name,
-                pass: result.pass,
-                done: result.done,
-            },
-            effects,
-        );
+        let done = Input::Done {
+            name: result.name,
+            pass: result.pass,
+            done: result.done,
+        };
         // The step may have removed a leftover `for_each` file.
-        self.refresh_for_each(effects);
+        self.step_and_expand(done, effects);
     }
 
     fn start_rollback(
@@ -501,11 +497,15 @@ impl Runner {
         self.expand(effects);
     }
 
-    /// Expands the `for_each` resources again if their names have changed.
-    fn refresh_for_each(&mut self, effects: &mut Vec<Effect>) {
+    /// Handles an input that may change the `for_each` names. Passes start only after the new expansion, which may drop
+    /// or replace their resource.
+    fn step_and_expand(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        self.machine.observe(self.now(), input, effects);
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
         if self.instances.is_outdated(snapshot, manifest) {
             self.expand(effects);
+        } else {
+            self.machine.start_due(self.now(), effects);
         }
     }
 

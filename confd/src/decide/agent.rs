@@ -229,7 +229,15 @@ impl Machine {
         }
     }
 
+    /// Handles an input and starts what is due.
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
+        self.observe(now, input, effects);
+        self.start_due(now, effects);
+    }
+
+    /// Handles an input without starting a pass. If the input changes the resources, the caller can still update them
+    /// before [`Self::start_due`].
+    pub fn observe(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         let known = effects.len();
         match input {
             Input::Store(Event::Listed {
@@ -252,9 +260,19 @@ impl Machine {
             Input::Done { name, pass, done } => self.on_step_done(now, &name, pass, &done, effects),
             Input::Tick => {}
         }
+        self.record_reloads(now, &effects[known..]);
+    }
+
+    /// Starts the passes and shared reloads that are due.
+    pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let known = effects.len();
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
-        for effect in &effects[known..] {
+        self.record_reloads(now, &effects[known..]);
+    }
+
+    fn record_reloads(&mut self, now: Duration, effects: &[Effect]) {
+        for effect in effects {
             if let Effect::Reload { name, .. } = effect {
                 self.reload_started(now, name);
             }

@@ -1,6 +1,7 @@
 //! A file for each name that the keys have: it comes and goes with its name.
 
 use super::*;
+use crate::decide::agent::Done;
 
 /// A resource that makes `out/<name>.conf` for each name below `/sites`, and tells `log` of each reload.
 pub(super) fn sites(home: &Home, more: &str) {
@@ -197,4 +198,79 @@ async fn files_of_names_that_are_all_gone_stay_until_the_loss_is_accepted() {
         assert_eq!(home.path("out/b.conf").exists(), policy == "empty");
         agent.stop().await;
     }
+}
+
+/// Drives a runner by hand, so that a test decides the order of its inputs.
+struct Driven {
+    runner: Runner,
+    effects: Vec<Effect>,
+}
+
+impl Driven {
+    /// Writes `out/a.conf`, then deletes its name without performing the effects.
+    async fn after_a_deletion(home: &Home, template: &str) -> Self {
+        sites(home, "");
+        home.template("sites", template);
+        let backend = Box::new(home.memory.clone());
+        let status = watch::channel(Status::default()).0;
+        let mut driven = Self {
+            runner: Runner::new(home.config(), backend, status, None),
+            effects: Vec::new(),
+        };
+        driven.load(home);
+        driven.list(&Keys::from([("/sites/a/port".into(), "1".into())]), 2);
+        assert_eq!(driven.settle().await, ["1"]);
+        driven.list(&Keys::new(), 3);
+        driven
+    }
+
+    fn load(&mut self, home: &Home) {
+        let resources = load(&home.config()).unwrap();
+        self.runner.loaded(resources, &mut self.effects);
+    }
+
+    fn list(&mut self, keys: &Keys, revision: i64) {
+        let listing = event(true, &Keys::new(), keys, revision);
+        self.runner.event(Some(listing), &mut self.effects);
+    }
+
+    /// Runs until no step is left. Returns the text or the error of each render.
+    async fn settle(&mut self) -> Vec<String> {
+        let mut renders = Vec::new();
+        loop {
+            for effect in self.effects.drain(..) {
+                self.runner.jobs.perform(effect);
+            }
+            if self.runner.jobs.running_steps() == 0 {
+                return renders;
+            }
+            let result = self.runner.jobs.step_finished().await.unwrap();
+            if let Done::Rendered(output) = &result.done {
+                renders.push(match &output.result {
+                    Ok(text) => String::from_utf8_lossy(text).into_owned(),
+                    Err(fault) => fault.message.clone(),
+                });
+            }
+            self.runner.step_finished(result, &mut self.effects);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_name_is_removed_in_one_pass() {
+    let home = Home::new();
+    let mut driven = Driven::after_a_deletion(&home, "{{ getv(key='/port') }}").await;
+    assert_eq!(driven.settle().await, [""]);
+    assert_eq!(names(&home.path("out")), [""; 0]);
+    assert_eq!(home.read("log"), "a\na\n");
+}
+
+#[tokio::test]
+async fn a_pass_that_becomes_due_during_a_removal_does_not_start() {
+    let home = Home::new();
+    let mut driven = Driven::after_a_deletion(&home, "1").await;
+    driven.load(&home);
+    assert_eq!(driven.settle().await, [""]);
+    assert_eq!(names(&home.path("out")), [""; 0]);
+    assert!(driven.runner.machine.reports().is_empty());
 }
