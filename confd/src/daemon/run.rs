@@ -344,9 +344,7 @@ impl Runner {
             if self.machine.awaits_service() && self.knows_names() {
                 self.machine.start_service(&mut effects);
             }
-            for effect in effects.drain(..) {
-                self.jobs.perform(effect);
-            }
+            self.perform(&mut effects);
             // Only `event` clears this flag.
             let publish_now = std::mem::replace(&mut self.publish_now, true);
             let publish_at = self.publish_now_or_at(publish_now);
@@ -388,6 +386,16 @@ impl Runner {
         self.drain().await;
         if let Some(server) = server {
             server.abort();
+        }
+    }
+
+    /// Starts the effects, then releases the data of the resources that are gone.
+    fn perform(&mut self, effects: &mut Vec<Effect>) {
+        for effect in effects.drain(..) {
+            self.jobs.perform(effect);
+        }
+        if self.jobs.remembered() > self.machine.resource_count() {
+            self.jobs.retain(|name| self.machine.has_resource(name));
         }
     }
 

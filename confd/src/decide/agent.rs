@@ -325,6 +325,16 @@ impl Machine {
             .any(|reconciler| reconciler.schedule.is_debouncing())
     }
 
+    /// Number of resources that have loaded. A removed one counts until its pass has ended.
+    pub fn resource_count(&self) -> usize {
+        self.reconcilers.len()
+    }
+
+    /// Whether [`Self::resource_count`] includes this resource.
+    pub fn has_resource(&self, name: &str) -> bool {
+        self.reconcilers.contains_key(name)
+    }
+
     /// The current manifest, which the caller saves again at shutdown.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest

@@ -146,6 +146,17 @@ impl Jobs {
         self.running_steps
     }
 
+    /// Number of resources whose last pass is remembered.
+    pub(super) fn remembered(&self) -> usize {
+        self.jobs.len()
+    }
+
+    /// Forgets the passes of all other resources. Names of `for_each` come and go without limit.
+    pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.jobs.retain(|name, _| exists(name));
+        self.renders_inline.retain(|name| exists(name));
+    }
+
     /// The last error from saving the state file.
     pub(super) fn problem(&self) -> Option<String> {
         self.storage

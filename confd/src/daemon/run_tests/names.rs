@@ -238,9 +238,7 @@ impl Driven {
     async fn settle(&mut self) -> Vec<String> {
         let mut renders = Vec::new();
         loop {
-            for effect in self.effects.drain(..) {
-                self.runner.jobs.perform(effect);
-            }
+            self.runner.perform(&mut self.effects);
             if self.runner.jobs.running_steps() == 0 {
                 return renders;
             }
@@ -273,4 +271,13 @@ async fn a_pass_that_becomes_due_during_a_removal_does_not_start() {
     assert_eq!(driven.settle().await, [""]);
     assert_eq!(names(&home.path("out")), [""; 0]);
     assert!(driven.runner.machine.reports().is_empty());
+}
+
+#[tokio::test]
+async fn a_deleted_name_leaves_no_data_behind() {
+    let home = Home::new();
+    let mut driven = Driven::after_a_deletion(&home, "1").await;
+    assert_eq!(driven.runner.jobs.remembered(), 1);
+    driven.settle().await;
+    assert_eq!(driven.runner.jobs.remembered(), 0);
 }
