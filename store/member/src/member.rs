@@ -135,7 +135,7 @@ impl Member {
         }
         let log = Log::open(recovered, &start);
         let last = log.last().0;
-        let mut snapshots = Snapshots::new(start.index);
+        let mut snapshots = Snapshots::new(start.index, machine.snapshot_begin().bytes_left());
         snapshots.record_logged(log.bytes());
         let mut election = Election::new(
             config.heartbeat_ms,

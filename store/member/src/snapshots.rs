@@ -18,7 +18,7 @@ pub(crate) struct Snapshots {
     last: u64,
     /// Bytes appended to the log since that snapshot.
     log_bytes: u64,
-    /// Size of that snapshot; 0 if unknown.
+    /// Size of that snapshot.
     last_bytes: u64,
     /// Index of the snapshot being written.
     writing: Option<u64>,
@@ -27,11 +27,11 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(crate) const fn new(last: u64) -> Self {
+    pub(crate) const fn new(last: u64, last_bytes: u64) -> Self {
         Self {
             last,
             log_bytes: 0,
-            last_bytes: 0,
+            last_bytes,
             writing: None,
             rescue_at: Moment(0),
         }

@@ -90,3 +90,28 @@ fn a_failed_snapshot_is_tried_again_later() {
     }
     assert!(world.node(1).disk.snapshot.is_some());
 }
+
+#[test]
+fn a_restart_does_not_bring_the_next_snapshot_forward() {
+    let mut world = World::new(1, small);
+    world.start(1);
+    world.calm();
+    let write = |world: &mut World| {
+        world.propose(1, put("k", &"v".repeat(200)));
+        world.calm();
+        let snapshot = world.node(1).disk.snapshot.as_ref();
+        snapshot.map_or(0, |(mark, _)| mark.index)
+    };
+    let mut index = 0;
+    while index < 500 {
+        index = write(&mut world);
+    }
+    // More than `snapshot_count` entries, but far fewer bytes than the snapshot has.
+    for _ in 0..150 {
+        assert_eq!(write(&mut world), index);
+    }
+    world.crash(1, 0);
+    world.start(1);
+    world.calm();
+    assert_eq!(write(&mut world), index);
+}
