@@ -44,7 +44,6 @@ pub struct SnapshotWriter<D: Disk> {
     crc: u32,
     chunks: u64,
     bytes: u64,
-    buffer: Vec<u8>,
     finished: bool,
 }
 
@@ -89,10 +88,9 @@ impl<D: Disk> SnapshotWriter<D> {
             crc,
             chunks: 0,
             bytes: 0,
-            buffer,
             finished: false,
         };
-        writer.flush()?;
+        writer.append(&buffer)?;
         Ok(writer)
     }
 
@@ -114,20 +112,17 @@ impl<D: Disk> SnapshotWriter<D> {
             .filter(|n| *n as usize <= CHUNK_BYTES_MAX);
         let length = length.ok_or(too_large)?;
         self.crc = crc32c::crc32c_append(self.crc, chunk);
-        self.buffer.clear();
-        self.buffer.extend_from_slice(&length.to_le_bytes());
-        self.buffer.extend_from_slice(&self.crc.to_le_bytes());
-        self.buffer.extend_from_slice(chunk);
+        self.append([length.to_le_bytes(), self.crc.to_le_bytes()].as_flattened())?;
         self.chunks += 1;
         self.bytes += chunk.len() as u64;
-        self.flush()
+        self.append(chunk)
     }
 
-    fn flush(&mut self) -> Result<(), WalError> {
+    fn append(&mut self, bytes: &[u8]) -> Result<(), WalError> {
         self.file
-            .write_at(&self.buffer, self.offset)
+            .write_at(bytes, self.offset)
             .map_err(|e| WalError::io("write", &self.path, e))?;
-        self.offset += self.buffer.len() as u64;
+        self.offset += bytes.len() as u64;
         if self.offset - self.synced >= SYNC_BYTES {
             self.sync()?;
         }
@@ -143,20 +138,23 @@ impl<D: Disk> SnapshotWriter<D> {
 
     /// Makes the file durable under its final name.
     pub(crate) fn finish(mut self, folder: &Folder) -> Result<(), WalError> {
-        self.buffer.clear();
-        self.buffer.extend_from_slice(&0_u32.to_le_bytes());
-        self.buffer.extend_from_slice(&self.crc.to_le_bytes());
-        self.buffer.extend_from_slice(&self.chunks.to_le_bytes());
-        self.buffer.extend_from_slice(&self.bytes.to_le_bytes());
-        let crc = crc32c::crc32c_append(self.crc, &self.buffer);
-        self.buffer.extend_from_slice(&crc.to_le_bytes());
+        let mut trailer = Vec::with_capacity(TRAILER_BYTES);
+        trailer.extend_from_slice(&0_u32.to_le_bytes());
+        trailer.extend_from_slice(&self.crc.to_le_bytes());
+        trailer.extend_from_slice(&self.chunks.to_le_bytes());
+        trailer.extend_from_slice(&self.bytes.to_le_bytes());
+        let crc = crc32c::crc32c_append(self.crc, &trailer);
+        trailer.extend_from_slice(&crc.to_le_bytes());
         let path = folder.snapshot(self.term, self.index);
-        let done = self.flush().and_then(|()| self.sync()).and_then(|()| {
-            self.disk
-                .rename(&self.path, &path)
-                .and_then(|()| self.disk.sync_dir(&folder.snapshots()))
-                .map_err(|e| WalError::io("rename", &path, e))
-        });
+        let done = self
+            .append(&trailer)
+            .and_then(|()| self.sync())
+            .and_then(|()| {
+                self.disk
+                    .rename(&self.path, &path)
+                    .and_then(|()| self.disk.sync_dir(&folder.snapshots()))
+                    .map_err(|e| WalError::io("rename", &path, e))
+            });
         self.finished = done.is_ok();
         done
     }
