@@ -328,7 +328,7 @@ impl Handle {
         Ok(PendingResponse { outcome, pick })
     }
 
-    /// Submits a write and waits for the response. Dropping the future discards the response, but rarely the request.
+    /// Submits a write and waits for the response. Dropping the future discards the response, but not the request.
     /// Not an `async fn`, whose future would store the request.
     fn call<T>(
         &self,
@@ -337,9 +337,9 @@ impl Handle {
         pick: impl Fn(Body) -> Option<T> + Unpin,
     ) -> impl Future<Output = Result<WithHeader<T>, Failure>> {
         let (sender, outcome) = oneshot::channel();
-        let submission = self.driver_lock.submit(request, bytes, sender);
+        let submitted = self.count_refusal(self.inbox.submit(request, bytes, sender));
         async move {
-            self.count_refusal(submission.await)?;
+            submitted?;
             PendingResponse { outcome, pick }.await
         }
     }

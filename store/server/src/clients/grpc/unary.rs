@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use prost::Message;
 use tonic::{Code, Status};
@@ -92,6 +92,8 @@ where
                 let took = watch.stop(&api, method, Code::Ok, bytes);
                 api.call_stats.unary_finished(method, Code::Ok, bytes, took);
                 let mut response = Response::new(body);
+                // By default, the first insertion allocates six entries.
+                *response.headers_mut() = HeaderMap::with_capacity(1);
                 response.headers_mut().insert(CONTENT_TYPE, GRPC);
                 response
             }

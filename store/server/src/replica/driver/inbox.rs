@@ -4,7 +4,6 @@
 //! under load. Requests are bounded by count and size. Disk reports and stream events are always accepted.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
@@ -17,6 +16,7 @@ use store_member::peer::PeerMessage;
 use store_member::response::{Body, Consistency, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 use tokio::sync::{Notify, oneshot};
+use tokio::task;
 
 use crate::replica::wait::wait_until;
 
@@ -122,6 +122,8 @@ struct InboxState {
     until: Option<Instant>,
     /// Peak number of messages per turn, halved on each turn.
     recent_peak: usize,
+    /// The connection that last queued a single write while the driver slept.
+    last_writer: Option<task::Id>,
     /// New messages are rejected.
     closed: bool,
 }
@@ -131,8 +133,6 @@ struct InboxState {
 pub(crate) struct Inbox {
     state: Mutex<InboxState>,
     wake: Condvar,
-    /// Whether recent turns had at most one message each. Readable without the lock.
-    low_traffic: AtomicBool,
     peer_capacity: Notify,
 }
 
@@ -247,8 +247,6 @@ impl Inbox {
     pub(crate) fn drain_into(&self, batch: &mut Vec<DriverMessage>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.recent_peak = state.queue.len().max(state.recent_peak / 2);
-        self.low_traffic
-            .store(state.recent_peak <= 1, Ordering::Relaxed);
         state.requests = 0;
         state.bytes = 0;
         state.peer_bytes = 0;
@@ -260,23 +258,29 @@ impl Inbox {
         }
     }
 
-    /// Takes all queued messages if the driver thread sleeps and they are only reads and stream events.
-    pub(super) fn take_reads(&self) -> Option<Vec<DriverMessage>> {
+    /// Takes all queued messages if the driver thread sleeps and the task of a `connection` may run their turn. That
+    /// holds for reads and stream events, and for one write of a lone writer.
+    pub(super) fn take_inline(&self, connection: Option<task::Id>) -> Option<Vec<DriverMessage>> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if !state.asleep || !state.queue.iter().all(DriverMessage::is_read) {
+        if !state.asleep {
             return None;
         }
-        state.requests = 0;
-        Some(state.queue.split_off(0))
-    }
-
-    /// Whether the driver thread is asleep and recent messages have arrived one at a time.
-    pub(crate) fn is_idle(&self) -> bool {
-        if !self.low_traffic.load(Ordering::Relaxed) {
-            return false;
+        let mut others = state.queue.iter().filter(|message| !message.is_read());
+        match (others.next(), others.next()) {
+            (None, _) => {}
+            // A worker that blocks on the disk reads no requests. Without the comparison, a thousand connections could
+            // each run a separate turn and sync.
+            (Some(DriverMessage::Request { .. }), None) => {
+                let previous = std::mem::replace(&mut state.last_writer, connection);
+                if previous != connection || state.recent_peak > 1 {
+                    return None;
+                }
+            }
+            _ => return None,
         }
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.asleep && !state.closed
+        state.requests = 0;
+        state.bytes = 0;
+        Some(state.queue.split_off(0))
     }
 
     /// Wakes the driver thread if it would sleep past `deadline`.

@@ -89,33 +89,49 @@ fn sleeps(inbox: &Arc<Inbox>, until: Option<Instant>) -> JoinHandle<()> {
         let inbox = Arc::clone(inbox);
         move || inbox.wait(until)
     });
-    while !inbox.is_idle() {
+    while !is_asleep(inbox) {
         std::thread::yield_now();
     }
     driver
 }
 
-#[test]
-fn it_is_quiet_when_the_driver_sleeps_and_requests_are_lone() {
-    let inbox = Arc::new(Inbox::default());
-    take_now(&inbox);
-    assert!(!inbox.is_idle(), "nobody sleeps");
-    let driver = sleeps(&inbox, None);
-    inbox.push(DriverMessage::Synced(1));
-    driver.join().unwrap();
-    assert!(!inbox.is_idle(), "it is awake");
+fn is_asleep(inbox: &Inbox) -> bool {
+    inbox.state.lock().unwrap().asleep
 }
 
-#[test]
-fn it_is_not_quiet_after_a_crowd_until_some_turns_were_lone() {
+/// Queues writes as one round of a connection does. Returns whether the connection may run their turn; if not, they are
+/// drained as the driver would.
+fn runs_inline(inbox: &Arc<Inbox>, connection: task::Id, writes: usize) -> bool {
+    let driver = sleeps(inbox, None);
+    defer_wakes();
+    for _ in 0..writes {
+        let write = Request::TransferLeadership(None);
+        inbox.submit(write, 1, oneshot::channel().0).unwrap();
+    }
+    assert!(resume_wakes());
+    let taken = inbox.take_inline(Some(connection));
+    inbox.wake();
+    driver.join().unwrap();
+    if taken.is_none() {
+        assert_eq!(take_now(inbox).len(), writes);
+    }
+    taken.is_some()
+}
+
+#[tokio::test]
+async fn a_connection_runs_its_write_only_if_it_made_the_previous_one() {
     let inbox = Arc::new(Inbox::default());
-    for _ in 0..4 {
-        inbox.push(DriverMessage::Synced(1));
-    }
-    for lone in [false, false, true] {
-        take_now(&inbox);
-        assert_eq!(inbox.low_traffic.load(Ordering::Relaxed), lone);
-    }
+    let [a, b] = [(); 2].map(|()| tokio::spawn(async {}).id());
+    let inline = [a, a, a, b, a, b, b].map(|connection| runs_inline(&inbox, connection, 1));
+    assert_eq!(inline, [false, true, true, false, false, false, true]);
+}
+
+#[tokio::test]
+async fn after_concurrent_writes_the_thread_runs_some_more_turns() {
+    let inbox = Arc::new(Inbox::default());
+    let connection = tokio::spawn(async {}).id();
+    let inline = [1, 1, 4, 1, 1, 1].map(|writes| runs_inline(&inbox, connection, writes));
+    assert_eq!(inline, [false, true, false, false, false, true]);
 }
 
 #[test]
@@ -126,7 +142,7 @@ fn a_sleep_is_disturbed_only_when_it_is_too_long() {
     let driver = sleeps(&inbox, Some(until));
     inbox.wake_by(None);
     inbox.wake_by(Some(until + Duration::from_secs(1)));
-    assert!(inbox.is_idle());
+    assert!(is_asleep(&inbox));
     inbox.wake_by(Some(until - Duration::from_secs(1)));
     driver.join().unwrap();
     let driver = sleeps(&inbox, None);
@@ -143,14 +159,14 @@ fn deferred_reads_are_taken_without_waking_the_driver() {
     ask(&inbox, 0).unwrap();
     ask(&inbox, 0).unwrap();
     assert!(resume_wakes());
-    assert_eq!(inbox.take_reads().unwrap().len(), 2);
-    assert!(inbox.is_idle());
+    assert_eq!(inbox.take_inline(None).unwrap().len(), 2);
+    assert!(is_asleep(&inbox));
 
     defer_wakes();
     ask(&inbox, 0).unwrap();
     inbox.push(DriverMessage::Stop);
     assert!(resume_wakes());
-    assert!(inbox.take_reads().is_none());
+    assert!(inbox.take_inline(None).is_none());
     inbox.wake();
     driver.join().unwrap();
     assert_eq!(take_now(&inbox).len(), 2);
