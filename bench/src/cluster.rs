@@ -76,6 +76,13 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts a thread on the core of a [`Self::pinned`] store.
+    pub(crate) fn spawn_on_store_core(&self, work: impl FnOnce() + Send + 'static) -> Result<()> {
+        pin(&self.cores, 0)?;
+        std::thread::spawn(work);
+        pin(&self.cores, 1)
+    }
+
     pub(crate) fn address(&self) -> SocketAddr {
         self.members[0].address
     }

@@ -2,6 +2,8 @@
 //!
 //! It has no middleware, buffers or tasks per call, so that the generator uses less CPU than the server it measures.
 
+mod batching;
+
 use std::net::SocketAddr;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,6 +15,7 @@ use http::{HeaderValue, Request, Uri};
 use prost::Message;
 use tokio::net::TcpStream;
 
+use self::batching::Batching;
 use crate::Result;
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -40,7 +43,7 @@ impl Client {
         let (requests, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
-            .handshake(socket)
+            .handshake(Batching(socket))
             .await?;
         tokio::task::spawn_local(connection);
         Ok(Self(requests))
