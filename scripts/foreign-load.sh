@@ -19,9 +19,10 @@ trap 'stop_server; rm -rf "$work"' EXIT
 # Clock ticks (10 ms) that the server has used.
 ticks() { awk '{ print $14 + $15 }' "/proc/$server/stat"; }
 
-# measure SERVER...: runs the load in $arguments; prints requests per second and microseconds of CPU per request.
+# measure SERVER...: runs the load in $arguments; prints requests per second, microseconds of CPU per request, and the
+# generator's load on its core in percent.
 measure() {
-    local clients=http://127.0.0.1:$PORT peers=http://127.0.0.1:$((PORT + 1)) before
+    local clients=http://127.0.0.1:$PORT peers=http://127.0.0.1:$((PORT + 1)) before TIMEFORMAT=%P
     rm -rf "$work/data"
     : >"$work/log"
     taskset -c 0 "$@" --data-dir "$work/data" --snapshot-count 100000 \
@@ -33,20 +34,21 @@ measure() {
         sleep 0.05
     done
     before=$(ticks)
-    if ! taskset -c 1 "$tool" --endpoints "$clients" --clients $CLIENTS --conns $CONNECTIONS "${arguments[@]}" >"$work/report" 2>&1 ||
-        grep -q "Error distribution" "$work/report"; then
+    if ! { time taskset -c 1 "$tool" --endpoints "$clients" --clients $CLIENTS --conns $CONNECTIONS "${arguments[@]}" \
+        >"$work/report" 2>&1; } 2>"$work/load" || grep -q "Error distribution" "$work/report"; then
         cat "$work/report" >&2
         exit 1
     fi
-    awk -v used=$(($(ticks) - before)) -v total=$REQUESTS '/Requests\/sec/ { print $2, used * 10000 / total; exit }' "$work/report"
+    awk -v used=$(($(ticks) - before)) -v total=$REQUESTS -v generator="$(<"$work/load")" \
+        '/Requests\/sec/ { print $2, used * 10000 / total, generator; exit }' "$work/report"
     stop_server
 }
 
 # median STORE COLUMN
 median() { cut -d' ' -f"$2" "$work/$1" | sort -n | sed -n "$(((ROUNDS + 1) / 2))p"; }
 
-echo "| case | etcd per second | muster | ratio | etcd CPU each | muster | ratio |"
-echo "|---|--:|--:|--:|--:|--:|--:|"
+echo "| case | etcd per second | muster | ratio | etcd CPU each | muster | ratio | generator's core with muster |"
+echo "|---|--:|--:|--:|--:|--:|--:|--:|"
 for name in put range txn-put lease-keepalive watch; do
     case $name in
         put | txn-put) arguments=("$name" --total "$REQUESTS" --val-size 256 --key-space-size 100000) ;;
@@ -60,6 +62,6 @@ for name in put range txn-put lease-keepalive watch; do
         measure "$etcd" >>"$work/etcd"
         measure "$muster" store >>"$work/muster"
     done
-    echo "$name $(median etcd 1) $(median muster 1) $(median etcd 2) $(median muster 2)" |
-        awk '{ printf "| %s | %d | %d | %.2f | %.1f µs | %.1f µs | %.2f |\n", $1, $2, $3, $3 / $2, $4, $5, $5 / $4 }'
+    echo "$name $(median etcd 1) $(median muster 1) $(median etcd 2) $(median muster 2) $(median muster 3)" |
+        awk '{ printf "| %s | %d | %d | %.2f | %.1f µs | %.1f µs | %.2f | %d %% |\n", $1, $2, $3, $3 / $2, $4, $5, $5 / $4, $6 }'
 done
