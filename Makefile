@@ -14,6 +14,9 @@ PHASE := scripts/phase.sh
 # Where scripts/deps.sh installs programs that the distribution lacks.
 CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 
+# The ignored tests below these paths need the programs of `make peers`.
+PEER_TESTS := dns:: routes::auth:: routes::traefik::
+
 ## Everyday
 
 .PHONY: help
@@ -29,10 +32,10 @@ test: deps ## run the tests, including end-to-end tests (real Docker engine, ngi
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
 	@$(WITH_DOCKER) scripts/test.sh
 
-# The skipped tests belong to `make peers`, or are programs that other tests start.
+# `demo::program` is no test, but a program that other tests start.
 .PHONY: long
-long: deps ## run the long end-to-end tests: faults on real members, Kubernetes, systemd, Patroni, lintian
-	$(WITH_DOCKER) cargo test --test all -- --ignored --skip dns:: --skip routes:: --skip demo::program
+long: deps ## run the long end-to-end tests: faults, load, deployments, the demo, the package, Patroni
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) demo::program)
 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
@@ -104,14 +107,14 @@ fuzz-keep: ## merge the fuzzer's new inputs into fuzz/corpus
 .PHONY: torture
 torture: long ## run `make long`, 600 simulation seeds and 200 differential tests against etcd; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
-	DIFFERENTIAL_SEEDS=0..200 cargo test --test all differential::
+	DIFFERENTIAL_SEEDS=0..200 cargo test --test all differential:: -- --include-ignored
 	cargo build --release --quiet -p muster
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --include-ignored --nocapture
 
 .PHONY: peers
 peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
 	scripts/peers.sh
-	cargo test --test all -- --ignored dns:: routes::
+	cargo test --test all -- --ignored $(PEER_TESTS)
 
 .PHONY: upgrade
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)

@@ -84,6 +84,7 @@ impl Demo {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     // The demo fails when a request does, which two of them on a busy processor cannot promise.
     let _place = processor::quiet();

@@ -50,6 +50,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn an_engine_restarted_under_churn_ends_in_the_truth() {
     let mut scene = Scene::new(&[]);
     let returns: Vec<Container> = (0..3).map(|_| scene.web("--restart=always")).collect();
@@ -101,6 +102,7 @@ fn what_changed_while_a_killed_engine_was_away_is_found_out() {
 const AWAY: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "run by `make long`"]
 fn an_engine_that_is_gone_for_long_takes_no_registration_along() {
     let mut scene = Scene::new(&["--live-restore"]);
     let stays = scene.web("--restart=no");

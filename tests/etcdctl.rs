@@ -86,8 +86,8 @@ fn mask(text: &str, lease: &str) -> String {
 #[track_caller]
 fn same_as_etcd(steps: &[Step<'_>]) {
     for release in RELEASES {
-        let ours = transcript(&Store::start(muster()), release, steps);
-        let theirs = transcript(&Store::start(Maker::Etcd), release, steps);
+        let ours = transcript(&Store::start_with_fast_logins(muster()), release, steps);
+        let theirs = transcript(&Store::start_with_fast_logins(Maker::Etcd), release, steps);
         assert!(ours == theirs, "{release:?}: ours\n{ours}\netcd\n{theirs}");
     }
 }

@@ -142,6 +142,7 @@ fn hold(span: Duration) {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn members_that_are_killed() {
     scenario("killed", || {
         let mut trial = Trial::start(three());

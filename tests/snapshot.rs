@@ -578,6 +578,7 @@ fn judge(dir: &Path, expected: &(Value, Value)) -> Left {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn a_restore_that_is_killed_leaves_nothing_half_a_restore_or_all_of_it() {
     /// Kills spread over the bytes that a restore writes.
     const KILLS: u64 = 10;

@@ -5,6 +5,10 @@ use end_to_end::store::{Maker, Store};
 
 use super::{FORMATS, is_comparable, ours, said, same, theirs};
 
+fn etcd() -> Store {
+    Store::start_with_fast_logins(Maker::Etcd)
+}
+
 #[test]
 fn users_and_roles_are_the_same_in_every_format() {
     let _place = processor::busy();
@@ -43,7 +47,7 @@ user delete u
 role delete r
 user delete nobody";
     for format in FORMATS {
-        let (first, second) = (Store::start(Maker::Etcd), Store::start(Maker::Etcd));
+        let (first, second) = (etcd(), etcd());
         for line in lines.lines() {
             let words = [&["-w", format][..], &line.split(' ').collect::<Vec<_>>()].concat();
             let told = [
@@ -76,7 +80,7 @@ user delete nobody";
 
 #[test]
 fn wrong_arguments_end_the_same_way() {
-    let store = Store::start(Maker::Etcd);
+    let store = etcd();
     let lines = "auth enable x
 auth disable x
 auth status x
@@ -160,7 +164,7 @@ put k1 v
 --user root:secret auth disable
 --user root:wrong get k1
 get k1";
-    let (first, second) = (Store::start(Maker::Etcd), Store::start(Maker::Etcd));
+    let (first, second) = (etcd(), etcd());
     for line in steps.lines() {
         let words: Vec<_> = line.split(' ').collect();
         let told = [

@@ -111,6 +111,7 @@ fn proxy(socket: &Path) -> Process {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).unwrap();

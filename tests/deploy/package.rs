@@ -167,6 +167,7 @@ fn lintian_accepts_the_package() {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn the_package_comes_is_replaced_and_goes() {
     let work = tempfile::tempdir().unwrap();
     let first = package(work.path());

@@ -626,6 +626,7 @@ fn trial(seed: u64) {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn files_are_what_the_keys_give_whatever_happened() {
     let _place = processor::busy();
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());

@@ -261,6 +261,7 @@ fn drain_waits_for_requests_and_names_what_it_cuts(hosts: &Hosts) {
 }
 
 #[test]
+#[ignore = "run by `make long`"]
 fn no_request_is_lost_between_hosts() {
     let place = processor::busy();
     let mut hosts = Hosts::start();

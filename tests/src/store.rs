@@ -49,6 +49,15 @@ impl Store {
         store
     }
 
+    /// Like [`Self::start`], for tests with many logins: a password check takes 1 ms instead of 60.
+    #[track_caller]
+    #[must_use]
+    pub fn start_with_fast_logins(maker: Maker) -> Self {
+        let mut store = Self::prepare(maker).with_option("--bcrypt-cost=4");
+        store.restart();
+        store
+    }
+
     /// A store yet to be started, with a data folder that does not exist yet.
     ///
     /// # Panics
