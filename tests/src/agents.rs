@@ -101,8 +101,9 @@ impl Agent {
         command
     }
 
-    /// Starts it (again).
+    /// Starts it, after killing the previous process.
     pub fn start(&mut self) -> &mut Process {
+        self.process = None;
         let mut command = self.command();
         self.process.insert(Process::spawn(
             format!("muster {}", self.name),

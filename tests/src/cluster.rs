@@ -271,6 +271,7 @@ impl Cluster {
 
     /// As [`Cluster::spawn`], with more flags.
     pub fn spawn_with(&mut self, member: usize, flags: &[&str]) -> &mut Process {
+        self.kill(member);
         let mut command = self.command(member);
         command.args(flags);
         let name = format!("member {}", self.members[member].name);

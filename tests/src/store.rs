@@ -140,6 +140,8 @@ impl Store {
             Maker::Muster(_) => format!("muster store on {}", self.port),
             Maker::Etcd | Maker::EtcdOfDistribution => format!("etcd on {}", self.port),
         };
+        // The previous process must have released the port and the data folder.
+        self.kill();
         let mut command = self.command();
         self.process.insert(Process::spawn(name, &mut command))
     }
