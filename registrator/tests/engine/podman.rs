@@ -71,9 +71,12 @@ fn events_of_podman_are_enough() {
     after.does(&["rm", "--force"]);
     scene.becomes(&[&before]);
 
-    // Podman runs health checks by systemd's timers, or when somebody asks for one.
+    // Podman runs health checks by systemd's timers, or when somebody asks for one. Version 4.3 may send a check's
+    // event before it stores the result (Podman issue 19237), so only the second event is certain to follow one.
     let checked = scene.container(&["--health-cmd", "true"], GENTLE);
-    podman.run(&["healthcheck", "run", &checked.id]);
+    for _ in 0..2 {
+        podman.run(&["healthcheck", "run", &checked.id]);
+    }
     scene.becomes(&[&before, &checked]);
 
     // Its socket is another file afterwards. What happens then is heard of.
