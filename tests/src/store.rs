@@ -49,7 +49,7 @@ impl Store {
         store
     }
 
-    /// Like [`Self::start`], for tests with many logins: a password check takes 1 ms instead of 60.
+    /// Like [`Self::start`], for tests with many logins: passwords are hashed at bcrypt's lowest cost.
     #[track_caller]
     #[must_use]
     pub fn start_with_fast_logins(maker: Maker) -> Self {

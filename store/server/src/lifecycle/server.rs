@@ -185,7 +185,9 @@ impl Server {
         let store = tokio::task::spawn_blocking(start)
             .await
             .map_err(|_| StartError::Interrupted)??;
-        let (leader_loss, monitor) = LeaderLoss::new(store.handle(), config.election);
+        let handle = store.handle();
+        let has_leader = move || handle.counters().leader.get() != 0;
+        let (leader_loss, monitor) = LeaderLoss::new(has_leader, config.election);
         let api = Arc::new(Api {
             snapshots: snapshot::permits(),
             handle: store.handle(),
