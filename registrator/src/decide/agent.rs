@@ -204,7 +204,11 @@ impl Agent {
                 stored,
             } => self.on_leased(now, lease, adopted, stored, effects),
             Input::ReadDenied { data, reason } => self.on_read_denied(data, reason, effects),
-            Input::LeaseKeys(keys) => self.on_lease_keys(&keys),
+            Input::LeaseKeys(keys) => self.on_lease_keys(keys.iter().map(|key| (&**key, None))),
+            Input::LeaseValues(found) => {
+                let found = found.iter();
+                self.on_lease_keys(found.map(|(key, stored)| (&**key, Some(&*stored.value))));
+            }
             Input::StoreDown { reason, standby } => self.on_store_down(reason, standby, effects),
             Input::Committed { token, revision } => {
                 self.on_committed(now, token, revision, effects);

@@ -278,6 +278,11 @@ impl Story {
                 },
             },
             "on-lease" => Input::LeaseKeys(rest.iter().map(|key| (*key).to_owned()).collect()),
+            // values key=value@revision
+            "values" => {
+                let found = rest.iter().filter_map(|word| held(word));
+                Input::LeaseValues(found.map(|(key, held)| (key, held.unwrap())).collect())
+            }
             "store-away" => {
                 self.open.retain(|_, asked| asked != "commit");
                 Input::StoreDown {

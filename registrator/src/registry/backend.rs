@@ -46,7 +46,7 @@ pub(crate) trait Session: Send + Sync {
     /// Commits one transaction, atomically if the registry supports that.
     fn commit(self: Arc<Self>, token: Token, txn: Txn) -> BoxFuture<'static, Outcome>;
 
-    /// Lists the session's keys. Returns [`Input::LeaseKeys`] or [`Input::ReadDenied`].
+    /// Lists the session's keys. Returns [`Input::LeaseKeys`], [`Input::LeaseValues`] or [`Input::ReadDenied`].
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
 
     /// Publishes the agent's status, if the registry supports that. [`RegistryError::Rejected`] ends only the publishing.

@@ -466,13 +466,7 @@ impl Session for ZooKeeperSession {
     }
 
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
-        async move {
-            let stored = self.read_owned().await?;
-            Ok(Input::LeaseKeys(
-                stored.into_iter().map(|(key, _)| key).collect(),
-            ))
-        }
-        .boxed()
+        async move { Ok(Input::LeaseValues(self.read_owned().await?)) }.boxed()
     }
 
     fn reload(&self) -> BoxFuture<'_, Outcome> {

@@ -17,9 +17,6 @@ use serde_json::Value;
 
 use crate::scene::{GENTLE, Running, Scene};
 
-/// `mine now`, as Consul tells it.
-const BY_SOMEBODY_ELSE: &str = "bWluZSBub3c=";
-
 /// The services this Consul has of the scene, by id.
 fn services(consul: &Consul, scene: &Scene) -> BTreeMap<String, Value> {
     let text = consul.get("/v1/agent/services");
@@ -309,23 +306,38 @@ fn keys_hang_on_a_session_that_a_restarted_agent_goes_on_with() {
     let agent = Running::start(config()).ready();
     assert_eq!(keys(&consul, &scene), before_kill, "it was written again");
 
-    // Somebody writes one of ours.
+    // The guard of the delete fails, and the agent deletes the key at its new index.
     consul.put(&format!("/v1/kv/{}", before_kill[0].0), "mine now");
-    second.does(&["restart"]);
-    wait::until("the key to be ours again", wait::LONG, || {
-        let found = keys(&consul, &scene);
-        let held = found
-            .iter()
-            .all(|(_, found)| found["Session"].is_string() && found["Value"] != BY_SOMEBODY_ELSE);
-        if held && found.len() == 1 {
-            Ok(())
-        } else {
-            Err(format!("{found:?}"))
-        }
-    });
+    second.does(&["stop"]);
+    keys_become(&consul, &scene, 0);
+    second.does(&["start"]);
+    keys_become(&consul, &scene, 1);
 
     agent.stop(StopPolicy::Revoke);
     keys_become(&consul, &scene, 0);
+}
+
+#[test]
+fn a_resync_restores_an_overwritten_key() {
+    let scene = Scene::new();
+    let consul = Consul::start();
+    let _container = scene.container(&[], GENTLE);
+    let config = Config {
+        resync: Duration::from_secs(1),
+        ..scene.config_for(&format!("consulkv://{}/services", consul.address()))
+    };
+    let _agent = Running::start(config).ready();
+    let (key, before) = keys_become(&consul, &scene, 1).remove(0);
+    // The key stays on the agent's session.
+    consul.put(&format!("/v1/kv/{key}"), "mine now");
+    wait::until("the agent's value", wait::LONG, || {
+        match &keys(&consul, &scene)[..] {
+            [(_, found)] if found["Value"] == before["Value"] && found["Session"].is_string() => {
+                Ok(())
+            }
+            found => Err(format!("{found:?}")),
+        }
+    });
 }
 
 #[test]

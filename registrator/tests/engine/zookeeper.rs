@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
+use std::time::Duration;
+
 use end_to_end::wait;
 use end_to_end::zookeeper::ZooKeeper;
 use registrator::{Args, Config, StopPolicy};
@@ -108,6 +110,24 @@ fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
     let parent = nodes.runtime.block_on(nodes.client.exists(&nodes.service));
     assert_eq!(parent, Ok(None), "the service without instances stayed");
     agent.stop(StopPolicy::Keep);
+}
+
+#[test]
+fn a_resync_restores_an_overwritten_node() {
+    let scene = Scene::new();
+    let server = ZooKeeper::start();
+    let nodes = Nodes::new(&server, &scene);
+    let _container = scene.container(&[], GENTLE);
+    let config = Config {
+        resync: Duration::from_secs(1),
+        ..config(&scene, &server)
+    };
+    let _agent = Running::start(config).ready();
+    let before = nodes.become_such("the node", |found| found.len() == 1);
+    // The node stays in the agent's session.
+    let overwrite = nodes.client.set_data(&before[0].0, b"mine now", None);
+    nodes.runtime.block_on(overwrite).unwrap();
+    nodes.become_such("the agent's value", |found| found == before);
 }
 
 #[test]

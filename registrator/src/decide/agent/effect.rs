@@ -33,7 +33,7 @@ pub enum Effect {
 pub enum RegistryRequest {
     /// Commit one transaction, every put on the agent's lease.
     Commit { token: Token, txn: Txn },
-    /// List the keys on the lease; answered by [`super::Input::LeaseKeys`].
+    /// List the keys on the lease; answered by [`super::Input::LeaseKeys`] or [`super::Input::LeaseValues`].
     ListKeys,
     /// Read everything on the lease again; answered by [`super::Input::Leased`].
     Reload,

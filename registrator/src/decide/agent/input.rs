@@ -67,6 +67,8 @@ pub enum Input {
     },
     /// The keys currently attached to the lease, in any order.
     LeaseKeys(Vec<String>),
+    /// The same with their values, from a registry in which an overwritten key stays on the lease.
+    LeaseValues(Vec<(String, StoredKey)>),
     /// The store is unreachable or the lease is lost. [`Input::Leased`] follows after recovery.
     StoreDown {
         reason: String,

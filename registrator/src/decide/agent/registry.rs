@@ -253,16 +253,23 @@ impl Agent {
         }
     }
 
-    pub(super) fn on_lease_keys(&mut self, keys: &[String]) {
+    /// Compares the lease's keys, and their values where the registry sent them, with the cache.
+    pub(super) fn on_lease_keys<'a>(
+        &mut self,
+        found: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>,
+    ) {
         self.denied.remove(&Restricted::Keys);
         let mark = self.list_keys_mark.take();
         if mark != Some(self.commits_started) || !self.in_flight.is_empty() {
             return; // A transaction overlapped the request; wait for the next check.
         }
-        let found: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
-        let known = self.stored.iter().filter(|(_, stored)| stored.leased);
-        let known: BTreeSet<&str> = known.map(|(key, _)| &**key).collect();
-        self.reload_due |= found != known;
+        let mut found: BTreeMap<_, _> = found.collect();
+        let mut known = self.stored.iter().filter(|(_, stored)| stored.leased);
+        let unchanged = known.all(|(key, stored)| {
+            let value = found.remove(&**key);
+            value.is_some_and(|value| value.is_none_or(|value| *value == *stored.value))
+        });
+        self.reload_due |= !unchanged || !found.is_empty();
     }
 
     pub(super) fn start_transactions(&mut self, now: Now, effects: &mut Vec<Effect>) {

@@ -522,9 +522,7 @@ impl Session for KvSession {
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
             match self.read_owned().await {
-                Ok(stored) => Ok(Input::LeaseKeys(
-                    stored.into_iter().map(|(key, _)| key).collect(),
-                )),
+                Ok(stored) => Ok(Input::LeaseValues(stored)),
                 Err(RegistryError::Denied(reason)) => Ok(keys_denied(reason)),
                 Err(error) => Err(error),
             }
