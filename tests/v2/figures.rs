@@ -103,7 +103,12 @@ fn figures_are_counted_or_left_out() {
     }
     assert_eq!(told["state"], "StateLeader");
     assert_eq!(told["leaderInfo"]["leader"], told["id"]);
-    let started = |value: &Value| value["startTime"].as_str().map(str::to_owned);
+    // A whole second has no fraction, so the texts sort by time only without their `Z`.
+    let started = |value: &Value| {
+        value["startTime"]
+            .as_str()
+            .map(|time| time.replace('Z', ""))
+    };
     assert!(started(&told["leaderInfo"]) >= started(&told), "{told}");
     let [mut told, mut expected] = [told, expected];
     shape_of(&mut told);

@@ -181,6 +181,8 @@ impl Server {
             },
             ..store_config(&config, &addresses)
         };
+        // A single member elects itself while the store starts.
+        let started = SystemTime::now();
         let start = move || Store::start(&store_config, peer_listeners);
         let store = tokio::task::spawn_blocking(start)
             .await
@@ -218,7 +220,7 @@ impl Server {
             reloaders: client_tls.iter().chain(&peer_tls).cloned().collect(),
             connection_stats: Arc::default(),
             v2: V2Stats::default(),
-            started: SystemTime::now(),
+            started,
         });
         let mut tasks = JoinSet::new();
         let settings = Settings::new(&config);
