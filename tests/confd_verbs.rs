@@ -465,7 +465,12 @@ fn what_was_in_place_is_listed_and_comes_back() {
             std::time::Duration::from_millis(1500),
         );
     }
-    let (code, text) = setup.asked("rollback web --to 77");
+    let (code, text) = wait::until("an answer between two passes", wait::LONG, || {
+        match setup.asked("rollback web --to 77") {
+            (_, text) if text.contains("a pass is in progress") => Err(text),
+            answer => Ok(answer),
+        }
+    });
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("no such generation"), "{text}");
     setup.keys("four");

@@ -171,8 +171,10 @@ impl Home {
         self.directory.path().join(name)
     }
 
+    /// Replaces the file atomically: a running agent would load a truncated template as a valid one.
     fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.path(name), text).unwrap();
+        std::fs::write(self.path(".new"), text).unwrap();
+        std::fs::rename(self.path(".new"), self.path(name)).unwrap();
     }
 
     fn read(&self, name: &str) -> String {
@@ -299,7 +301,11 @@ async fn a_check_that_fails_keeps_the_old_file_and_heals_with_its_cause() {
         "check_cmd failed (exit status: 1): [emerg] not now"
     );
     assert_eq!(home.read("out/web"), "old");
-    assert_eq!(names(&home.path("out")), ["web"], "nothing staged is left");
+    // The next attempt may have staged its file already.
+    wait_for(&agent, "removal of the staged file", |_| {
+        names(&home.path("out")) == ["web"]
+    })
+    .await;
     assert!(!status.ready);
     std::fs::write(allowed, "").unwrap();
     wait_for(&agent, "new file", |status| status.ready).await;
@@ -482,9 +488,10 @@ async fn edits_are_noticed_and_bad_ones_keep_the_old_set() {
     })
     .await;
     assert_eq!(home.read("out/web"), "two 2");
+    // The new resource comes last, so a load that finds it finds both templates.
+    home.template("web", "four");
     home.template("new", "n");
     home.resource("new", "");
-    home.template("web", "four");
     wait_for(&agent, "mended", |status| {
         status.resources.len() == 2
             && status
@@ -616,9 +623,13 @@ async fn three_hundred_changes_in_a_burst_are_few_passes() {
     let agent = home.start().await;
     wait_for(&agent, "first file", |status| status.ready).await;
     let before = resource(&agent.status().borrow(), "web").passes;
+    // A pause of this thread can end the quiet period, which costs one more pass.
+    let (mut last, mut pauses) = (Instant::now(), 0);
     for number in 0..300 {
         home.memory.put(&[(&format!("/s/{number}"), "x")]);
         tokio::task::yield_now().await;
+        pauses += u64::from(last.elapsed() > Duration::from_millis(25));
+        last = Instant::now();
     }
     let status = wait_for(&agent, "all", |status| {
         let web = resource(status, "web");
@@ -627,8 +638,8 @@ async fn three_hundred_changes_in_a_burst_are_few_passes() {
     .await;
     assert_eq!(home.read("out/web").lines().count(), 300);
     assert!(
-        resource(&status, "web").passes - before <= 3,
-        "{} passes",
+        resource(&status, "web").passes - before <= 3 + pauses,
+        "{} passes, {pauses} pauses",
         resource(&status, "web").passes - before
     );
     agent.stop().await;

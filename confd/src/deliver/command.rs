@@ -403,21 +403,35 @@ mod tests {
         }
     }
 
+    /// Runs `setup` and then `rest` with a timeout of 100 ms, which cannot interrupt `setup`. Returns the error and the
+    /// time since `setup` ended.
+    async fn time_out_after(setup: &str, rest: &str) -> (CommandError, Duration) {
+        use end_to_end::wait;
+        use futures::FutureExt as _;
+        let home = tempfile::tempdir().unwrap();
+        let ready = home.path().join("ready");
+        let command = format!("{setup}; : > {}; {rest}", ready.display());
+        let mut running = std::pin::pin!(run("reload_cmd", &command, Duration::from_millis(100)));
+        // The first poll starts the shell. No signal is sent before the next poll.
+        assert!(running.as_mut().now_or_never().is_none());
+        wait::until("the shell to be ready", LONG, || {
+            std::fs::metadata(&ready).map_err(|error| error.to_string())
+        });
+        let started = Instant::now();
+        (running.await.unwrap_err(), started.elapsed())
+    }
+
     #[tokio::test]
     async fn what_hangs_is_killed_with_its_children() {
         // The shell and one child ignore SIGTERM.
-        let command = "trap '' TERM; sleep 100 & echo $!; sleep 100";
-        let started = Instant::now();
-        let error = run("reload_cmd", command, Duration::from_millis(100))
-            .await
-            .unwrap_err();
+        let (error, took) = time_out_after("trap '' TERM; sleep 100 & echo $!", "sleep 100").await;
         assert!(
             error
                 .to_string()
                 .starts_with("reload_cmd was killed after 100ms"),
             "{error}"
         );
-        assert!(started.elapsed() < Duration::from_secs(10));
+        assert!(took < Duration::from_secs(10));
         let child = error.output().trim().to_owned();
         while alive(&child) {
             tokio::task::yield_now().await;
@@ -426,13 +440,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_polite_command_ends_at_the_first_signal() {
-        let command = "trap 'echo bye; exit 0' TERM; while :; do sleep 0.01; done";
-        let started = Instant::now();
-        let error = run("reload_cmd", command, Duration::from_secs(1))
-            .await
-            .unwrap_err();
+        let setup = "trap 'echo bye; exit 0' TERM";
+        let (error, took) = time_out_after(setup, "while :; do sleep 0.01; done").await;
         assert!(error.output().contains("bye"), "{error}");
-        assert!(started.elapsed() < Duration::from_secs(1) + KILL_GRACE);
+        assert!(took < KILL_GRACE);
     }
 
     #[tokio::test]
