@@ -9,7 +9,7 @@ mod statuses;
 mod terminal;
 mod users;
 
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::Process;
@@ -33,6 +33,11 @@ fn said(mut command: Command, input: &str) -> Said {
         .stdin
         .take()
         .map(|mut stdin| stdin.write_all(input.as_bytes()));
+    ended(child)
+}
+
+/// Closes its stdin and waits for its end.
+fn ended(child: Child) -> Said {
     let output = child.wait_with_output().expect("the client ends");
     let err = String::from_utf8_lossy(&output.stderr);
     let err = err
@@ -240,18 +245,21 @@ fn members_are_changed_with_the_same_words() {
     let list: Vec<&str> = list.split(", ").collect();
     // A learner that is updated is none any more in this release.
     let (first, stays) = (list[0].to_owned(), format!("--peer-urls={}", list[3]));
+    // etcd's raft drops a change of members, and lets its client wait, while it has not noted the one before as applied;
+    // behind a write it has.
+    let change = |client: Client, words: &[&str]| {
+        assert_eq!(said(ours(&store, &["put", "settled", ""]), "").0, 0);
+        said(client(&store, words), "")
+    };
     for (number, format) in FORMATS.into_iter().enumerate() {
         let told =
             [(ours as Client, 2 * number), (theirs, 2 * number + 1)].map(|(client, port)| {
                 // An id is made of URLs and the second, and comes but once.
                 let place = format!("http://127.0.0.1:{}", 100 + port);
                 let url = format!("--peer-urls={place}");
-                let mut told = vec![said(
-                    client(
-                        &store,
-                        &["-w", format, "member", "add", "new", &url, "--learner"],
-                    ),
-                    "",
+                let mut told = vec![change(
+                    client,
+                    &["-w", format, "member", "add", "new", &url, "--learner"],
                 )];
                 let id = learner().unwrap();
                 for words in [
@@ -259,10 +267,7 @@ fn members_are_changed_with_the_same_words() {
                     &["-w", format, "member", "remove", &id],
                     &["-w", format, "member", "update", &first, &stays],
                 ] {
-                    // etcd's raft drops a change of members, and lets its client wait, while it has not noted the one before
-                    // as applied; behind a write it has.
-                    assert_eq!(said(ours(&store, &["put", "settled", ""]), "").0, 0);
-                    told.push(said(client(&store, words), ""));
+                    told.push(change(client, words));
                 }
                 assert_eq!(learner(), None);
                 let decimal = u64::from_str_radix(&id, 16).unwrap().to_string();
@@ -296,13 +301,18 @@ fn members_are_changed_with_the_same_words() {
             (&["member", "remove"], ""),
             (&["member", "remove", "x"], ""),
             (&["member", "remove", "1", "2"], ""),
-            (&["member", "remove", "1"], ""),
             (&["member", "update", "1"], ""),
             (&["member", "update", "x", "--peer-urls=http://a:1"], ""),
-            (&["member", "update", "1", "--peer-urls=http://a:1"], ""),
             (&["member", "promote"], ""),
         ],
     );
+    // These reach etcd's log before they are refused.
+    for words in [
+        &["member", "remove", "1"][..],
+        &["member", "update", "1", "--peer-urls=http://a:1"],
+    ] {
+        assert_eq!(change(ours, words), change(theirs, words), "{words:?}");
+    }
 }
 
 #[test]

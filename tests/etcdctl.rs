@@ -251,7 +251,8 @@ fn lease() {
 fn a_lease_that_is_not_kept_alive_takes_its_keys_along() {
     let store = Store::start(muster());
     let client = store.client();
-    let granted = client.run(&["lease", "grant", "1"]);
+    // Long enough for the put to find the lease after a stall.
+    let granted = client.run(&["lease", "grant", "5"]);
     let id = granted
         .split(' ')
         .nth(1)

@@ -25,6 +25,15 @@ const WHILE_HELD: &str =
 /// it, short enough to wait for its end.
 const MORTAL: &str = "4";
 
+/// Goes with [`MORTAL`]. With the default grace period, a holder gives up its lease when a renewal is 1.3 s late.
+const NO_GRACE: &str = "--grace=0s";
+
+/// Seconds of a lease whose end no test waits for: it outlasts any stall and any restart of the store.
+const LASTING: &str = "60";
+
+/// For commands whose requests may meet a restart of the store, which can take longer than the default 5 s.
+const PATIENT: &str = "--command-timeout=60s";
+
 /// A store and a folder for what commands write.
 struct Scene {
     store: Store,
@@ -132,6 +141,18 @@ fn number(process: &mut Process, word: &str) -> i64 {
     let line = process.wait_line(word, wait::LONG);
     let text = line.rsplit(' ').next().unwrap_or_default();
     text.parse().unwrap_or_else(|_| panic!("no number: {line}"))
+}
+
+/// Waits until it handles SIGTERM, and so SIGINT, whose handler it installs first. Until then either kills it.
+#[track_caller]
+fn handles_signals(process: &Process) {
+    wait::until("a handler for SIGTERM", wait::LONG, || {
+        let status = lines(Path::new(&format!("/proc/{}/status", process.pid())));
+        let mask = status.iter().find_map(|line| line.strip_prefix("SigCgt:"));
+        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        let handled = mask.is_some_and(|mask| mask & (1 << (Signal::TERM.as_raw() - 1)) != 0);
+        handled.then_some(()).ok_or_else(|| process.tail())
+    });
 }
 
 /// Tells it to end, and checks that it does so well.

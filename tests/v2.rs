@@ -10,6 +10,7 @@ mod sequences;
 mod view;
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -129,6 +130,32 @@ fn ordered(text: &str, base: i64) -> String {
     text.split('/').map(name).collect::<Vec<_>>().join("/")
 }
 
+/// Two stores count a time to live down from different moments. Takes over the expected one where ours differs by no
+/// more than the whole seconds that have passed since the first write.
+fn align_ttls(told: &mut Value, expected: &Value, began: Instant) {
+    match told {
+        Value::Array(list) => {
+            for (place, one) in list.iter_mut().enumerate() {
+                align_ttls(one, &expected[place], began);
+            }
+        }
+        Value::Object(map) => {
+            for (name, one) in map {
+                let other = &expected[name];
+                match (name.as_str(), one.as_i64(), other.as_i64()) {
+                    ("ttl", Some(ours), Some(theirs))
+                        if ours.abs_diff(theirs) <= began.elapsed().as_secs() =>
+                    {
+                        *one = theirs.into()
+                    }
+                    _ => align_ttls(one, other, began),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
 /// The index of a store that holds nothing yet.
 fn base(store: &Store) -> i64 {
     let index = ask(store, "GET /");
@@ -141,9 +168,11 @@ fn base(store: &Store) -> i64 {
 fn same<'l>(lines: impl IntoIterator<Item = &'l str>) {
     let (ours, theirs) = (ours(), theirs());
     let (our_base, their_base) = (base(&ours), base(&theirs));
+    let began = Instant::now();
     for line in lines {
-        let told = said(&ask(&ours, line), our_base);
+        let mut told = said(&ask(&ours, line), our_base);
         let expected = said(&ask(&theirs, line), their_base);
+        align_ttls(&mut told.1, &expected.1, began);
         assert_eq!(told, expected, "{line}");
     }
 }

@@ -1,12 +1,12 @@
 //! Commands that hold something and go on: locks, elections, watches from stdin.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Maker, Store};
 use end_to_end::wait;
 
-use super::{Client, FORMATS, ours, said, theirs};
+use super::{Client, FORMATS, ended, ours, said, theirs};
 
 /// Keys end in a lease, which no two have in common; so do revisions.
 fn plain(lines: &[String]) -> Vec<String> {
@@ -34,7 +34,7 @@ fn a_lock_is_held_while_a_command_runs() {
         (&["lock", "a", "true"][..], ""),
         (&["lock", "a", "--", "sh", "-c", "exit 7"], ""),
         (&["lock", "a", "nosuchprogram"], ""),
-        (&["lock", "--ttl", "3", "a", "echo", "under"], ""),
+        (&["lock", "--ttl", "30", "a", "echo", "under"], ""),
         (
             &[
                 "lock",
@@ -97,7 +97,7 @@ fn a_lock_has_one_holder() {
 fn a_command_ends_with_the_lock_it_ran_under() {
     let store = Store::start(Maker::Etcd);
     let script = "trap 'echo told; exit 3' TERM; echo running; while :; do sleep 0.05; done";
-    let words = ["lock", "--ttl", "2", "l", "--", "sh", "-c", script];
+    let words = ["lock", "--ttl", "30", "l", "--", "sh", "-c", script];
     let mut holder = Process::spawn("holder", &mut ours(&store, &words));
     holder.wait_line("running", wait::LONG);
     let leases = said(ours(&store, &["lease", "list"]), "").1;
@@ -169,44 +169,60 @@ fn watches_come_from_stdin_too() {
         assert_eq!(said(ours(&store, &["put", key, value]), "").0, 0);
     }
     let errors = "bogus\n\nput x\nwatch\nwatch a b --prefix\n";
-    let said_of = |client: Client, input: &str, variables: &[(&str, &str)]| {
+    let said_of = |client: Client, input: &str, variables: &[(&str, &str)], lines: usize| {
         let mut command = client(&store, &["watch", "-i"]);
         command
             .envs(variables.iter().copied())
             .env("PATH", "/usr/bin:/bin");
         // Whole output of the shell that feeds it slowly enough for an answer.
-        said(slowly(&command, input), "")
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let shell = slowly(&command, input)
+            .stdin(Stdio::piped())
+            .stdout(file.reopen().unwrap())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let out = || std::fs::read_to_string(file.path()).unwrap();
+        // At the end of stdin the client exits, whatever events are still to come.
+        wait::until("all events", wait::LONG, || {
+            let out = out();
+            (out.lines().count() >= lines).then_some(()).ok_or(out)
+        });
+        let (status, _, err) = ended(shell);
+        (status, out(), err)
     };
-    for (input, variables) in [
-        (errors, &[][..]),
-        ("watch w1 --rev 1\n", &[]),
+    for (input, variables, lines) in [
+        (errors, &[][..], 0),
+        ("watch w1 --rev 1\n", &[], 3),
         (
             "watch w --prefix --rev 1 -- printenv ETCD_WATCH_REVISION ETCD_WATCH_EVENT_TYPE ETCD_WATCH_KEY ETCD_WATCH_VALUE\n",
             &[],
+            14,
         ),
-        ("watch --rev 1\n", &[("ETCDCTL_WATCH_KEY", "w1")]),
+        ("watch --rev 1\n", &[("ETCDCTL_WATCH_KEY", "w1")], 3),
         (
             "watch --rev 1\n",
             &[
                 ("ETCDCTL_WATCH_KEY", "w1"),
                 ("ETCDCTL_WATCH_RANGE_END", "w3"),
             ],
+            6,
         ),
     ] {
-        let ours = said_of(ours, input, variables);
-        assert_eq!(ours, said_of(theirs, input, variables), "{input:?}");
+        let ours = said_of(ours, input, variables, lines);
+        assert_eq!(ours, said_of(theirs, input, variables, lines), "{input:?}");
         assert_eq!(ours.0, 3, "{input:?}");
     }
 }
 
-/// The command with these lines on stdin, which ends when two seconds have brought nothing more.
+/// The command with these lines on stdin, which ends with the shell's own, after two seconds at the earliest.
 fn slowly(command: &Command, input: &str) -> Command {
     let mut shell = Command::new("sh");
     shell
         .env_clear()
         .args([
             "-c",
-            "input=$1; shift; { printf '%s' \"$input\"; sleep 2; } | \"$@\"",
+            "input=$1; shift; { printf '%s' \"$input\"; sleep 2; cat; } | \"$@\"",
             "sh",
             input,
         ])

@@ -6,7 +6,9 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::wait;
 use serde_json::Value;
 
-use super::{MORTAL, Scene, WHILE_HELD, ends_well, lines, number, on_both};
+use super::{
+    LASTING, MORTAL, NO_GRACE, PATIENT, Scene, WHILE_HELD, ends_well, lines, number, on_both,
+};
 
 #[test]
 fn configuration_is_read_once_and_followed_through_compaction() {
@@ -84,10 +86,10 @@ fn somebody_notices_when_one_of_a_group_dies() {
         let mut watcher = scene.spawn(&words);
         let join = |id: &str, ttl: &str| {
             scene.spawn(&[
-                "monitor", "join", "crew", id, "--ttl", ttl, "--", "sh", "-c", WHILE_HELD,
+                "monitor", "join", "crew", id, "--ttl", ttl, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
             ])
         };
-        let (mut a, mut b) = (join("a", MORTAL), join("b", "10"));
+        let (mut a, mut b) = (join("a", MORTAL), join("b", LASTING));
         let token = number(&mut a, "holding");
         number(&mut b, "holding");
         let alive = scene.run(&["monitor", "list", "crew", "-w", "json"]);
@@ -157,7 +159,7 @@ fn a_task_tells_how_far_it_is_and_whether_it_is_alive() {
             WHILE_HELD.replace("echo holding", ": ")
         );
         let words = [
-            "progress", "run", "t", "--ttl", MORTAL, "--", "sh", "-c", &script,
+            "progress", "run", "t", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", &script,
         ];
         let mut worker = scene.spawn(&words);
         becomes(scene, "running", "50%");
@@ -197,7 +199,7 @@ fn nobody_passes_a_barrier_before_it_is_released() {
         // One that is not there holds nobody up.
         scene.run(&["barrier", "wait", "b"]);
         let words = [
-            "barrier", "hold", "b", "--ttl", MORTAL, "--", "sh", "-c", WHILE_HELD,
+            "barrier", "hold", "b", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
         ];
         for hold in [true, false] {
             let mut holder = hold.then(|| scene.spawn(&words));
@@ -210,7 +212,7 @@ fn nobody_passes_a_barrier_before_it_is_released() {
                 }
             }
             let mut waiting: Vec<Process> = (0..2)
-                .map(|_| scene.spawn(&["barrier", "wait", "b"]))
+                .map(|_| scene.spawn(&[PATIENT, "barrier", "wait", "b"]))
                 .collect();
             if !hold {
                 scene.restart();
@@ -242,7 +244,7 @@ fn all_begin_together_and_end_together() {
     on_both(|scene| {
         let log = scene.file("log");
         let script = "echo in >> \"$0\"; sleep 0.$1; echo out >> \"$0\"";
-        let enter = |nap: &str| {
+        let enter = |nap: &str, ttl: &str| {
             let words = [
                 "barrier",
                 "enter",
@@ -250,7 +252,8 @@ fn all_begin_together_and_end_together() {
                 "--count",
                 "3",
                 "--ttl",
-                MORTAL,
+                ttl,
+                NO_GRACE,
                 "--",
                 "sh",
                 "-c",
@@ -267,16 +270,16 @@ fn all_begin_together_and_end_together() {
                 (found == wanted).then_some(()).ok_or(there)
             });
         };
-        let mut mortal = enter("1");
+        let mut mortal = enter("1", MORTAL);
         there(1);
         mortal.kill();
         there(0);
         // Twice: what is over leaves nothing behind.
         for round in 1..=2 {
-            let mut all = vec![enter("1"), enter("4")];
+            let mut all = vec![enter("1", LASTING), enter("4", LASTING)];
             there(2);
             assert_eq!(lines(&log).len(), 6 * (round - 1), "two are not three");
-            all.push(enter("1"));
+            all.push(enter("1", LASTING));
             for one in &mut all {
                 assert_eq!(one.wait_exit(wait::LONG).code(), Some(0), "{}", one.tail());
                 // None has ended before all commands have; when each begins is the machine's to say.

@@ -7,14 +7,16 @@ use end_to_end::cluster::Cluster;
 use end_to_end::process::{Process, Signal};
 use end_to_end::{processor, wait};
 
-use super::{MORTAL, MUSTER, Scene, WHILE_HELD, ctl_at, ends_well, lines, number, on_both};
+use super::{
+    LASTING, MORTAL, MUSTER, NO_GRACE, Scene, WHILE_HELD, ctl_at, ends_well, lines, number, on_both,
+};
 
 /// Both kinds of lock.
 const KINDS: [&[&str]; 2] = [&["lock"], &["lock", "--exclusive"]];
 
-fn lock(scene: &Scene, kind: &[&str], more: &[&str]) -> Process {
+fn lock(scene: &Scene, kind: &[&str], ttl: &str, more: &[&str]) -> Process {
     let mut words = kind.to_vec();
-    words.extend(["--ttl", MORTAL]);
+    words.extend(["--ttl", ttl, NO_GRACE]);
     words.extend(more);
     scene.spawn(&words)
 }
@@ -26,7 +28,7 @@ fn one_at_a_time() {
             let log = scene.file(&format!("log{round}"));
             let script = "echo in $MUSTER_FENCING_TOKEN >> \"$0\"; sleep 0.02; echo out >> \"$0\"";
             let more = ["critical", "--", "sh", "-c", script, log.to_str().unwrap()];
-            let mut all: Vec<Process> = (0..5).map(|_| lock(scene, kind, &more)).collect();
+            let mut all: Vec<Process> = (0..5).map(|_| lock(scene, kind, LASTING, &more)).collect();
             for one in &mut all {
                 assert_eq!(one.wait_exit(wait::LONG).code(), Some(0));
             }
@@ -47,10 +49,10 @@ fn a_lock_outlives_its_holder_by_its_lease_only() {
     on_both(|scene| {
         for kind in KINDS {
             let more = ["mortal", "--", "sh", "-c", WHILE_HELD];
-            let mut holder = lock(scene, kind, &more);
+            let mut holder = lock(scene, kind, MORTAL, &more);
             let first = number(&mut holder, "holding");
-            let mut waiter = lock(scene, kind, &more);
-            let mut refused = lock(scene, kind, &["--try", "mortal", "true"]);
+            let mut waiter = lock(scene, kind, LASTING, &more);
+            let mut refused = lock(scene, kind, LASTING, &["--try", "mortal", "true"]);
             assert_eq!(refused.wait_exit(wait::LONG).code(), Some(1));
             assert!(refused.lines()[0].starts_with("Error: already held by "));
             holder.kill();
@@ -88,15 +90,19 @@ fn a_lock_is_held_through_a_restart() {
 #[test]
 fn who_loses_a_lock_is_told_and_then_ended() {
     on_both(|scene| {
-        for kind in KINDS {
+        // Both at once, so that the grace period passes only once. It must outlast a stall of the command.
+        let holders = KINDS.map(|kind| {
             // It tells that it was told, and goes on.
             let script = "trap 'echo told' TERM; echo holding; while :; do sleep 0.05; done";
             let words = [
-                "--ttl", "30", "--grace", "300ms", "lost", "--", "sh", "-c", script,
+                "--ttl", "30", "--grace", "4s", "lost", "--", "sh", "-c", script,
             ];
             let mut holder = scene.spawn(&[kind, &words[..]].concat());
             holder.wait_line("holding", wait::LONG);
-            scene.end_leases();
+            holder
+        });
+        scene.end_leases();
+        for mut holder in holders {
             holder.wait_line("told", wait::LONG);
             holder.wait_line("Error: session expired", wait::LONG);
             assert_eq!(holder.wait_exit(wait::LONG).code(), Some(1));
@@ -150,16 +156,16 @@ fn file_rests(path: &Path) -> bool {
 #[test]
 fn a_leader_leads_until_it_resigns_or_dies() {
     on_both(|scene| {
-        let campaign = |name: &str| {
+        let campaign = |name: &str, ttl: &str| {
             let script = format!("echo {name} leads; {WHILE_HELD}");
             scene.spawn(&[
-                "elect", "--ttl", MORTAL, "job", name, "--", "sh", "-c", &script,
+                "elect", "--ttl", ttl, NO_GRACE, "job", name, "--", "sh", "-c", &script,
             ])
         };
         let mut observer = scene.spawn(&["elect", "-l", "job"]);
-        let mut first = campaign("first");
+        let mut first = campaign("first", LASTING);
         let token = number(&mut first, "holding");
-        let mut second = campaign("second");
+        let mut second = campaign("second", MORTAL);
         observer.wait_line("first", wait::LONG);
         wait::until("two in line", wait::LONG, || {
             let line = scene.run(&["get", "--prefix", "job/"]);
@@ -172,7 +178,7 @@ fn a_leader_leads_until_it_resigns_or_dies() {
         observer.wait_line("second", wait::LONG);
         first.wait_line("Error: session expired", wait::LONG);
         assert_eq!(first.wait_exit(wait::LONG).code(), Some(1));
-        let mut third = campaign("third");
+        let mut third = campaign("third", MORTAL);
         second.kill();
         number(&mut third, "holding");
         third.kill();

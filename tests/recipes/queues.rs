@@ -9,7 +9,10 @@ use std::time::Duration;
 use end_to_end::process::{Process, Signal};
 use end_to_end::wait;
 
-use super::{MORTAL, Scene, WHILE_HELD, ends_well, lines, number, on_both};
+use super::{
+    LASTING, MORTAL, NO_GRACE, PATIENT, Scene, WHILE_HELD, ends_well, handles_signals, lines,
+    number, on_both,
+};
 
 fn push(scene: &Scene, queue: &str, values: impl IntoIterator<Item = String>) {
     for value in values {
@@ -23,9 +26,12 @@ fn each_item_goes_to_one_consumer_in_order() {
         let log = scene.file("log");
         let script = "read item; echo \"$item $MUSTER_FENCING_TOKEN\" >> \"$0\"";
         let words = [
+            PATIENT,
             "queue",
             "work",
             "jobs",
+            "--ttl",
+            LASTING,
             "--",
             "sh",
             "-c",
@@ -41,6 +47,8 @@ fn each_item_goes_to_one_consumer_in_order() {
             let done = lines(&log).len();
             (left.is_empty() && done >= 20).then_some(()).ok_or(left)
         });
+        // One consumer may have done it all while another is still connecting.
+        consumers.iter().for_each(handles_signals);
         consumers.iter_mut().for_each(ends_well);
         let worked = lines(&log);
         let items: BTreeSet<&str> = worked
@@ -72,7 +80,7 @@ fn an_item_comes_back_when_its_consumer_dies() {
     on_both(|scene| {
         push(scene, "q", ["first".to_owned(), "second".to_owned()]);
         let words = [
-            "queue", "pop", "q", "--ttl", MORTAL, "--", "sh", "-c", WHILE_HELD,
+            "queue", "pop", "q", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
         ];
         let mut mortal = scene.spawn(&words);
         let token = number(&mut mortal, "holding");
@@ -241,6 +249,8 @@ fn values_are_bytes_and_names_are_checked() {
             let leases = scene.run(&["lease", "list"]);
             (leases.lines().count() > 1).then_some(()).ok_or(leases)
         });
+        // The store lists the lease before the consumer has the response.
+        handles_signals(&waiting);
         waiting.signal(Signal::INT);
         assert_eq!(waiting.wait_exit(wait::LONG).code(), Some(0));
     });

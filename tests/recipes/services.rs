@@ -9,10 +9,10 @@ use end_to_end::process::Signal;
 use end_to_end::wait;
 use serde_json::Value;
 
-use super::{MORTAL, Scene, WHILE_HELD, ends_well, on_both};
+use super::{LASTING, MORTAL, Scene, WHILE_HELD, ends_well, on_both};
 
 /// What registers an instance of `web`.
-fn web<'a>(port: &'a str, more: &[&'a str]) -> Vec<&'a str> {
+fn web<'a>(port: &'a str, ttl: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     let mut words = vec![
         "service",
         "register",
@@ -20,7 +20,7 @@ fn web<'a>(port: &'a str, more: &[&'a str]) -> Vec<&'a str> {
         "--address",
         "10.0.0.1",
         "--ttl",
-        MORTAL,
+        ttl,
         "--port",
         port,
     ];
@@ -49,7 +49,7 @@ fn an_instance_is_registered_while_its_command_runs() {
         let words = [
             "--id", "one", "--tag", "a", "--meta", "k=v=w", "--weight", "3",
         ];
-        let mut words = web("8080", &words);
+        let mut words = web("8080", LASTING, &words);
         words.extend(["--", "sh", "-c", script]);
         let mut watcher = scene.spawn(&["service", "watch", "web"]);
         let mut offered = scene.spawn(&words);
@@ -94,15 +94,14 @@ fn an_instance_is_registered_while_its_command_runs() {
 #[test]
 fn what_dies_is_forgotten_and_what_is_lost_is_made_again() {
     on_both(|scene| {
-        let mut mortal = scene.spawn(&web("1", &["--", "sh", "-c", WHILE_HELD]));
-        let mut lasting = scene.spawn(&web("2", &[]));
+        let mut mortal = scene.spawn(&web("1", MORTAL, &["--", "sh", "-c", WHILE_HELD]));
+        let mut lasting = scene.spawn(&web("2", LASTING, &[]));
         becomes(scene, 2);
         mortal.kill();
         becomes(scene, 1);
         scene.end_leases();
         lasting.wait_line("registering again", wait::LONG);
         becomes(scene, 1);
-        // Long enough for the lease to end: the store restores none that has.
         scene.restart();
         scene.end_leases();
         becomes(scene, 1);
@@ -144,7 +143,7 @@ fn turns_are_fair_among_those_that_pick() {
         let weights = ["1", "2", "3"];
         let mut offered: Vec<_> = weights
             .iter()
-            .map(|weight| scene.spawn(&web(weight, &["--weight", weight])))
+            .map(|weight| scene.spawn(&web(weight, LASTING, &["--weight", weight])))
             .collect();
         becomes(scene, 3);
         let tally = |said: &str| {

@@ -10,17 +10,24 @@ use end_to_end::wait;
 
 use super::{ask, ours, theirs};
 
+/// By itself etcdctl gives a request two seconds and a command five: less than a busy disk takes now and then.
+const PATIENT: [&str; 2] = ["--timeout=20s", "--total-timeout=60s"];
+
 fn our_client(store: &Store) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_muster"));
     command.env_clear().env("ETCDCTL_API", "2").arg("ctl");
-    command.args(["--endpoints", &store.endpoint()]);
+    command
+        .args(["--endpoints", &store.endpoint()])
+        .args(PATIENT);
     command
 }
 
 fn their_client(store: &Store) -> Command {
     let mut command = Command::new(programs::etcdctl_of_distribution());
     command.env_clear().env("ETCDCTL_API", "2");
-    command.args(["--endpoints", &store.endpoint()]);
+    command
+        .args(["--endpoints", &store.endpoint()])
+        .args(PATIENT);
     command
 }
 

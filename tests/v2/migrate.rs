@@ -66,8 +66,9 @@ PUT /empty dir=true
 PUT /_hidden/key value=1
 POST /queue value=1
 POST /queue value=2
-PUT /gone dir=true&ttl=1
+PUT /gone dir=true&ttl=1000
 PUT /gone/below value=1
+PUT /gone dir=true&ttl=1&prevExist=true
 PUT /ends value=1&ttl=1"
             .lines()
             .map(str::to_owned),

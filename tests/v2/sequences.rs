@@ -1,8 +1,10 @@
 //! Requests written out, and requests made up.
 
+use std::time::Instant;
+
 use end_to_end::wait;
 
-use super::{ask, base, ours, said, same, theirs};
+use super::{align_ttls, ask, base, ours, said, same, theirs};
 
 #[test]
 fn requests_are_answered_alike() {
@@ -173,6 +175,7 @@ fn watchers_are_told_alike() {
         "DELETE /w/b?recursive=true",
         "POST /w/q value=5",
     ];
+    let began = Instant::now();
     for write in writes {
         let (one, two) = (ask(&ours, write), ask(&theirs, write));
         assert_eq!(one.status, two.status, "{write}");
@@ -207,6 +210,7 @@ fn watchers_are_told_alike() {
                         prev.remove("modifiedIndex");
                     }
                 }
+                align_ttls(&mut told.1, &expected.1, began);
                 assert_eq!(told, expected, "{}", line(0));
             }
         }
@@ -218,13 +222,17 @@ fn what_has_a_time_to_live_ends() {
     let store = ours();
     for (write, read) in [
         ("PUT /file value=x&ttl=1", "/file"),
-        ("PUT /dir dir=true&ttl=1", "/dir"),
+        // Long enough for the write below it to find it after a stall.
+        ("PUT /dir dir=true&ttl=5", "/dir"),
     ] {
-        assert_eq!(ask(&store, write).status, 201, "{write}");
+        let mut last = ask(&store, write);
+        assert_eq!(last.status, 201, "{write}");
         if read == "/dir" {
-            assert_eq!(ask(&store, "PUT /dir/below value=x").status, 201);
+            last = ask(&store, "PUT /dir/below value=x");
+            assert_eq!(last.status, 201);
         }
-        let index = base(&store) + 1;
+        // Not the store's index, which may already count the expiry.
+        let index = last.header("x-etcd-index").unwrap().parse::<i64>().unwrap() + 1;
         let gone = wait::until("its end", wait::LONG, || {
             let answer = ask(&store, &format!("GET {read}"));
             if answer.status == 404 {

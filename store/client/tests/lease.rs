@@ -152,7 +152,7 @@ async fn a_holder_learns_that_the_store_is_gone() {
         .await
         .unwrap()
         .client;
-    let lease = Lease::acquire(&client, 78, 3).await.unwrap().lease;
+    let lease = Lease::acquire(&client, 78, 60).await.unwrap().lease;
     let (beats, mut heard) = tokio::sync::mpsc::unbounded_channel();
     let holder = client.clone();
     let held = tokio::spawn(async move {

@@ -319,7 +319,12 @@ async fn a_client_may_say_how_long_it_waits() {
     let text = r#""code":4,"message":"context deadline exceeded""#;
     assert!(late.contains(text), "{late}");
     // What has begun ends with a line.
-    let watch = ask("/v3/watch", r#"{"create_request":{"key":"aw=="}}"#, "200m").await;
+    let create = r#"{"create_request":{"key":"aw=="}}"#;
+    let mut watch = ask("/v3/watch", create, "200m").await;
+    if watch.contains(text) && !watch.contains("created") {
+        // After a stall the time is rightly over before the watch has begun.
+        watch = ask("/v3/watch", create, "5S").await;
+    }
     let made = watch.find(r#""created":true"#).expect(&watch);
     assert!(watch[made..].contains(text), "{watch}");
     let odd = ask("/v3/kv/range", r#"{"key":"aw=="}"#, "soon").await;

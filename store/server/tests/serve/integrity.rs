@@ -2,7 +2,6 @@
 //! others go on.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,12 +20,8 @@ use crate::running::{bytes, refusal};
 
 /// Settings of three members on free ports.
 fn configs(folder: &Path) -> Vec<Config> {
-    let taken: Vec<TcpListener> = (0..3)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-        .collect();
-    let urls: Vec<String> = taken
-        .iter()
-        .map(|listener| format!("http://{}", listener.local_addr().unwrap()))
+    let urls: Vec<String> = (0..3)
+        .map(|_| format!("http://127.0.0.1:{}", end_to_end::port::free()))
         .collect();
     let cluster = format!("a={},b={},c={}", urls[0], urls[1], urls[2]);
     let config = |(name, url): (&str, &String)| {

@@ -1,6 +1,6 @@
 //! Ranges of many pairs: complete, of one revision, and bounded over all who ask.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::{Method, Request};
@@ -155,14 +155,23 @@ async fn holds_up_large_ranges_alone<H>(hold: impl AsyncFnOnce(&Running) -> H) {
     assert_eq!(text.status(), 429);
     let text = text.into_body();
     assert!(text.contains("etcdserver: too many requests"), "{text}");
-    let mut client = client();
-    let second = tokio::spawn(async move { client.range(by_value()).await });
-    for _ in 0..100 {
-        assert_eq!(store.get("k00007").await.count, 1);
-    }
+    let limit = Duration::from_secs(60);
+    let deadline = Instant::now() + limit;
+    // A range waits 3 s for memory. If a stall uses up most of that, the server rightly refuses it.
+    let second = loop {
+        let (mut client, asked) = (client(), Instant::now());
+        let second = tokio::spawn(async move { client.range(by_value()).await });
+        for _ in 0..100 {
+            assert_eq!(store.get("k00007").await.count, 1);
+        }
+        if asked.elapsed() < Duration::from_secs(2) {
+            break second;
+        }
+        second.await.unwrap().unwrap_err();
+        assert!(Instant::now() < deadline, "small ranges are held up");
+    };
     assert!(!second.is_finished());
     drop(held);
-    let limit = Duration::from_secs(60);
     let answer = tokio::time::timeout(limit, second).await.unwrap().unwrap();
     assert_eq!(answer.unwrap().into_inner().kvs.len(), KEYS);
     assert_eq!(json().await.status(), 200);

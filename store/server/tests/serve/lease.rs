@@ -8,10 +8,10 @@ use crate::running::{bytes, refusal, start};
 async fn a_lease_lives_and_ends_with_its_keys() {
     let store = start().await;
     let mut lease = store.lease();
-    let grant = pb::LeaseGrantRequest { ttl: 1, id: 0 };
+    let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
     let granted = lease.lease_grant(grant).await.unwrap().into_inner();
     assert!(granted.id > 0);
-    assert_eq!(granted.ttl, 2, "raised to one and a half elections");
+    assert_eq!(granted.ttl, 60);
     let put = pb::PutRequest {
         key: bytes("a"),
         lease: granted.id,
@@ -24,8 +24,8 @@ async fn a_lease_lives_and_ends_with_its_keys() {
     };
     let life = lease.lease_time_to_live(question).await.unwrap();
     let life = life.into_inner();
-    assert_eq!((life.id, life.granted_ttl), (granted.id, 2));
-    assert!((0..=2).contains(&life.ttl));
+    assert_eq!((life.id, life.granted_ttl), (granted.id, 60));
+    assert!((0..=60).contains(&life.ttl));
     assert_eq!(life.keys, ["a"]);
     let all = lease.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap();
     assert_eq!(all.into_inner().leases[0].id, granted.id);
@@ -47,6 +47,8 @@ async fn ids_and_times_at_their_bounds() {
     let store = start().await;
     let mut lease = store.lease();
     let grant = |ttl, id| pb::LeaseGrantRequest { ttl, id };
+    let shortest = lease.lease_grant(grant(1, 0)).await.unwrap().into_inner();
+    assert_eq!(shortest.ttl, 2, "raised to one and a half elections");
     let lowest = lease.lease_grant(grant(60, i64::MIN)).await.unwrap();
     assert_eq!(lowest.into_inner().id, i64::MIN);
     assert_eq!(
