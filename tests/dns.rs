@@ -240,18 +240,19 @@ fn messages_that_are_none_do_no_harm() {
     for length in [1, 11, 12, 13, 100, 4_096, 4_097, 8_999] {
         socket.send(&bytes[..length]).expect("sent");
     }
-    socket.send(&question(0, 2)).expect("sent");
-    socket.send(&question(0, 1)).expect("sent");
-    let told = loop {
-        let length = socket.recv(&mut answer).expect("an answer");
-        assert!(answer[2] & 0x80 != 0 && length <= 512);
-        if answer[..2] == [7, 7] {
-            break answer[3] & 0x0f;
+    // Several tasks serve the socket, so responses may arrive in any order.
+    let mut ask = |questions: u8| {
+        socket.send(&question(0, questions)).expect("sent");
+        loop {
+            let length = socket.recv(&mut answer).expect("an answer");
+            assert!(answer[2] & 0x80 != 0 && length <= 512);
+            if answer[..2] == [7, 7] {
+                break answer[..length].to_vec();
+            }
         }
     };
-    assert_eq!(told, 1, "two questions are a format error");
-    let length = socket.recv(&mut answer).expect("an answer");
-    assert!(answer[..length].ends_with(&[10, 0, 0, 1]));
+    assert_eq!(ask(2)[3] & 0x0f, 1, "two questions are a format error");
+    assert!(ask(1).ends_with(&[10, 0, 0, 1]));
 }
 
 /// The shipped template, once rendered, needs neither confd nor a reload when instances change.
@@ -373,8 +374,14 @@ fn nginx_follows_instances_by_itself() {
     serves(&["second"]);
 }
 
-/// Asks for addresses without a pause, and gives the moment of the last answer that had this one.
-fn last_seen(port: u16, name: &str, address: [u8; 4], stop: &AtomicBool) -> Option<Instant> {
+/// Asks for addresses without a pause. Returns when the last query was sent whose answer had this one; sets `seen` at the first.
+fn last_seen(
+    port: u16,
+    name: &str,
+    address: [u8; 4],
+    seen: &AtomicBool,
+    stop: &AtomicBool,
+) -> Option<Instant> {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.connect(("127.0.0.1", port)).expect("loopback");
     socket
@@ -389,10 +396,12 @@ fn last_seen(port: u16, name: &str, address: [u8; 4], stop: &AtomicBool) -> Opti
     let mut last = None;
     let mut answer = [0; 512];
     while !stop.load(Ordering::Relaxed) {
+        let sent_at = Instant::now();
         socket.send(&question).expect("sent");
         let length = socket.recv(&mut answer).expect("an answer");
         if answer[..length].windows(4).any(|bytes| bytes == address) {
-            last = Some(Instant::now());
+            last = Some(sent_at);
+            seen.store(true, Ordering::Relaxed);
         }
     }
     last
@@ -420,9 +429,15 @@ fn a_container_that_stops_is_gone_from_answers_at_once() {
     let back = scene.dig(&format!("+short -x {address}"));
     assert!(back.ends_with(&format!("{name}.\n")), "{back}");
 
-    let stop = AtomicBool::new(false);
+    let (seen, stop) = (AtomicBool::new(false), AtomicBool::new(false));
     let (gone, last) = std::thread::scope(|scope| {
-        let asking = scope.spawn(|| last_seen(scene.port, &name, address.octets(), &stop));
+        let asking = scope.spawn(|| last_seen(scene.port, &name, address.octets(), &seen, &stop));
+        // Does not panic: the scope would wait forever for the thread. A failure shows in `last`.
+        let _ = wait::try_until("the first answer", wait::LONG, || {
+            seen.load(Ordering::Relaxed)
+                .then_some(())
+                .ok_or_else(String::new)
+        });
         goes.does(&["stop", "--time=0"]);
         service.becomes(&[stays]);
         let gone = Instant::now();
@@ -456,8 +471,12 @@ fn answers_go_on_without_the_store_for_as_long_as_allowed() {
         http::get(health, "/healthz").expect("an answer").status,
         200
     );
+    let killed_at = Instant::now();
     scene.store.kill();
-    assert_eq!(scene.told("shop.muster.internal"), [record]);
+    let told = scene.told("shop.muster.internal");
+    // After a stall, --stale-max may already have passed.
+    let is_late = killed_at.elapsed() >= Duration::from_secs(2);
+    assert!(told == [record] || (is_late && told.is_empty()), "{told:?}");
     wait::until("answers to end", wait::LONG, || {
         match scene.status("shop.muster.internal").as_str() {
             "SERVFAIL" => Ok(()),

@@ -416,32 +416,55 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
 #[test]
 fn a_second_agent_for_one_node_stands_by() {
     on_both(|scene| {
-        let mut first = scene.agent().started();
+        // A standby may adopt the lease with only a third of the TTL left. That third must outlast a stall.
+        let start = |more: &[&str]| {
+            let mut command = std::process::Command::new(MUSTER);
+            command
+                .args(["registrator", "--internal", "--node", "here", "--ttl", "10"])
+                .args(["--endpoints", &scene.store.endpoint()])
+                .args(["--docker-host", &scene.engine.address()]);
+            end_to_end::process::Process::spawn("registrator", command.args(more))
+        };
+        let mut first = start(&[]);
         let container = scene.web();
         scene.service.becomes(&[&container]);
         let watch = scene.service.watch();
-        let mut second = scene.agent().started();
+        // The watch is another process and lags behind the store.
+        let has_events = |count: usize| {
+            let events = wait::until("the watch to catch up", wait::LONG, || {
+                match watch.events() {
+                    events if events.len() >= count => Ok(events),
+                    events => Err(format!("{events:?}")),
+                }
+            });
+            assert_eq!(events.len(), count, "{events:?}");
+        };
+        let mut second = start(&[]);
         let says = "another agent is active for node here";
-        second.process().wait_line(says, wait::LONG);
+        second.wait_line(says, wait::LONG);
         // It writes nothing and takes nothing away, also when the first one goes on working.
         let newcomer = scene.web();
         scene.service.becomes(&[&container, &newcomer]);
-        assert_eq!(watch.events().len(), 1, "{:?}", watch.events());
+        has_events(1);
         // When the first one dies, the second follows without anybody having asked it to.
         first.kill();
         let third = scene.web();
         scene.service.becomes(&[&container, &newcomer, &third]);
-        assert_eq!(watch.events().len(), 2, "{:?}", watch.events());
+        has_events(2);
         // A third one takes over because it was told to; the second then stands by.
-        let mut heir = scene.agent().with(&["--takeover"]).started();
-        heir.process()
-            .wait_line("taking over from process", wait::LONG);
+        let mut heir = start(&["--takeover"]);
+        heir.wait_line("taking over from process", wait::LONG);
+        // That line precedes the write. The second agent notices only when a write of its own fails.
+        let pid = format!("\"pid\":{},", heir.pid());
+        wait::until("the third agent's presence key", wait::LONG, || {
+            let found = scene.store.client().value("/muster/agents/here")?;
+            let found = found.unwrap_or_default();
+            found.contains(&pid).then_some(()).ok_or(found)
+        });
         drop(third);
-        second
-            .process()
-            .wait_line("has taken over this node", wait::LONG);
+        second.wait_line("has taken over this node", wait::LONG);
         scene.service.becomes(&[&container, &newcomer]);
-        assert_eq!(watch.events().len(), 3, "{:?}", watch.events());
+        has_events(3);
     });
 }
 

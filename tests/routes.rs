@@ -428,8 +428,14 @@ fn certificates_are_served_by(proxy: &str) {
         );
     };
     gets("https", "one", tls, &format!("{answer} 200"));
-    let over_http = curl(&ca, &format!("http://{}/x", host("one")), scene.proxy);
-    let over_http = over_http.expect("an answer");
+    // After a reload, a worker that lacks the route still accepts connections for a moment.
+    let over_http = wait::until("the route over HTTP", wait::LONG, || {
+        let found = curl(&ca, &format!("http://{}/x", host("one")), scene.proxy);
+        match found.expect("an answer") {
+            found if found.ends_with("404") => Err(found),
+            found => Ok(found),
+        }
+    });
     let led = format!("301 https://{}:{port}/x", host("one"));
     assert!(over_http.ends_with(&led), "{over_http}");
     // Without a certificate it stays as it is; with one it changes.

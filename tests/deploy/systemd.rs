@@ -56,14 +56,27 @@ impl Manager {
         Process::spawn(arguments[0], &mut command)
     }
 
+    fn receive(&mut self) {
+        let mut bytes = [0; 4096];
+        while let Ok(length) = self.socket.recv(&mut bytes) {
+            let text = String::from_utf8_lossy(&bytes[..length]);
+            self.said.extend(text.lines().map(str::to_owned));
+        }
+    }
+
+    /// Stops a process and keeps receiving meanwhile: a sender blocks once about ten messages are queued.
+    fn stop(&mut self, process: &mut Process) {
+        process.signal(Signal::TERM);
+        wait::until("the process to end", PATIENCE, || {
+            self.receive();
+            process.exited().ok_or_else(|| process.tail())
+        });
+    }
+
     /// Waits until a line was said so often.
     fn hears(&mut self, line: &str, times: usize) {
         wait::until(&format!("systemd hears {line}"), PATIENCE, || {
-            let mut bytes = [0; 4096];
-            while let Ok(length) = self.socket.recv(&mut bytes) {
-                let text = String::from_utf8_lossy(&bytes[..length]);
-                self.said.extend(text.lines().map(str::to_owned));
-            }
+            self.receive();
             let heard = self.said.iter().filter(|said| said.starts_with(line));
             match heard.count() >= times {
                 true => Ok(()),
@@ -110,8 +123,7 @@ fn systemd_hears_how_the_registrator_is() {
     manager.hears("READY=1", 1);
     manager.hears("STATUS=0 containers registered", 1);
     manager.hears("WATCHDOG=1", 2);
-    agent.signal(Signal::TERM);
-    agent.wait_exit(PATIENCE);
+    manager.stop(&mut agent);
 }
 
 /// Also while there is no store: what starts after confd must not wait for it.
@@ -136,16 +148,14 @@ fn systemd_hears_how_confd_is() {
     manager.hears("READY=1", 1);
     manager.hears("STATUS=no connection to the store", 1);
     manager.hears("WATCHDOG=1", 2);
-    agent.signal(Signal::TERM);
-    agent.wait_exit(PATIENCE);
+    manager.stop(&mut agent);
 
     let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
     assert_eq!(store.client().run(&["put", "/a", "1"]), "OK\n");
     let endpoint = store.endpoint();
     let mut agent = manager.start(&[&["confd", "--endpoints", &endpoint], &flags[..]].concat());
     manager.hears("STATUS=1 files current", 1);
-    agent.signal(Signal::TERM);
-    agent.wait_exit(PATIENCE);
+    manager.stop(&mut agent);
 }
 
 /// The units with the program that was built.
@@ -227,7 +237,6 @@ fn the_shipped_settings_start_what_they_are_for() {
     let mut registrator = manager.start(&flags);
     manager.hears("STATUS=0 containers registered", 1);
     for process in [&mut registrator, &mut store] {
-        process.signal(Signal::TERM);
-        process.wait_exit(PATIENCE);
+        manager.stop(process);
     }
 }

@@ -314,26 +314,32 @@ fn a_drained_container_leaves_waits_and_stops() {
         assert!(verb(&["overrides"]).contains("a test"));
         // It holds over a restart of the container.
         goes.does(&["restart", "--time=0"]);
-        scene.service.becomes(&[&stays, &goes]);
-        states("draining");
-        assert_eq!(offered(), 1);
-        verb(&["undrain", name]);
-        wait::until("both to be offered", wait::LONG, || match offered() {
-            2 => Ok(()),
-            other => Err(other.to_string()),
+        // The record of the previous run may still be there.
+        let started_at = goes.inspect("{{.State.StartedAt}}").unwrap();
+        let restarted = wait::until("the record of the new run", wait::LONG, || {
+            let records = scene.service.records()?;
+            let mut all = records.iter().map(|(_, value)| record(value));
+            all.find(|one| one["container"]["started_at"] == started_at.as_str())
+                .ok_or_else(|| format!("{records:?}"))
         });
-        // A whole service, for a while.
-        let service = format!("service/{}", scene.service.name());
-        verb(&["maintenance", &service, "--wait", "--for", "2s"]);
-        states("maintenance");
-        wait::until(
-            "the maintenance to end by itself",
-            wait::LONG,
-            || match offered() {
+        assert_eq!(restarted["state"], "draining");
+        scene.service.becomes(&[&stays, &goes]);
+        assert_eq!(offered(), 1);
+        let both_are_offered = |what: &str| {
+            wait::until(what, wait::LONG, || match offered() {
                 2 => Ok(()),
                 other => Err(other.to_string()),
-            },
-        );
+            });
+        };
+        verb(&["undrain", name]);
+        both_are_offered("the drain to end");
+        // A whole service, for a while.
+        let service = format!("service/{}", scene.service.name());
+        verb(&["maintenance", &service, "--wait", "--for", "10m"]);
+        states("maintenance");
+        // Shortened only now: a stall could hide a state that lasts 2 s.
+        verb(&["maintenance", &service, "--for", "2s"]);
+        both_are_offered("the maintenance to end by itself");
         verb(&["weight", name, "7"]);
         wait::until("the weight", wait::LONG, || {
             let records = scene.service.records()?;
@@ -352,6 +358,6 @@ fn a_drained_container_leaves_waits_and_stops() {
         assert_eq!(goes.inspect("{{.State.Status}}").unwrap(), "exited");
         goes.does(&["start"]);
         scene.service.becomes(&[&stays, &goes]);
-        assert_eq!(offered(), 2);
+        both_are_offered("the stop to have ended the drain");
     });
 }

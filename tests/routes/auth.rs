@@ -82,7 +82,15 @@ impl Site {
                 (body == expected).then_some(()).ok_or(body)
             });
         }
-        let status = |path: &str, login: &str| get(path, login).expect("a response").status;
+        // After a reload, a worker that lacks the route still accepts connections for a moment.
+        let status = |path: &str, login: &str| {
+            wait::until(&format!("a route for {path}"), wait::LONG, || {
+                match get(path, login).expect("a response") {
+                    response if response.status == 404 => Err(response.body),
+                    response => Ok(response.status),
+                }
+            })
+        };
         for kind in USERS.iter().filter_map(|user| user.split(':').next()) {
             let expected = if kinds.contains(&kind) { 200 } else { 401 };
             assert_eq!(
