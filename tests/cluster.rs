@@ -19,6 +19,26 @@ fn start(members: usize) -> Cluster {
     Cluster::start(Path::new(MUSTER), members)
 }
 
+/// With these flags a stall of a few seconds neither changes the leader nor aborts a leadership transfer.
+const STEADY: [&str; 2] = ["--election-timeout=5000", "--slow-disk-handover=0s"];
+
+/// Starts three members with [`STEADY`]. Member 0 first runs without it, so that the first election is quick.
+pub(crate) fn start_steady() -> Cluster {
+    let mut cluster = Cluster::prepare(Path::new(MUSTER), 3);
+    cluster.spawn(0);
+    for member in cluster.others(0) {
+        cluster.spawn_with(member, &STEADY);
+    }
+    for member in cluster.all() {
+        cluster.wait_ready(member);
+    }
+    cluster.process(0).signal(Signal::TERM);
+    cluster.process(0).wait_exit(wait::LONG);
+    cluster.spawn_with(0, &STEADY);
+    cluster.wait_ready(0);
+    cluster
+}
+
 /// Puts a key through whichever member takes it.
 fn put(cluster: &Cluster, members: &[usize], key: &str, value: &str) {
     wait::until(&format!("put {key}"), wait::LONG, || {
@@ -53,7 +73,6 @@ fn status_of(cluster: &Cluster, member: usize, path: &str) -> u16 {
 #[test]
 fn members_elect_one_leader_and_each_serves_everything() {
     let cluster = start(3);
-    let leader = cluster.leader_among(&cluster.all());
     for member in cluster.all() {
         let client = cluster.client(member);
         let value = format!("v{member}");
@@ -71,13 +90,21 @@ fn members_elect_one_leader_and_each_serves_everything() {
                 Err(list)
             }
         });
-        for path in ["/health", "/readyz"] {
-            assert_eq!(status_of(&cluster, member, path), 200, "{path} of {member}");
-        }
-        let metrics = http::get(cluster.address(member), "/metrics").unwrap().body;
-        let leads = format!("etcd_server_is_leader {}", u8::from(member == leader));
-        let links = metrics.matches("etcd_network_active_peers{").count();
-        assert!(metrics.contains(&leads) && links == 2, "{metrics}");
+        // A stall can start an election at any time.
+        wait::until("health and the role in the metrics", wait::LONG, || {
+            let leader = cluster.leader_among(&cluster.all());
+            for path in ["/health", "/readyz"] {
+                let status = status_of(&cluster, member, path);
+                if status != 200 {
+                    return Err(format!("{path} of {member}: {status}"));
+                }
+            }
+            let metrics = http::get(cluster.address(member), "/metrics")?.body;
+            let leads = format!("etcd_server_is_leader {}", u8::from(member == leader));
+            let links = metrics.matches("etcd_network_active_peers{").count();
+            assert_eq!(links, 2, "{metrics}");
+            metrics.contains(&leads).then_some(()).ok_or(metrics)
+        });
     }
 }
 
@@ -147,7 +174,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
 
 #[test]
 fn members_may_be_restarted_in_turn() {
-    let mut cluster = start(3);
+    let mut cluster = start_steady();
     let mut written = BTreeSet::new();
     for member in cluster.all() {
         let led = cluster.leader_among(&cluster.all()) == member;
@@ -168,7 +195,8 @@ fn members_may_be_restarted_in_turn() {
         let key = format!("without-{member}");
         put(&cluster, &cluster.others(member), &key, "x");
         written.insert(key);
-        cluster.restart(member);
+        cluster.spawn_with(member, &STEADY);
+        cluster.wait_ready(member);
         assert_eq!(keys(&cluster.client(member)), written);
     }
     for member in cluster.all() {
@@ -186,7 +214,7 @@ fn members_may_be_restarted_in_turn() {
 
 #[test]
 fn the_lead_goes_where_it_is_told_to() {
-    let cluster = start(3);
+    let cluster = start_steady();
     let leader = cluster.leader_among(&cluster.all());
     let next = cluster.others(leader)[0];
     let id = format!("{:x}", cluster.status(next).unwrap().member);
@@ -208,10 +236,13 @@ fn no_write_fails_while_the_lead_moves_or_its_holder_is_killed() {
         .collect();
     let moved = under_load(&clients, || {
         for _ in 0..4 {
-            let leader = cluster.leader_among(&cluster.all());
-            let next = cluster.others(leader)[0];
-            let id = format!("{:x}", cluster.status(next).unwrap().member);
-            let moved = cluster.client(leader).run(&["move-leader", &id]);
+            // A stall of one election timeout aborts a transfer or changes the leader. No write may fail then either.
+            let moved = wait::until("a leadership transfer", wait::LONG, || {
+                let leader = cluster.leader_among(&cluster.all());
+                let next = cluster.others(leader)[0];
+                let id = format!("{:x}", cluster.status(next)?.member);
+                cluster.client(leader).try_run(&["move-leader", &id])
+            });
             assert!(moved.contains("Leadership transferred"), "{moved}");
         }
     });

@@ -60,6 +60,20 @@ impl Proxy {
     }
 }
 
+/// Waits until the store on `port` has exactly one watcher. The proxy's own metrics count a watcher before the store has
+/// created it, and stop counting it before the store has cancelled it.
+#[track_caller]
+fn wait_one_watcher(port: u16) {
+    wait::until("one watcher in the store", wait::LONG, || {
+        let page = http::get(SocketAddr::from(([127, 0, 0, 1], port)), "/metrics")?;
+        let mut lines = page.body.lines();
+        match lines.find_map(|line| line.strip_prefix("etcd_debugging_mvcc_watcher_total ")) {
+            Some("1") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
+
 fn makers() -> [Maker; 2] {
     [Maker::Muster(MUSTER.into()), Maker::Etcd]
 }
@@ -129,13 +143,7 @@ fn a_hundred_watchers_are_one_upstream() {
         }
         proxy.wait_metric("muster_grpc_proxy_watchers", 100.0);
         proxy.wait_metric("muster_grpc_proxy_upstream_watchers", 1.0);
-        if let Ok(page) = http::get(SocketAddr::from(([127, 0, 0, 1], store.port())), "/metrics") {
-            let line = page
-                .body
-                .lines()
-                .find(|line| line.starts_with("etcd_debugging_mvcc_watcher_total "));
-            assert!(line.is_none_or(|line| line.ends_with(" 1")), "{line:?}");
-        }
+        wait_one_watcher(store.port());
         assert_eq!(store.client().run(&["put", "/w/k", "v"]), "OK\n");
         proxy.wait_metric("etcd_grpc_proxy_events_coalescing_total", 100.0);
         for (mut child, words) in watchers {
@@ -157,10 +165,18 @@ fn watchers_see_what_they_asked_for_across_a_restart_of_the_member() {
             assert_eq!(direct.run(&["put", "k", value]), "OK\n");
         }
         let client = proxy.client(Release::V3_5);
-        let mut from_now = client.spawn(&["watch", "k"]);
+        let from_now = client.spawn(&["watch", "k", "--prefix"]);
         let mut from_two = client.spawn(&["watch", "k", "--rev=3", "--prev-kv"]);
         from_two.wait_line("3", wait::LONG);
         proxy.wait_metric("muster_grpc_proxy_watchers", 2.0);
+        // The proxy can resume a watcher only after the store has confirmed it. An event proves that.
+        wait::until("the first event", wait::LONG, || {
+            direct.try_run(&["put", "k-probe", "x"])?;
+            match from_now.lines().is_empty() {
+                true => Err("no event".to_owned()),
+                false => Ok(()),
+            }
+        });
         store.kill();
         store.restart();
         let direct = store.client();
@@ -168,14 +184,16 @@ fn watchers_see_what_they_asked_for_across_a_restart_of_the_member() {
             direct.try_run(&["put", "k", "4"])
         });
         assert_eq!(direct.run(&["del", "k"]), "1\n");
-        from_now.wait_line("DELETE", wait::LONG);
-        from_two.wait_line("DELETE", wait::LONG);
-        assert_eq!(from_now.lines(), ["PUT", "k", "4", "DELETE", "k", ""]);
-        let text = from_two.lines().join(" ");
-        assert!(
-            text.starts_with("PUT k 1 k 2 PUT k 2 k 3 PUT k 3 k 4 DELETE k 4 k"),
-            "{text}"
-        );
+        // The lines of an event arrive one at a time.
+        wait::until("every event at both watchers", wait::LONG, || {
+            let [now, two] = [&from_now, &from_two].map(|watcher| watcher.lines().join(" "));
+            let complete = now.trim_start_matches("PUT k-probe x ") == "PUT k 4 DELETE k "
+                && two.starts_with("PUT k 1 k 2 PUT k 2 k 3 PUT k 3 k 4 DELETE k 4 k");
+            match complete {
+                true => Ok(()),
+                false => Err(format!("{now:?} and {two:?}")),
+            }
+        });
     }
 }
 
@@ -240,6 +258,7 @@ fn a_namespace_is_all_its_clients_see() {
         assert_eq!(direct.run(&["put", "/o/secret", "x"]), "OK\n");
         let mut watcher = client.spawn(&["watch", "", "--prefix"]);
         proxy.wait_metric("muster_grpc_proxy_watchers", 1.0);
+        wait_one_watcher(store.port());
         assert_eq!(client.run(&["put", "k", "v"]), "OK\n");
         assert_eq!(direct.value("/n/k"), Ok(Some("v".to_owned())));
         watcher.wait_line("v", wait::LONG);
@@ -283,7 +302,8 @@ fn tokens_are_passed_through_and_answers_are_their_owners() {
         }
         let unnamed = client.try_run(&["get", "k", "--consistency=s"]);
         assert!(unnamed.is_err_and(|text| text.contains("user name is empty")));
-        let mut watcher = client.spawn(&["watch", "k", "--user", "root:r"]);
+        // From the first revision: the store may create the watcher after the put.
+        let mut watcher = client.spawn(&["watch", "k", "--rev=1", "--user", "root:r"]);
         proxy.wait_metric("muster_grpc_proxy_watchers", 1.0);
         assert_eq!(client.run(&["put", "k", "w", "--user", "root:r"]), "OK\n");
         watcher.wait_line("w", wait::LONG);
@@ -303,7 +323,8 @@ fn another_member_takes_over_from_one_that_ends() {
         .collect();
     let mut proxy = Proxy::start(&endpoints.join(","), &[]);
     let client = proxy.client(Release::V3_5);
-    let mut watcher = client.spawn(&["watch", "k"]);
+    // From the first revision: the member may create the watcher after the first put.
+    let mut watcher = client.spawn(&["watch", "k", "--rev=1"]);
     proxy.wait_metric("muster_grpc_proxy_watchers", 1.0);
     assert_eq!(client.run(&["put", "k", "first"]), "OK\n");
     watcher.wait_line("first", wait::LONG);
@@ -490,15 +511,22 @@ fn proxies_of_both_kinds_stand_in_one_register() {
         // A member that comes back without the lease finds it anew.
         let leases = store.client().run(&["lease", "list"]);
         for lease in leases.lines().skip(1) {
-            let _ = store.client().run(&["lease", "revoke", lease]);
+            // In a stall the lease expires first.
+            if let Err(said) = store.client().try_run(&["lease", "revoke", lease]) {
+                assert!(said.contains("lease not found"), "{said}");
+            }
         }
         told(&client, &["one:1", "two:2"]);
 
         ours.process.signal(end_to_end::process::Signal::TERM);
         assert!(ours.process.wait_exit(wait::LONG).success());
         // etcd's own goes on telling of whom it has ever seen.
-        let left = vec!["proxies/two:2".to_owned()];
-        assert_eq!(store.client().keys("proxies/"), Ok(left));
+        // Its key is missing for a moment if its lease has expired in a stall. Ours must be gone at once.
+        wait::until("the key of etcd's proxy", wait::LONG, || {
+            let left = store.client().keys("proxies/")?;
+            assert!(left.iter().all(|key| key == "proxies/two:2"), "{left:?}");
+            left.first().map(drop).ok_or_else(|| "no key".to_owned())
+        });
 
         let again = Proxy::start(&store.endpoint(), &[&register[..], &one].concat());
         let client = again.client(Release::V3_5);

@@ -194,20 +194,21 @@ fn the_safe_way_is_through_a_learner_and_back_when_it_never_comes() {
 
     let mut adds = Process::spawn("member add --safe", &mut ctl(&cluster, 0, &add));
     adds.wait_line("has not been started yet", wait::LONG);
-    let settings = adds.lines().join("\n");
     cluster.list(1, true);
     for entry in cluster.initial_cluster().split(',') {
-        assert!(settings.contains(entry), "{settings}");
+        // The settings are on stdout, which is collected independently of stderr.
+        adds.wait_line(entry, wait::LONG);
     }
     cluster.spawn_with(1, &["--initial-cluster-state", "existing"]);
     let ended = adds.wait_exit(wait::LONG);
     assert!(ended.success(), "{}", adds.tail());
     adds.wait_line("promoted in cluster", wait::LONG);
-    let list = client.run(&["member", "list"]);
-    assert!(
-        list.contains("started, m1, ") && !list.contains("true"),
-        "{list}"
-    );
+    // A learner can be promoted before it has published its name.
+    wait::until("the name of the new member", wait::LONG, || {
+        let list = client.try_run(&["member", "list"])?;
+        assert!(!list.contains("true"), "{list}");
+        list.contains("started, m1, ").then_some(()).ok_or(list)
+    });
     // The next member can follow at once, although the connection to m1 is new.
     let url = format!("--peer-urls={}", cluster.peer_url(2));
     let add = ["member", "add", "m2", &url, "--safe"];
@@ -377,7 +378,7 @@ fn move_leader(cluster: &Cluster, asked: usize, target: &str) -> (u16, String) {
 
 #[test]
 fn the_lead_goes_to_whom_it_is_given() {
-    let cluster = Cluster::start(Path::new(MUSTER), 3);
+    let cluster = crate::cluster::start_steady();
     let leader = cluster.leader_among(&cluster.all());
     let target = cluster.others(leader)[0];
     let id = wait::until("its id", wait::LONG, || cluster.id_of(target, leader));

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use end_to_end::complaint::Complaint;
 use end_to_end::etcdctl::{Etcdctl, Release};
@@ -88,31 +89,35 @@ fn every_acknowledged_write_survives_kill_9() {
     for round in 0..3 {
         let client = store.client();
         let enough = |count: usize| acknowledged.lock().unwrap().len() >= (round + 1) * 40 + count;
+        let killed = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for writer in 0..4 {
-                let (client, acknowledged) = (&client, &acknowledged);
+                let (client, acknowledged, killed) = (&client, &acknowledged, &killed);
                 scope.spawn(move || {
                     for number in 0.. {
                         let key = format!("{round}/{writer}/{number:04}");
-                        // The first failure is the kill: what happened to that write is unknown, and stays so.
+                        // A write fails by the kill or by a stall: what happened to it is unknown, and stays so.
                         if client
                             .try_run(&["put", "--command-timeout=2s", &key, "x"])
-                            .is_err()
+                            .is_ok()
                         {
+                            acknowledged.lock().unwrap().insert(key);
+                        } else if killed.load(Ordering::Relaxed) {
                             break;
                         }
-                        acknowledged.lock().unwrap().insert(key);
                     }
                 });
             }
-            wait::until("writes under way", wait::LONG, || {
+            let written = wait::try_until("writes under way", wait::LONG, || {
                 if enough(0) {
                     Ok(())
                 } else {
                     Err(String::new())
                 }
             });
+            killed.store(true, Ordering::Relaxed);
             store.kill();
+            assert_eq!(written, Ok(()));
         });
         store.restart();
         let kept = keys(&store);
@@ -149,8 +154,11 @@ fn a_clock_that_jumps_ends_no_lease_and_loses_nothing() {
     let mut written = vec!["long".to_owned()];
     for (turn, days) in ["+40d", "-80d", "+0"].into_iter().enumerate() {
         set(days);
-        let short = grant("1");
-        let _ = client.run(&["put", "short", "x", "--lease", &short]);
+        // In a stall the lease expires before the put arrives.
+        wait::until("a key with a short lease", wait::LONG, || {
+            let put = client.try_run(&["put", "short", "x", "--lease", &grant("1")]);
+            put.inspect_err(|said| assert!(said.contains("lease not found"), "{said}"))
+        });
         wait::until("the short lease to end", wait::LONG, || {
             match client.value("short") {
                 Ok(None) => Ok(()),

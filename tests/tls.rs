@@ -161,27 +161,32 @@ fn official_clients_are_served_over_tls() {
     // Who is not believed is named, unless nobody needs to be.
     let stranger = |more: &[&str]| {
         Command::new(MUSTER)
-            .args(["ctl", "--endpoints", &secured.url(), "--command-timeout=1s"])
+            .args(["ctl", "--endpoints", &secured.url()])
             .args(&words[1..])
             .args(more)
             .args(["get", "k"])
             .output()
             .expect("muster runs")
     };
-    let said = stranger(&[]);
-    assert!(!said.status.success());
-    let said = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(said.contains("UnknownIssuer"), "{said}");
+    // In a stall the timeout comes before the first handshake ends, and there is no cause to name.
+    wait::until("the cause of the refusal", wait::LONG, || {
+        let said = stranger(&["--command-timeout=1s"]);
+        assert!(!said.status.success());
+        let said = String::from_utf8_lossy(&said.stderr).into_owned();
+        said.contains("UnknownIssuer").then_some(()).ok_or(said)
+    });
     assert!(stranger(&["--insecure-skip-tls-verify"]).status.success());
     // Without a certificate nobody is; the store says who came and why not.
     let etcdctl = Etcdctl::new(RELEASES[1], &secured.url());
     let nobody = format!("--cacert={}", text(&secured.authority_file()));
-    // Long enough for a second line: of strangers there is one a second.
-    let refused = etcdctl.try_run(&[&nobody, "--command-timeout=4s", "get", "k"]);
-    assert!(refused.is_err());
-    secured
-        .process
-        .wait_line("peer sent no certificates", wait::LONG);
+    // The store logs one rejected connection per second, so it may skip an attempt.
+    wait::until("the reason in the log", wait::LONG, || {
+        let refused = etcdctl.try_run(&[&nobody, "--command-timeout=2s", "get", "k"]);
+        assert!(refused.is_err());
+        let log = secured.process.lines().join("\n");
+        let logged = log.contains("peer sent no certificates");
+        logged.then_some(()).ok_or(log)
+    });
 }
 
 /// Who shows what certificate, what they ask, and what is said to it.
@@ -463,10 +468,14 @@ fn a_write_with_a_rejected_certificate_is_retried() {
     };
     let both = format!("{},{}", rejecting.url(), accepting.url());
     assert_eq!(put(&both, &with(&words, &[])), "OK\n");
-    let said = put(&rejecting.url(), &["--command-timeout=1s"]);
-    assert!(
-        said.starts_with("Error: context deadline exceeded\n"),
-        "{said}"
-    );
-    assert!(said.ends_with("set --cert and --key\n"), "{said}");
+    // In a stall the timeout comes before the first rejection, and there is no cause to name.
+    wait::until("the hint about the certificate", wait::LONG, || {
+        let said = put(&rejecting.url(), &["--command-timeout=1s"]);
+        assert!(
+            said.starts_with("Error: context deadline exceeded\n"),
+            "{said}"
+        );
+        let hinted = said.ends_with("set --cert and --key\n");
+        hinted.then_some(()).ok_or(said)
+    });
 }
