@@ -22,7 +22,7 @@ pub(super) struct Monitor {
     reason: String,
     /// The probe in flight.
     in_flight: Option<Token>,
-    /// Whether any probe has completed.
+    /// Whether a probe has completed since the store was first read.
     has_result: bool,
 }
 
@@ -113,12 +113,13 @@ impl Agent {
         since
     }
 
-    /// Initializes checks that have no result yet from the keys just read from the store.
+    /// Initializes checks from the keys just read from the store. Probes that ended before the first read do not prevent
+    /// that, unless they failed the check.
     pub(super) fn adopt_check_results(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let unknown: Vec<(String, Check)> = self
             .monitors
             .iter()
-            .filter(|(_, monitor)| !monitor.has_result && monitor.streak.state() == State::Starting)
+            .filter(|(_, monitor)| !monitor.has_result && monitor.streak.state() != State::Down)
             .map(|(instance, monitor)| (instance.clone(), monitor.check.clone()))
             .collect();
         for (instance, check) in unknown {
@@ -171,7 +172,7 @@ impl Agent {
             return;
         };
         monitor.in_flight = None;
-        monitor.has_result = true;
+        monitor.has_result = self.counts.sessions > 0;
         let spec = &monitor.check.spec;
         let ran_nanos = now
             .wall_nanos
