@@ -5,6 +5,7 @@
 mod holding;
 mod mirror;
 mod patience;
+mod signals;
 mod statuses;
 mod terminal;
 mod users;

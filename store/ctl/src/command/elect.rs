@@ -110,17 +110,19 @@ async fn lead(
             revision,
         })
     };
+    // One listener for all steps: a signal that arrives between two listeners is lost.
+    let mut interrupted = std::pin::pin!(child::interrupted());
     // Each is safe to cancel: the candidate's key is attached to the lease, which is revoked next.
     let held = tokio::select! {
         held = campaign => held?,
         () = session.lost() => return Err(expired_error()),
-        () = child::interrupted() => return Err(Failure::error("context canceled")),
+        () = &mut interrupted => return Err(Failure::error("context canceled")),
     };
     if command.is_empty() {
         show(&held.key, link, printer).await?;
         return tokio::select! {
             () = wait_lost(session, link, &held) => Err(Failure::error("elect: session expired")),
-            () = child::interrupted() => Ok(()),
+            () = &mut interrupted => Ok(()),
         };
     }
     let variables = [

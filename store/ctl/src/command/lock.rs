@@ -80,17 +80,19 @@ impl Lock {
                 acquire_queued(link, name, lease, self.at_once).await
             }
         };
+        // One listener for all steps: a signal that arrives between two listeners is lost.
+        let mut interrupted = std::pin::pin!(child::interrupted());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held = tokio::select! {
             held = acquire => held?,
             () = session.lost() => return Err(expired_error()),
-            () = child::interrupted() => return Err(Failure::error("context canceled")),
+            () = &mut interrupted => return Err(Failure::error("context canceled")),
         };
         if command.is_empty() {
             self.show(&held, link, printer).await?;
             return tokio::select! {
                 () = wait_lost(session, link, &held) => Err(expired_error()),
-                () = child::interrupted() => Ok(()),
+                () = &mut interrupted => Ok(()),
             };
         }
         let variables = vec![

@@ -120,17 +120,19 @@ impl Join {
             || Failure::error("the heartbeat was lost: this member is no longer in the group");
         let key = format!("{}{}", self.target.root(), self.id);
         let lease = session.lease();
+        // One listener for all steps: a signal that arrives between two listeners is lost.
+        let mut interrupted = std::pin::pin!(child::interrupted());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: HeldKey = tokio::select! {
             held = acquire_key(link, &key, lease, self.at_once) => held?,
             () = session.lost() => return Err(lost_error()),
-            () = child::interrupted() => return Err(Failure::error("context canceled")),
+            () = &mut interrupted => return Err(Failure::error("context canceled")),
         };
         print_line(format_args!("{key}\n{}", held.token))?;
         if self.command.is_empty() {
             return tokio::select! {
                 () = wait_lost(session, link, &held) => Err(lost_error()),
-                () = child::interrupted() => Ok(()),
+                () = &mut interrupted => Ok(()),
             };
         }
         let job = Job {
