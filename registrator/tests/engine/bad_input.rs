@@ -102,11 +102,16 @@ fn what_is_wrong_is_left_out_and_told_once() {
             }
         });
         assert!(explained.contains(&name), "{explained}");
-        let status = agent.status();
-        let all = format!("{:?} {:?}", status.faults, status.skipped);
-        assert!(all.contains(told), "{told} in {all}");
+        agent.shows(told, |status| {
+            format!("{:?} {:?}", status.faults, status.skipped).contains(told)
+        });
     }
-    assert_eq!((keys_of(&scene, &good), keys_of(&scene, &noise)), (2, 2));
+    wait::until("the keys of the others", wait::LONG, || {
+        match (keys_of(&scene, &good), keys_of(&scene, &noise)) {
+            (2, 2) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
     // Looks go by that find the same again, and a restart: the log has it once.
     let looks = agent.status().counts.lists;
     bad[0].0.does(&["restart"]);

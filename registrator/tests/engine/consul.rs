@@ -218,22 +218,22 @@ fn a_restarted_agent_registers_nothing_again_and_removes_what_is_gone() {
         indexes.sort();
         indexes
     };
-    let written = index(&consul);
+    let in_catalog = |count: usize| {
+        wait::until("the catalog to follow", wait::LONG, || {
+            match index(&consul) {
+                now if now.len() == count => Ok(now),
+                now => Err(format!("{now:?}")),
+            }
+        })
+    };
+    let written = in_catalog(2);
     let agent = Running::start(to_services(&scene, &consul)).ready();
     let after = becomes(&consul, &scene, 1);
     let (id, service) = after.first_key_value().unwrap();
     assert_eq!(before.get(id), Some(service));
     let name = stays.inspect("{{.Name}}");
     assert!(id.contains(name.trim().trim_start_matches('/')), "{id}");
-    wait::until("the catalog to follow", wait::LONG, || {
-        let now = index(&consul);
-        if now.len() == 1 {
-            Ok(())
-        } else {
-            Err(format!("{now:?}"))
-        }
-    });
-    assert!(written.contains(&index(&consul)[0]), "it was written again");
+    assert!(written.contains(&in_catalog(1)[0]), "it was written again");
     agent.stop(StopPolicy::Revoke);
     becomes(&consul, &scene, 0);
     assert!(consul.get("/v1/agent/services").contains("other:web:80"));

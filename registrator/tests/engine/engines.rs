@@ -106,9 +106,11 @@ fn each_engine_has_its_own_node_and_lease() {
             Err(format!("{:?}", nodes()))
         }
     });
-    let status = agent.status();
-    assert_eq!(status.node, format!("{} {far}", scene.service));
-    assert_eq!(status.services[&scene.service].len(), 2);
+    agent.shows("both instances", |status| {
+        let instances = status.services.get(&scene.service);
+        instances.is_some_and(|instances| instances.len() == 2)
+    });
+    assert_eq!(agent.status().node, format!("{} {far}", scene.service));
     let leases = scene.leases();
     assert_eq!(leases.len(), 2, "{leases:?}");
     let name = container.inspect("{{.Name}}");
@@ -178,7 +180,7 @@ fn an_engine_behind_a_shell_on_another_host() {
     containers[0].does(&["kill"]);
     scene.becomes(&containers[1..].iter().collect::<Vec<_>>());
     let rest: Vec<_> = containers[1..].iter().collect();
-    assert_eq!(faults_of(&agent.status(), &rest), []);
+    agent.shows("no fault", |status| faults_of(status, &rest).is_empty());
 
     // Who is not let in says so, in the words of the shell.
     config.docker_ssh_config = Some(shells.stranger_s_settings());

@@ -55,7 +55,9 @@ fn registered_while_healthy() {
     reason(&agent, &container, "its health check fails");
     inside(&scene, &container, &["touch", "/healthy"]);
     scene.becomes(&[&container]);
-    container.does(&["restart"]);
+    container.does(&["stop"]);
+    scene.becomes(&[]);
+    container.does(&["start"]);
     scene.becomes(&[&container]);
     // An agent that comes later finds the result without an event, and has nothing to write.
     let before = scene.revision();

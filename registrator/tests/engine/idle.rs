@@ -53,6 +53,7 @@ fn nothing_but_signs_of_life() {
     }
     let mut config = scene.config();
     config.docker_host = fake.address();
+    config.ttl_seconds = 3;
     // One look at everything is two calls, whenever it is due.
     config.resync = Duration::from_secs(3600);
     let _agent = Running::start(config).ready();

@@ -73,8 +73,8 @@ fn a_container_told_to_stop_leaves_before_it_ends() {
     let _agent = scene.agent().ready();
     // It takes longer over its farewell than anybody takes to notice.
     let slow = scene.container(
-        &[],
-        "trap 'sleep 3; exit 0' TERM; while :; do sleep 1 & wait $!; done",
+        &["--stop-timeout", "300"],
+        "trap 'sleep 300; exit 0' TERM; while :; do sleep 1 & wait $!; done",
     );
     scene.becomes(&[&slow]);
     slow.does(&["kill", "--signal", "TERM"]);
@@ -113,14 +113,16 @@ fn a_container_that_ignores_its_stop_signal_comes_back() {
 #[test]
 fn an_agent_killed_and_started_again_writes_nothing() {
     let scene = Scene::new();
-    let agent = scene.agent().ready();
+    let mut config = scene.config();
+    config.ttl_seconds = 8;
+    let agent = Running::start(config.clone()).ready();
     let (first, second) = (scene.container(&[], GENTLE), scene.container(&[], GENTLE));
     scene.becomes(&[&first, &second]);
     let before = scene.revision();
     agent.kill();
-    let agent = scene.agent().ready();
+    let agent = Running::start(config).ready();
     // Long enough for the lease to end if nobody kept it.
-    wait::stays("no key is lost", Duration::from_secs(5), || {
+    wait::stays("no key is lost", Duration::from_secs(10), || {
         match scene.keys().len() {
             2 => Ok(()),
             count => Err(format!("{count} keys")),
@@ -158,7 +160,9 @@ fn what_happened_while_the_agent_was_away_is_caught_up() {
 #[test]
 fn an_agent_that_stays_away_loses_its_keys() {
     let scene = Scene::new();
-    let agent = scene.agent().ready();
+    let mut config = scene.config();
+    config.ttl_seconds = 3;
+    let agent = Running::start(config).ready();
     let container = scene.container(&[], GENTLE);
     scene.becomes(&[&container]);
     agent.kill();

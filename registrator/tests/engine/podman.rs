@@ -83,7 +83,7 @@ fn events_of_podman_are_enough() {
     podman.restart();
     checked.does(&["rm", "--force"]);
     scene.becomes(&[&before]);
-    assert_eq!(agent.status().faults, []);
+    agent.shows("no fault", |status| status.faults.is_empty());
 }
 
 #[test]
@@ -113,11 +113,10 @@ fn a_pod_is_registered_by_what_serves_in_it() {
         .collect();
     assert_eq!(found, [(&*scene.service, address)]);
     let name = infra.inspect("{{.Name}}");
-    let told = agent.status().skipped;
-    let told = told
-        .iter()
-        .find(|skipped| name.ends_with(&skipped.container));
-    assert!(told.unwrap().why.contains("Podman pod"), "{told:?}");
+    agent.shows("why it skips the pod's own container", |status| {
+        let mut skipped = status.skipped.iter();
+        skipped.any(|one| name.ends_with(&one.container) && one.why.contains("Podman pod"))
+    });
     podman.run(&["pod", "rm", "--force", "shop"]);
     scene.becomes(&[]);
 }

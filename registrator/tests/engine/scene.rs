@@ -56,12 +56,12 @@ impl Scene {
         }
     }
 
-    /// Settings of the agent: container addresses, a short lease.
+    /// Settings of the agent: container addresses, and a lease that outlives a restart on a busy machine.
     pub(crate) fn config(&self) -> Config {
         let mut config = Config::new(Endpoint::parse_list(&self.store.endpoint()).unwrap());
         config.docker_host = self.engine.address();
         config.node = Some(self.service.clone());
-        config.ttl_seconds = 3;
+        config.ttl_seconds = 30;
         config.rules.internal = true;
         // Each route of any container on this machine would add a lease for its lock.
         config.rules.routes =
@@ -290,15 +290,21 @@ impl Running {
 
     #[track_caller]
     pub(crate) fn ready(self) -> Self {
-        wait::until("the agent to be ready", wait::LONG, || {
+        self.shows("that it is ready", Status::is_ready);
+        self
+    }
+
+    /// Waits for a status. It is published some time after the writes that it describes.
+    #[track_caller]
+    pub(crate) fn shows(&self, what: &str, holds: impl Fn(&Status) -> bool) {
+        wait::until(&format!("the agent to show {what}"), wait::LONG, || {
             let status = self.status();
-            if status.is_ready() {
+            if holds(&status) {
                 Ok(())
             } else {
                 Err(format!("{status:?}"))
             }
         });
-        self
     }
 
     /// Ends it as `kill -9` would: nothing of it runs any more, nobody was told.

@@ -92,6 +92,6 @@ fn tasks_are_registered_from_their_labels() {
     });
     docker(&["service", "rm", "shop"]);
     scene.becomes(&[]);
-    assert_eq!(agent.status().faults, []);
+    agent.shows("no fault", |status| status.faults.is_empty());
     docker(&["swarm", "leave", "--force"]);
 }

@@ -226,21 +226,15 @@ impl Process {
     pub fn wait_line(&mut self, text: &str, deadline: Duration) -> String {
         let what = format!("a line with `{text}` from {}", self.name);
         let found = wait::until(&what, deadline, || {
-            let ended = self.exited();
-            match (
-                self.lines().into_iter().find(|line| line.contains(text)),
-                ended,
-            ) {
-                (Some(line), _) => Ok(Some(line)),
-                (None, Some(_))
-                    if self
-                        .readers
-                        .iter()
-                        .all(std::thread::JoinHandle::is_finished) =>
-                {
-                    Ok(None)
-                }
-                (None, _) => Err(self.tail()),
+            // Checked first: only then are the lines complete.
+            let ended = self.exited().is_some()
+                && self
+                    .readers
+                    .iter()
+                    .all(std::thread::JoinHandle::is_finished);
+            match self.lines().into_iter().find(|line| line.contains(text)) {
+                None if !ended => Err(self.tail()),
+                found => Ok(found),
             }
         });
         found.unwrap_or_else(|| {
