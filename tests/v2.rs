@@ -146,7 +146,7 @@ fn align_ttls(told: &mut Value, expected: &Value, began: Instant) {
                     ("ttl", Some(ours), Some(theirs))
                         if ours.abs_diff(theirs) <= began.elapsed().as_secs() =>
                     {
-                        *one = theirs.into()
+                        *one = theirs.into();
                     }
                     _ => align_ttls(one, other, began),
                 }
