@@ -2,19 +2,35 @@
 # Cross-checks `bench` with etcd's own load generator (`go build ./tools/benchmark` in etcd's source tree).
 # The server runs on one core and the generator on another. Prints the medians of alternating rounds.
 #
-#   scripts/foreign-load.sh BENCHMARK ETCD [MUSTER]
+#   [SHARE=PERCENT] scripts/foreign-load.sh BENCHMARK ETCD [MUSTER]
+#
+# On one core, the generator cannot saturate a fast server. SHARE limits both servers to that part of their core, so that
+# the rates are those of the servers. It needs root, to create a control group.
 set -euo pipefail
 
-readonly ROUNDS=${ROUNDS:-5} PORT=23790 CLIENTS=1000 CONNECTIONS=100 REQUESTS=50000
+readonly ROUNDS=${ROUNDS:-5} SHARE=${SHARE:-100} PERIOD_US=20000 PORT=23790 CLIENTS=1000 CONNECTIONS=100 REQUESTS=50000
 tool=${1-} etcd=${2-} muster=${3-target/release/muster}
 for program in "$tool" "$etcd" "$muster"; do
     [ -x "$program" ] || { echo "error: '$program' is not a program; usage: $0 BENCHMARK ETCD [MUSTER]" >&2; exit 2; }
 done
+[[ $SHARE =~ ^([5-9]|[1-9][0-9]|100)$ ]] || { echo "error: SHARE must be a number from 5 to 100, not '$SHARE'" >&2; exit 2; }
 
 work=$(mktemp -d)
-server=''
+server='' group=''
 stop_server() { [ -z "$server" ] || { kill "$server" && wait "$server"; } 2>/dev/null || true; server=''; }
-trap 'stop_server; rm -rf "$work"' EXIT
+trap 'stop_server; rm -rf "$work"; [ ! -d "$group" ] || rmdir "$group"' EXIT
+
+if ((SHARE < 100)); then
+    quota=$((PERIOD_US * SHARE / 100))
+    if [ -e /sys/fs/cgroup/cpu/cpu.cfs_quota_us ]; then
+        group=$(mktemp -d /sys/fs/cgroup/cpu/foreign-load.XXXX)
+        echo $PERIOD_US >"$group/cpu.cfs_period_us"
+        echo $quota >"$group/cpu.cfs_quota_us"
+    else
+        group=$(mktemp -d /sys/fs/cgroup/foreign-load.XXXX)
+        echo "$quota $PERIOD_US" >"$group/cpu.max"
+    fi
+fi
 
 # Clock ticks (10 ms) that the server has used.
 ticks() { awk '{ print $14 + $15 }' "/proc/$server/stat"; }
@@ -33,6 +49,7 @@ measure() {
         kill -0 "$server" 2>/dev/null || { cat "$work/log" >&2; exit 1; }
         sleep 0.05
     done
+    [ -z "$group" ] || echo "$server" >"$group/cgroup.procs"
     before=$(ticks)
     if ! { time taskset -c 1 "$tool" --endpoints "$clients" --clients $CLIENTS --conns $CONNECTIONS "${arguments[@]}" \
         >"$work/report" 2>&1; } 2>"$work/load" || grep -q "Error distribution" "$work/report"; then
