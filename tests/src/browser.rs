@@ -4,6 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -16,6 +17,9 @@ use crate::{http, port, programs, wait};
 
 /// 60 s: Chromium starts in one on an idle machine, and tests side by side leave it little of a busy one.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Chromium aborts its requests with this error when an address of the host changes, as at the start of any container.
+const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
 
 /// Of a window, in pixels.
 pub type Size = (u32, u32);
@@ -41,6 +45,8 @@ pub struct Browser {
     address: SocketAddr,
     /// Path of its session.
     session: String,
+    /// Log messages that were fetched from the driver and not yet reported.
+    log: Mutex<Vec<String>>,
     _profile: TempDir,
 }
 
@@ -80,6 +86,7 @@ impl Browser {
             driver,
             address,
             session: "/session".to_owned(),
+            log: Mutex::default(),
             _profile: profile,
         };
         let session = browser.tell("", &json!({ "capabilities": { "alwaysMatch": wanted } }));
@@ -89,10 +96,26 @@ impl Browser {
         browser
     }
 
-    /// Goes to an address, and waits until the page has loaded.
+    /// Goes to an address, and waits until the page has loaded. Loads it again if Chromium itself aborted that.
+    ///
+    /// # Panics
+    /// When it does not load.
     #[track_caller]
     pub fn open(&self, url: &str) {
-        self.tell("/url", &json!({ "url": url }));
+        wait::until(url, PATIENCE, || {
+            let loaded = self.request("POST", "/url", &json!({ "url": url }).to_string());
+            let messages = self.fetch_log();
+            let is_file = |line: &&String| line.contains(".js ") || line.contains(".css ");
+            let mut errors = messages.iter().filter(is_file).chain(loaded.as_ref().err());
+            if let Some(error) = errors.find(|line| line.contains(NETWORK_CHANGED)) {
+                self.tell("/url", &json!({ "url": "about:blank" }));
+                return Err(error.clone());
+            }
+            loaded.unwrap_or_else(|why| panic!("open {url}: {why}"));
+            let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+            log.extend(messages);
+            Ok(())
+        });
     }
 
     /// Runs a script in the page and gives what it returns.
@@ -198,13 +221,21 @@ impl Browser {
     #[track_caller]
     #[must_use]
     pub fn complaints(&self) -> Vec<String> {
+        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        log.extend(self.fetch_log());
+        // Answers that are a no stand there as well, and are none.
+        let complaint =
+            |line: &String| !line.contains("Failed to load resource") && !line.contains("net::ERR");
+        log.drain(..).filter(complaint).collect()
+    }
+
+    /// Takes the new messages of the browser's log.
+    #[track_caller]
+    fn fetch_log(&self) -> Vec<String> {
         let log = self.tell("/se/log", &json!({ "type": "browser" }));
         let lines = log.as_array().into_iter().flatten();
         let lines = lines.filter_map(|line| line["message"].as_str());
-        // Answers that are a no stand there as well, and are none.
-        let complaint =
-            |line: &&str| !line.contains("Failed to load resource") && !line.contains("net::ERR");
-        lines.filter(complaint).map(str::to_owned).collect()
+        lines.map(str::to_owned).collect()
     }
 
     /// A command of Chromium's own protocol.
