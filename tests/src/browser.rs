@@ -223,7 +223,7 @@ impl Browser {
     pub fn complaints(&self) -> Vec<String> {
         let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
         log.extend(self.fetch_log());
-        // Answers that are a no stand there as well, and are none.
+        // The log also lists failed requests, which are not faults of the page.
         let complaint =
             |line: &String| !line.contains("Failed to load resource") && !line.contains("net::ERR");
         log.drain(..).filter(complaint).collect()
