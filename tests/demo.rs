@@ -45,12 +45,7 @@ impl Demo {
     /// Where its nginx listens.
     fn proxy(&mut self) -> SocketAddr {
         let line = self.process.wait_line("  nginx  ", wait::LONG * 2);
-        let (_, port) = line.split_once(".localhost:").expect("an address");
-        (
-            [127, 0, 0, 1],
-            port.trim_end_matches('/').parse().expect("a port"),
-        )
-            .into()
+        proxy_in(&line).expect("an address")
     }
 
     /// Ctrl-C; gives the exit status.
@@ -80,7 +75,18 @@ impl Demo {
             let words = String::from_utf8_lossy(&words);
             assert!(!words.contains(&folder), "a process is left: {words}");
         }
+        // Under root, nginx has its files elsewhere, so its command line does not name the folder.
+        let lines = self.process.lines();
+        if let Some(proxy) = lines.iter().find_map(|line| proxy_in(line)) {
+            assert!(TcpStream::connect(proxy).is_err(), "nginx is left");
+        }
     }
+}
+
+/// The address in the demo's line `  nginx      http://demo-8080.localhost:8080/`.
+fn proxy_in(line: &str) -> Option<SocketAddr> {
+    let (_, port) = line.strip_prefix("  nginx  ")?.split_once(".localhost:")?;
+    Some(([127, 0, 0, 1], port.trim_end_matches('/').parse().ok()?).into())
 }
 
 #[test]
@@ -116,7 +122,6 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     );
     assert_eq!(first.end(), Some(0));
     first.left_nothing();
-    assert!(TcpStream::connect(proxy).is_err(), "nginx is left");
     for other in others {
         assert_eq!(
             other.inspect("{{.State.Running}}").as_deref(),

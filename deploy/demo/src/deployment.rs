@@ -3,26 +3,21 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::path::Path;
 
 use parts::docker::{Container, Engine, Image, Spec};
-use parts::process::{Process, Signal};
-use parts::{http, wait, web};
+use parts::web;
 
 use crate::client::Client;
 use crate::host::{self, PortLock};
 use crate::journal::{Journal, address_of, addresses};
+use crate::muster_up::MusterUp;
 use crate::observers::Observers;
-use crate::shutdown::Shutdown;
+use crate::shutdown::{STEP_TIMEOUT, Shutdown};
 
 /// Default ports, used if free because users type them by hand.
 const PROXY_PORT: u16 = 8080;
 const STORE_PORT: u16 = 2379;
-/// 120 s: a step takes under a second, but up to 100 times longer on a machine that is busy compiling.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Deployment {
     client: Option<Client>,
@@ -32,7 +27,7 @@ pub(crate) struct Deployment {
     started: BTreeSet<String>,
     image: Image,
     proxy: SocketAddr,
-    muster: Process,
+    muster: MusterUp,
     engine: Engine,
     journal: Journal,
     shutdown: Shutdown,
@@ -53,7 +48,9 @@ impl Deployment {
         let proxy = SocketAddr::from(([127, 0, 0, 1], port));
         let store_port = host::free_port(STORE_PORT, "the store")?;
         let endpoint = format!("http://127.0.0.1:{store_port}");
-        let (muster, file) = start_muster(muster, work_dir.path(), &endpoint, proxy, shutdown)?;
+        let mut muster =
+            MusterUp::spawn(muster, work_dir.path(), &endpoint, proxy, &host_name(proxy))?;
+        let file = muster.wait_ready(proxy, shutdown)?;
         drop(port_lock);
         shutdown.check()?;
         let image = engine.own_web_image(web, &format!("muster-demo-web:{port}"))?;
@@ -155,12 +152,9 @@ impl Deployment {
             started.filter(|id| named(id)).cloned().collect()
         };
         let what = "registry, file and nginx to agree";
-        self.shutdown.wait_until(what, SETTLE_TIMEOUT, || {
-            if let Some(status) = muster.exited() {
-                return Ok(Err(format!(
-                    "muster up exited: {status}\n{}",
-                    muster.tail()
-                )));
+        self.shutdown.wait_until(what, STEP_TIMEOUT, || {
+            if let Err(reason) = muster.check_running() {
+                return Ok(Err(reason));
             }
             let registry = journal.registry();
             let registered = ours(&|id| registry.keys().any(|key| key.contains(id)));
@@ -193,17 +187,7 @@ impl Deployment {
 
     /// Stops `muster up` with SIGTERM. Fails unless it exits with 0 in time.
     pub(crate) fn stop_muster(&mut self) -> Result<(), String> {
-        self.muster.signal(Signal::TERM);
-        let ended = wait::try_until("muster up to exit after SIGTERM", SETTLE_TIMEOUT, || {
-            self.muster
-                .exited()
-                .ok_or_else(|| "still running".to_owned())
-        })?;
-        if ended.success() {
-            Ok(())
-        } else {
-            Err(format!("muster up exited: {ended}\n{}", self.muster.tail()))
-        }
+        self.muster.stop()
     }
 
     /// The last lines of muster's output.
@@ -221,54 +205,4 @@ impl Deployment {
 /// The host name of the demo's containers. The port tells two demos apart.
 fn host_name(proxy: SocketAddr) -> String {
     format!("demo-{}.localhost", proxy.port())
-}
-
-/// Starts `muster up --proxy` with its folders in the work folder. Returns when nginx answers, with the path of its configuration.
-fn start_muster(
-    binary: &Path,
-    work: &Path,
-    endpoint: &str,
-    proxy: SocketAddr,
-    shutdown: &Shutdown,
-) -> Result<(Process, PathBuf), String> {
-    // An empty confdir keeps the demo from running the resources in /etc/confd.
-    std::fs::create_dir_all(work.join("confd/conf.d"))
-        .map_err(|cause| format!("create the confd folder: {cause}"))?;
-    let mut command = Command::new(binary);
-    command
-        .arg("up")
-        .arg("--data-dir")
-        .arg(work.join("data"))
-        .args(["--listen-client-urls", endpoint])
-        .args(["--proxy", "nginx", "--proxy-listen", &proxy.to_string()])
-        // Other containers on this machine may have labels for a front end.
-        .args(["--routes", &host_name(proxy)])
-        .arg("--confdir")
-        .arg(work.join("confd"));
-    if let Some(address) = host::engine_address() {
-        command.arg("--docker-host").arg(address);
-    }
-    let mut command = host::with_parent_death_signal(&command);
-    // A separate process group: the demo handles Ctrl-C and stops the client first.
-    let mut process = Process::spawn("muster up", command.process_group(0));
-    let file = shutdown.wait_until("muster up to be ready", SETTLE_TIMEOUT, || {
-        if let Some(status) = process.exited() {
-            return Ok(Err(format!(
-                "muster up exited: {status}\n{}",
-                process.tail()
-            )));
-        }
-        http::get(proxy, "/").map_err(|_| process.tail())?;
-        // Its status block has the line `proxy FILE STATE`.
-        let file = |line: &String| {
-            let (file, _) = line.strip_prefix("  proxy ")?.rsplit_once("  ")?;
-            Some(Ok(PathBuf::from(file.trim())))
-        };
-        process
-            .lines()
-            .iter()
-            .find_map(file)
-            .ok_or_else(|| process.tail())
-    })?;
-    Ok((process, file))
 }

@@ -5,6 +5,7 @@ mod client;
 mod deployment;
 mod host;
 mod journal;
+mod muster_up;
 mod observers;
 mod report;
 mod shutdown;
