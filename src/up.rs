@@ -26,13 +26,20 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
 /// others are stopped.
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
-    let settings = Settings::validate(args)?;
+    // Before validation, which creates the proxy's folder.
     let mut signals = Signals::new()?;
+    let settings = Settings::validate(args)?;
     let started_at = Instant::now();
-    let mut parts = tokio::select! {
+    let started = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
-        started = Parts::start(&settings) => started?,
-        () = signals.next() => return Ok(ExitCode::SUCCESS),
+        started = Parts::start(&settings) => started.map(Some),
+        () = signals.next() => Ok(None),
+    };
+    let Ok(Some(mut parts)) = started else {
+        if let Some(config) = &settings.confd {
+            confd::abandon_front(config);
+        }
+        return started.map(|_| ExitCode::SUCCESS);
     };
     tokio::select! {
         // Safe to cancel: it only waits and prints.

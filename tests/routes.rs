@@ -160,6 +160,32 @@ fn haproxy_serves_labels_of_four_kinds() {
 }
 
 #[test]
+fn the_proxys_folder_is_removed_after_a_stop_and_after_a_failed_start() {
+    let data = tempfile::tempdir().expect("a folder");
+    let [proxy, store] = [port::free(), port::free()].map(|port| format!("127.0.0.1:{port}"));
+    let start = || {
+        let mut command = Command::new(MUSTER);
+        command.args(["up", "--without", "registrator", "--proxy", "nginx"]);
+        command.args(["--proxy-listen", &proxy, "--listen-client-urls"]);
+        command.arg(format!("http://{store}"));
+        Process::spawn("muster up", command.arg("--data-dir").arg(data.path()))
+    };
+    let mut first = start();
+    let line = first.wait_line("/nginx.cfg  ", wait::LONG);
+    let mut words = line.split_whitespace();
+    let folder = words.find_map(|word| word.strip_suffix("/nginx.cfg"));
+    let folder = Path::new(folder.expect("a path"));
+    assert!(folder.exists(), "{line}");
+    first.signal(Signal::TERM);
+    assert!(first.wait_exit(wait::LONG).success());
+    assert!(!folder.exists(), "left after a stop");
+
+    let _taken = std::net::TcpListener::bind(&store).expect("the store's port");
+    assert!(!start().wait_exit(wait::LONG).success());
+    assert!(!folder.exists(), "left after a failed start");
+}
+
+#[test]
 fn a_route_stays_with_its_owner_through_a_restart() {
     let scene = Scene::start("haproxy");
     let number = scene.proxy.port();

@@ -21,4 +21,4 @@ pub use cli::program::{main, run as run_config};
 pub use daemon::run::{Agent, StartError};
 pub use daemon::status::Status;
 pub use settings::config::{Args, BackendKind, Config, ConfigError};
-pub use settings::front::setup::{FrontError, with_front};
+pub use settings::front::setup::{FrontError, abandon_front, with_front};

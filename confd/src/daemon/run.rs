@@ -53,6 +53,7 @@ use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
 use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
+use crate::settings::front::setup;
 use crate::settings::layers;
 
 /// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
@@ -207,12 +208,17 @@ impl Agent {
 
     /// Stops the agent, after giving running steps a few seconds to finish.
     pub async fn stop(self) {
-        if let Some(service) = self.service {
-            service.stop().await;
-        }
+        let front = match self.service {
+            Some(service) => service.stop().await,
+            None => None,
+        };
         // Both fail only if the task has already ended.
         let _ = self.control.send(Request::Stop).await;
         let _ = self.ended.await;
+        // Last, because a running step would create the folder again.
+        if let Some(front) = &front {
+            setup::clear(front);
+        }
     }
 }
 

@@ -10,7 +10,6 @@ use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
 use crate::settings::confdir::{CompiledResources, built_in};
 use crate::settings::config::Config;
 use crate::settings::front::certificates::{Certificates, load};
-use crate::settings::front::setup::clear;
 use crate::settings::front::{Front, NAME};
 
 /// Handle to the task that supervises the service.
@@ -37,14 +36,12 @@ impl ExecService {
         }
     }
 
-    /// Stops the service and waits for it to exit.
-    pub(super) async fn stop(self) {
+    /// Stops the service and waits for it to exit. Returns the built-in proxy, if that was the service.
+    pub(super) async fn stop(self) -> Option<Front> {
         // Both fail only if the supervisor has already ended.
         let _ = self.commands.send(SupervisorCommand::Stop).await;
         let _ = self.supervisor.await;
-        if let Some(front) = &self.front {
-            clear(front);
-        }
+        self.front
     }
 }
 

@@ -238,6 +238,15 @@ pub(crate) fn clear(front: &Front) {
     }
 }
 
+/// Removes the proxy's folder after a start that did not complete. Keeps a folder with files, which may be those of a
+/// running instance.
+pub fn abandon_front(config: &Config) {
+    if let Some(front) = &config.front {
+        // Fails if it has files.
+        let _ = std::fs::remove_dir(&front.folder);
+    }
+}
+
 /// Stops a proxy that outlived a killed confd and still holds the port. It is identified by the PID file and by our
 /// folder in its command line.
 fn stop_leftover(front: &Front) {
