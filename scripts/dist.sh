@@ -30,10 +30,14 @@ case $target in
     x86_64-unknown-linux-gnu) flags+=" -C link-arg=-Wl,--icf=all" ;;
     aarch64-unknown-linux-gnu) export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc ;;
 esac
-# Packed relocations save about 1 MB. The startup code of glibc applies them from 2.36 on.
 link=()
-if [ "$target" = x86_64-unknown-linux-gnu ] && printf 'glibc 2.36\n%s\n' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
-    link=(-C "link-arg=-Wl,-z,pack-relative-relocs")
+if [ "$target" = x86_64-unknown-linux-gnu ]; then
+    # Keeps the registrator's functions together, which lowers its resident memory. See scripts/text-order.sh.
+    link+=(-C "link-arg=-Wl,-T,scripts/text-order.ld")
+    # Packed relocations save about 1 MB. The startup code of glibc applies them from 2.36 on.
+    if printf 'glibc 2.36\n%s\n' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
+        link+=(-C "link-arg=-Wl,-z,pack-relative-relocs")
+    fi
 fi
 env_target=${target//-/_}
 export "CFLAGS_$env_target=$cflags"

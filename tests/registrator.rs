@@ -469,7 +469,7 @@ fn a_second_agent_for_one_node_stands_by() {
 }
 
 /// 11 MiB for what a thousand containers and the agent itself take, in a build without optimisation, whose own tables are
-/// larger. A release takes 7, and with the program's text stays below 20.
+/// larger. A release takes 7.
 const ALLOCATED_KIB_MAX: u64 = 11 << 10;
 
 #[test]
