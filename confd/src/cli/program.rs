@@ -21,7 +21,7 @@ use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
 use crate::settings::confdir;
 use crate::settings::config::Verb;
 use crate::settings::config::{Args, Config};
-use crate::settings::front::setup::{clear, with_front};
+use crate::settings::front::setup::with_front;
 
 /// Exit code for a failed start or check.
 const FAILED: u8 = 1;
@@ -61,7 +61,6 @@ pub async fn run(config: Config) -> ExitCode {
         Ok(config) => config,
         Err(code) => return code,
     };
-    let front = config.front.clone();
     let (onetime, timeout) = (config.onetime, config.startup_timeout);
     let connect_timeout = config.connect_timeout;
     let child = config.child.clone().filter(|_| !config.noop && !onetime);
@@ -100,10 +99,7 @@ pub async fn run(config: Config) -> ExitCode {
     };
     tokio::select! {
         // Completes within seconds.
-        () = agent.stop() => {
-            front.iter().for_each(clear);
-            code
-        }
+        () = agent.stop() => code,
         // A second signal skips the graceful shutdown.
         () = signals.shutdown() => ExitCode::from(130),
     }

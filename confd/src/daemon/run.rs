@@ -53,7 +53,7 @@ use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
 use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
-use crate::settings::front::setup;
+use crate::settings::front::{Front, setup};
 use crate::settings::layers;
 
 /// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
@@ -68,6 +68,8 @@ pub struct Agent {
     ended: oneshot::Receiver<()>,
     /// The `--exec` service, if this handle supervises it.
     service: Option<ExecService>,
+    /// The built-in proxy, whose folder [`Agent::stop`] removes.
+    front: Option<Front>,
 }
 
 /// A request from the handle to the task.
@@ -93,10 +95,9 @@ impl Agent {
         };
         // Capacity 1: a blocked sender would have to wait for the reply anyway.
         let (change, changes) = mpsc::channel(1);
-        let front = config.front.clone();
         let agent = Self::start_with_exec(config, backend, Some(change)).await?;
         Ok(Self {
-            service: Some(ExecService::start(settings, changes, front)),
+            service: Some(ExecService::start(settings, changes)),
             ..agent
         })
     }
@@ -121,6 +122,7 @@ impl Agent {
         let address = listener
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
+        let front = config.front.clone();
         let (status_tx, status) = watch::channel(Status::default());
         // Capacity 2, so that sending a stop does not wait for a queued reload.
         let (control, receive) = mpsc::channel(2);
@@ -181,6 +183,7 @@ impl Agent {
             address,
             ended,
             service: None,
+            front,
         })
     }
 
@@ -208,15 +211,14 @@ impl Agent {
 
     /// Stops the agent, after giving running steps a few seconds to finish.
     pub async fn stop(self) {
-        let front = match self.service {
-            Some(service) => service.stop().await,
-            None => None,
-        };
+        if let Some(service) = self.service {
+            service.stop().await;
+        }
         // Both fail only if the task has already ended.
         let _ = self.control.send(Request::Stop).await;
         let _ = self.ended.await;
         // Last, because a running step would create the folder again.
-        if let Some(front) = &front {
+        if let Some(front) = &self.front {
             setup::clear(front);
         }
     }

@@ -17,31 +17,24 @@ use crate::settings::front::{Front, NAME};
 pub(super) struct ExecService {
     commands: mpsc::Sender<SupervisorCommand>,
     supervisor: JoinHandle<()>,
-    front: Option<Front>,
 }
 
 impl ExecService {
     /// Spawns the supervisor, which starts the service once all files are in place.
-    pub(super) fn start(
-        settings: Settings,
-        changes: mpsc::Receiver<Change>,
-        front: Option<Front>,
-    ) -> Self {
+    pub(super) fn start(settings: Settings, changes: mpsc::Receiver<Change>) -> Self {
         // Capacity 1: the only message is the request to stop.
         let (sender, orders) = mpsc::channel(1);
         Self {
             commands: sender,
             supervisor: tokio::spawn(supervise(settings, changes, orders)),
-            front,
         }
     }
 
-    /// Stops the service and waits for it to exit. Returns the built-in proxy, if that was the service.
-    pub(super) async fn stop(self) -> Option<Front> {
+    /// Stops the service and waits for it to exit.
+    pub(super) async fn stop(self) {
         // Both fail only if the supervisor has already ended.
         let _ = self.commands.send(SupervisorCommand::Stop).await;
         let _ = self.supervisor.await;
-        self.front
     }
 }
 
