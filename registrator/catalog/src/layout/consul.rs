@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{LayoutEntry, LayoutError, ParsedInstance, check_address};
-use crate::record::{Record, WEIGHT_DEFAULT};
+use crate::record::Record;
 
 /// Consul's limits on metadata. Keys may contain only letters, digits, dashes and underscores. The registrator reserves
 /// two of the 64 pairs.
@@ -104,7 +104,8 @@ pub(super) fn entries(record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> 
         port: record.port,
         meta,
         enable_tag_override: is_enabled(record, "enable_tag_override"),
-        weights: (record.weight != WEIGHT_DEFAULT).then_some(Weights {
+        // Always written: Consul's own default is 1, a hundredth of ours.
+        weights: Some(Weights {
             passing: record.weight,
             warning: record.weight,
         }),
@@ -287,7 +288,7 @@ mod tests {
             value(&example()),
             concat!(
                 r#"{"ID":"node-1:web:80","Name":"web","Tags":["blue","a,b"],"Address":"10.0.0.5","#,
-                r#""Port":32768,"Meta":{"region":"us2"},"Checks":[]}"#
+                r#""Port":32768,"Meta":{"region":"us2"},"Weights":{"Passing":100,"Warning":100},"Checks":[]}"#
             )
         );
     }
@@ -344,7 +345,9 @@ mod tests {
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect();
             let value = value(&record);
-            let tail = format!(r#""Meta":{{}},"Checks":[{want}]}}"#);
+            let tail = format!(
+                r#""Meta":{{}},"Weights":{{"Passing":100,"Warning":100}},"Checks":[{want}]}}"#
+            );
             assert!(value.ends_with(&tail), "{attributes}: {value}");
         }
     }

@@ -153,13 +153,15 @@ struct AgentService {
     tags: Option<Vec<String>>,
     #[serde(default)]
     meta: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    weights: Option<Value>,
 }
 
 impl AgentService {
     /// Rebuilds the registration, without the checks, which the list omits.
     fn registration(&self, id: &str) -> String {
         let value = json!({"ID": id, "Name": self.service, "Address": self.address, "Port": self.port,
-            "Tags": self.tags, "Meta": self.meta, "Checks": []});
+            "Tags": self.tags, "Meta": self.meta, "Weights": self.weights, "Checks": []});
         value.to_string()
     }
 
