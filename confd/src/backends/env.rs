@@ -1,6 +1,7 @@
 //! The environment backend. As in confd, a variable's key is its lowercase name with slashes for underscores:
-//! `APP_NAME` becomes `/app/name`.
+//! `APP_NAME` becomes `/app/name`. If several names give the same key, the one that confd reads wins.
 
+use std::cmp::Reverse;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -19,9 +20,14 @@ pub struct Environment {
 
 impl Environment {
     pub fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self {
-            variables: variables.into_iter().collect(),
-        }
+        let mut variables: Vec<_> = variables.into_iter().collect();
+        // The last name of a key wins. confd matches the upper-case form of `keys` against the start of a name, and
+        // keeps extra underscores in the key. In byte order, upper case comes first.
+        variables.sort_by_cached_key(|(name, _)| {
+            let is_regular = !name.split('_').any(str::is_empty);
+            (is_regular, Reverse(name.clone()))
+        });
+        Self { variables }
     }
 }
 
