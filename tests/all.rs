@@ -44,3 +44,4 @@ mod tls;
 mod ui;
 mod up;
 mod v2;
+mod values;

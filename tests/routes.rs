@@ -523,7 +523,7 @@ fn entries_written_by_hand_are_not_skipped_in_silence() {
         ("ctl service list", 0, "missing field"),
         (
             "registrator plan --docker-host none --services services.yaml",
-            0,
+            1,
             "skipped",
         ),
         ("registrator plan --config absent.yaml", 1, "absent.yaml"),

@@ -14,7 +14,6 @@ mod prefix;
 pub(crate) mod redis;
 mod store;
 mod vault;
-mod yaml;
 mod zookeeper;
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ pub(crate) mod env_file;
 pub mod for_each;
 pub mod format;
 pub mod guard;
+mod numbers;
 pub mod output;
 pub mod plan;
 pub(crate) mod quiet;

@@ -1,4 +1,4 @@
-//! Parsers for input that users type or save: durations, command lines, URLs and text files.
+//! Parsers for input that users type or save: durations, command lines, URLs, text files and YAML.
 //! They know the syntax, never the meaning.
 
 pub mod duration;
@@ -6,3 +6,4 @@ pub mod flags;
 pub mod percent;
 pub mod spelling;
 pub mod textfile;
+pub mod yaml;

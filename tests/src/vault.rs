@@ -20,7 +20,8 @@ pub const PERSON: (&str, &str) = ("nora", "letmein");
 /// An application and who it runs for.
 pub const APPLICATION: (&str, &str) = ("the-app", "the-user");
 
-/// The server. `kv/` keeps one version of a secret, `secret/` many.
+/// The server. `kv/` keeps one version of a secret, `secret/` many. Each read of `database/creds/app` creates a user
+/// with a lease of two seconds.
 pub struct Vault {
     address: SocketAddr,
     state: Arc<Mutex<State>>,
@@ -40,6 +41,11 @@ struct State {
     namespace: String,
     logins: usize,
     renewals: usize,
+    /// How many credentials reads of `database/creds/app` have created.
+    credentials: usize,
+    lease_renewals: usize,
+    /// Leases have reached their maximum lifetime.
+    leases_end: bool,
 }
 
 impl Vault {
@@ -99,6 +105,18 @@ impl Vault {
     /// Takes all tokens back that logins gave.
     pub fn revoke(&self) {
         self.state().tokens.retain(|token, _| token == ROOT);
+    }
+
+    /// How many credentials have been created, and how often their leases were renewed.
+    #[must_use]
+    pub fn leases(&self) -> (usize, usize) {
+        let state = self.state();
+        (state.credentials, state.lease_renewals)
+    }
+
+    /// Refuses to extend the lease of the newest credential.
+    pub fn end_lease(&self) {
+        self.state().leases_end = true;
     }
 
     /// Has it answer nothing but that it is sealed.
@@ -240,6 +258,7 @@ impl State {
                 let mount = path.split('/').next().unwrap_or_default();
                 match mount {
                     "kv" => (200, json!({"data": {"path": "kv/", "options": null}})),
+                    "database" => (200, json!({"data": {"path": "database/", "options": null}})),
                     "secret" => (
                         200,
                         json!({"data": {"path": "secret/", "options": {"version": "2"}}}),
@@ -247,6 +266,25 @@ impl State {
                     // As Vault does, so that nobody learns which mounts there are.
                     _ => refused(403, "preflight capability check returned 403"),
                 }
+            }
+            ("GET", "database/creds/app") => {
+                self.credentials += 1;
+                self.leases_end = false;
+                let number = self.credentials;
+                let data =
+                    json!({"username": format!("u{number}"), "password": format!("p{number}")});
+                let id = format!("database/creds/app/{number}");
+                (
+                    200,
+                    json!({"lease_id": id, "lease_duration": 2, "renewable": true, "data": data}),
+                )
+            }
+            ("PUT", "sys/leases/renew") if request.body["lease_id"].is_string() => {
+                self.lease_renewals += 1;
+                (
+                    200,
+                    json!({"lease_duration": if self.leases_end { 1 } else { 2 }}),
+                )
             }
             ("GET", path) => self.secret(path),
             ("LIST", path) => self.list(path),

@@ -12,13 +12,14 @@ use futures::future::BoxFuture;
 use notify::RecursiveMode;
 use serde_yaml::Value;
 use store_client::mirror::KeyRange;
+use syntax::yaml::{self, Scalars};
 use tokio::sync::mpsc;
 
 use super::complete::{PrefixRead, ReadResult};
 use super::diff::Keys;
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
-use super::{Backend, Source, yaml};
+use super::{Backend, Source};
 use crate::render::glob::Glob;
 use crate::system::file_watch::{self, FileWatcher, POLL_INTERVAL};
 
@@ -107,13 +108,8 @@ impl Files {
         }
         let text = std::fs::read(path).map_err(io)?;
         let text = syntax::textfile::decode(text).map_err(|reason| fault(reason.to_string()))?;
-        let value = yaml::parse(&text).map_err(|error| {
-            let line = error.location().map_or(usize::MAX, |at| at.line());
-            match syntax::textfile::lookalike(&text, line) {
-                Some(hint) => fault(format!("{error}; {hint}")),
-                None => fault(error.to_string()),
-            }
-        })?;
+        let value = yaml::parse(&text, &|_| Scalars::Text)
+            .map_err(|error| fault(yaml::describe(&error, &text)))?;
         match text.is_empty() {
             true => found.empty.insert(path.to_owned()),
             false => found.non_empty.insert(path.to_owned()),
@@ -140,11 +136,7 @@ fn flatten(
         // As in confd: a name without a value has no key.
         Value::Null => {}
         Value::Bool(flag) => leaf(flag.to_string()),
-        // As Go writes it: 1e3 is 1000.
-        Value::Number(number) => leaf(match number.as_f64().filter(|_| number.is_f64()) {
-            Some(number) => number.to_string(),
-            None => number.to_string(),
-        }),
+        Value::Number(number) => leaf(number.to_string()),
         Value::String(text) => leaf(text.clone()),
         Value::Sequence(list) => {
             for (index, value) in list.iter().enumerate() {
@@ -153,15 +145,10 @@ fn flatten(
         }
         Value::Mapping(map) => {
             for (name, value) in map {
-                let name = match name {
-                    Value::String(name) => name.clone(),
-                    Value::Number(number) => number.to_string(),
-                    Value::Bool(flag) => flag.to_string(),
-                    _ => {
-                        return Err(format!(
-                            "a key under {path:?} is not a string, number or boolean"
-                        ));
-                    }
+                let Value::String(name) = name else {
+                    return Err(format!(
+                        "a key under {path:?} is not a string, number or boolean"
+                    ));
                 };
                 flatten(
                     &format!("{path}/{}", name.trim_matches('/')),

@@ -43,7 +43,7 @@ fn names_are_paths_and_later_files_win() {
         keys(&files(&[&low, &high], "*")),
         [
             "/1=one",
-            "/app/large=1000",
+            "/app/large=1e3",
             "/app/name=high",
             "/app/on=true",
             "/app/ports/0=80",

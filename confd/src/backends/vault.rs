@@ -1,13 +1,14 @@
 //! The Vault backend, over its HTTP API (<https://developer.hashicorp.com/vault/api-docs>). Vault has no change
 //! notifications, so all secrets are polled. Renews the token before it expires; logs in again if it has expired.
-//! `responses.rs` interprets responses.
+//! Secrets that a read creates are read once and renewed (`leases.rs`). `responses.rs` interprets responses.
 
+mod leases;
 mod login;
 mod responses;
 mod secrets;
 mod session;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -119,6 +120,8 @@ impl VaultReader {
                     mounts: Vec::new(),
                     issued_at: Instant::now(),
                     has_read_all: false,
+                    held: BTreeMap::new(),
+                    may_look_up: false,
                 });
             }
         }
@@ -135,7 +138,10 @@ impl VaultReader {
             Reason::Invalid => has_others,
             _ => false,
         };
-        let is_unproven = self.session.as_ref().is_some_and(|open| !open.has_read_all);
+        let is_unproven = self
+            .session
+            .as_ref()
+            .is_some_and(|open| !open.has_read_all && open.held.is_empty());
         if is_unproven && error.reason == Reason::Unreachable {
             self.session = None;
         }
@@ -257,6 +263,9 @@ impl VaultReader {
         } else if self.needs_refresh() {
             self.refresh_token().await?;
         }
+        if let Some(open) = &mut self.session {
+            open.renew_leases().await?;
+        }
         let parts = self.walk().await?;
         let is_complete = parts
             .iter()
@@ -272,12 +281,12 @@ impl VaultReader {
     }
 
     /// Whether a new login may help, because the token may have expired or been revoked. If a fresh token never worked,
-    /// the policy is the cause.
+    /// the policy is the cause. A token that holds leases is kept, because they end with it.
     fn may_log_in(&self) -> bool {
         let may_help = self.session.as_ref().is_some_and(|open| {
             let ttl = open.issued.as_ref().and_then(|issued| issued.ttl);
             let long = LOGIN_INTERVAL_MIN.min(ttl.unwrap_or(LOGIN_INTERVAL_MIN));
-            open.has_read_all || open.issued_at.elapsed() > long
+            open.held.is_empty() && (open.has_read_all || open.issued_at.elapsed() > long)
         });
         may_help && !matches!(self.options.login, Login::Token(_))
     }
@@ -323,7 +332,7 @@ impl Reader for VaultReader {
     fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
             let mut wake = self.read + self.options.poll_interval;
-            if let Some(renew_at) = self.session.as_ref().and_then(|open| open.renew_at) {
+            if let Some(renew_at) = self.session.as_ref().and_then(Session::next_renewal) {
                 wake = wake.min(renew_at);
             }
             tokio::time::sleep_until(wake).await;

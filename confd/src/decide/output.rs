@@ -6,9 +6,11 @@ use std::sync::Arc;
 use store_client::mirror::Snapshot;
 
 use crate::decide::agent::{Fault, Output};
+use crate::decide::numbers::render_with_numbers;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::render::engine::{Globals, Template};
 use crate::render::hash::{ContentHash, HASH_PLACEHOLDER};
+use crate::render::reads::ReadSet;
 use crate::render::tree::Reader;
 
 /// Hex digits of the config hash. 128 bits rule out collisions.
@@ -57,12 +59,20 @@ pub fn render(
 ) -> Output {
     let scope = resource.scope();
     let unlisted = scope.unlisted(&snapshot);
-    let reader = Reader::new(snapshot, scope).with_default(resource.missing_keys.value());
-    let globals = Globals {
-        vars: resource.vars.clone(),
-        ..globals.clone()
+    let render_with = |vars| {
+        let reader = Reader::new(snapshot.clone(), scope.clone());
+        let globals = Globals {
+            vars,
+            ..globals.clone()
+        };
+        template.render(reader.with_default(resource.missing_keys.value()), &globals)
     };
-    let mut rendered = template.render(reader, &globals);
+    let mut rendered = render_with(resource.vars.clone());
+    if rendered.result.is_err()
+        && let Some(computed) = render_with_numbers(&resource.vars, render_with)
+    {
+        rendered = computed;
+    }
     if let Some(routes) = &mut rendered.reads.routes {
         let folders = std::mem::take(&mut routes.password_files).into_iter();
         routes.password_files = folders
@@ -70,6 +80,21 @@ pub fn render(
             .collect();
     }
     let mut result = rendered.result.map(insert_hash).map_err(Fault::from);
+    if let Some(backends) = &resource.other_backends
+        && let Some(root) = absent_registry(resource, &snapshot, &rendered.reads, globals)
+    {
+        // The first key at or below the root repeats the render.
+        rendered.reads.record_tree(&root);
+        result = Err(Fault::new(format!(
+            "template {} reads services, but backend {backends} has no keys below {root}",
+            resource.src
+        ))
+        .with_hint(format!(
+            "services are the registrator's native records, not Consul's catalog: read them from the store, or from \
+             the keys that the registrator writes with --layout native. If the registry is here and still empty, \
+             create an empty key at {root}, or at the folder below it that `keys` names"
+        )));
+    }
     if let Some(path) = unlisted
         .iter()
         .find(|path| rendered.reads.depends_on_subtree(path))
@@ -99,6 +124,23 @@ pub fn render(
             .missing_key
             .filter(|_| resource.missing_keys == MissingKeys::Keep),
     }
+}
+
+/// The first registry that the template read and that has never had a key. One that became empty is valid.
+fn absent_registry(
+    resource: &Resource,
+    snapshot: &Snapshot,
+    reads: &ReadSet,
+    globals: &Globals,
+) -> Option<String> {
+    let mut reader = Reader::new(snapshot.clone(), resource.scope());
+    let is_absent = |root: &&String| {
+        let has_keys =
+            reader.exists_dir(root) || reader.exists(root) || reader.exists(&format!("{root}/"));
+        let name = format!("{}{}{root}", resource.space(), resource.prefix);
+        !globals.host.has_seen_registry(&name, has_keys)
+    };
+    reads.registries.iter().find(is_absent).cloned()
 }
 
 #[cfg(test)]

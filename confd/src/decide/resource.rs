@@ -22,6 +22,8 @@ use self::fields::Fields;
 pub use self::multiple::{Part, parse_all};
 pub(crate) use self::reloads::socket_file;
 pub use self::schema::schema;
+use syntax::yaml::{self, Scalars};
+
 use crate::decide::defaults::Defaults;
 use crate::decide::format::Format;
 use crate::decide::guard::Guard;
@@ -105,6 +107,8 @@ pub struct Resource {
     pub lenient: bool,
     /// `keys` are string prefixes, so `/a` also matches `/ab`, as in confd's env and file backends.
     pub matches_prefixes: bool,
+    /// The names of its backends, if none of them is a store. Such backends need not hold a registry of services.
+    pub other_backends: Option<String>,
     /// Settings that are accepted but probably mistakes, one line each.
     pub warnings: Vec<String>,
 }
@@ -384,7 +388,12 @@ fn toml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
 }
 
 fn yaml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
-    serde_yaml::from_str(text).map_err(|error| {
+    let select = |path: &[&str]| match path.contains(&"vars") {
+        true => Scalars::Exact,
+        false => Scalars::Typed,
+    };
+    let document = yaml::parse_with_repeats(text, &select).and_then(serde_yaml::from_value);
+    document.map_err(|error| {
         let location = match error.location() {
             Some(at) => format!("{file}:{}:{}", at.line(), at.column()),
             None => file.to_owned(),

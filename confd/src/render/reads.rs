@@ -26,6 +26,8 @@ pub struct ReadSet {
     time: bool,
     /// Whether the template queried the host. The results can change without notification.
     host: bool,
+    /// The roots below which the template looked for services.
+    pub(crate) registries: BTreeSet<String>,
     /// Present if the template asked for routes.
     pub(crate) routes: Option<Box<RoutesRead>>,
 }
@@ -112,6 +114,7 @@ impl ReadSet {
         self.globs.extend(other.globs);
         self.names.extend(other.names);
         self.trees.extend(other.trees);
+        self.registries.extend(other.registries);
         if let (Some(own), Some(other)) = (&mut self.routes, &other.routes) {
             for (folder, texts) in other.password_files.clone() {
                 own.password_files.entry(folder).or_default().extend(texts);

@@ -427,6 +427,7 @@ impl Reader {
     /// skipped with a note, so that one bad writer cannot break the whole configuration.
     pub fn services(&mut self, root: &str, name: Option<&str>) -> Vec<Registration> {
         let root = clean(root);
+        self.reads.registries.insert(root.clone());
         let directory = match name {
             Some(name) => format!("{root}{}", clean(name)),
             None => root,
@@ -455,6 +456,12 @@ impl Reader {
             ))
         });
         found
+    }
+
+    /// The names of the services below `root`.
+    pub fn service_names(&mut self, root: &str) -> Vec<String> {
+        self.reads.registries.insert(clean(root));
+        self.lsdir(root)
     }
 
     fn entry(&self, path: &str) -> Option<&KeyState> {

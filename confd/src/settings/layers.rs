@@ -11,7 +11,7 @@ use crate::decide::resource::{Layer, Resource};
 use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
 
-/// Marks resources with an invalid backend as failed.
+/// Marks resources with an invalid backend as failed, and notes which ones do not read from a store.
 pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
     for unit in units.values_mut() {
         let Ok(valid) = unit else { continue };
@@ -21,6 +21,13 @@ pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
             .collect();
         if !notes.is_empty() {
             Arc::make_mut(&mut valid.resource).warnings.extend(notes);
+        }
+        if let Some(names) = other_backends(config, &valid.resource) {
+            let resource = Arc::make_mut(&mut valid.resource);
+            for file in &mut resource.files {
+                file.other_backends = Some(names.clone());
+            }
+            resource.other_backends = Some(names);
         }
         let fault = valid.resource.layers.iter().find_map(|layer| {
             let error = config.layer(layer).err()?;
@@ -33,6 +40,19 @@ pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
             *unit = Err(fault);
         }
     }
+}
+
+/// The names of a resource's backends; `None` if one of them is a store.
+fn other_backends(config: &Config, resource: &Resource) -> Option<String> {
+    let layers = resource.layers.iter();
+    let mut names: Vec<&str> = layers
+        .filter_map(|layer| Some(config.layer(layer).ok()?.name()))
+        .collect();
+    if names.is_empty() {
+        names.push(config.backend.name());
+    }
+    let is_store = |name: &&str| matches!(*name, "store" | "etcd" | "etcdv3");
+    (!names.iter().any(is_store)).then(|| names.join(", "))
 }
 
 /// Opens one source for all resources: the default backend `rest` plus the backends that they name.

@@ -1,9 +1,11 @@
 //! Implements the host queries of templates: files, DNS, interfaces and decryption. Lookups use the system's resolver
 //! and may block for seconds, which is acceptable because renders run outside the agent's task.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use store_discovery::srv::{self, SrvEndpoint};
 
@@ -11,13 +13,26 @@ use crate::render::engine::{Host, SrvRecord};
 use crate::system::keyring;
 
 /// The real host.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct OsHost {
     /// The file of secret keys, if there is one.
     pub(crate) keyring: Option<PathBuf>,
+    /// The registries that have had keys; one for each root that templates name.
+    pub(crate) registries: Mutex<BTreeSet<String>>,
 }
 
 impl Host for OsHost {
+    fn has_seen_registry(&self, name: &str, has_keys: bool) -> bool {
+        let mut seen = self
+            .registries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if has_keys {
+            seen.insert(name.to_owned());
+        }
+        seen.contains(name)
+    }
+
     fn file_exists(&self, path: &str) -> bool {
         // As in confd, any error other than "not found" counts as existing.
         !matches!(std::fs::metadata(Path::new(path)), Err(error) if error.kind() == ErrorKind::NotFound)

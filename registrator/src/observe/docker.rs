@@ -8,7 +8,7 @@ mod inspect;
 mod socket;
 mod transport;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,8 +25,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::decide::agent::{Input, Inspected, Summary, Token};
 use crate::rules::container::{Container, NetworkMode};
+use crate::rules::desired::Rules;
 use crate::rules::go_tags::{self, GoTags};
-use crate::rules::services;
+use crate::rules::services::Services;
 use crate::settings::config::{Config, EngineTls};
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::listening;
@@ -76,8 +77,8 @@ pub(crate) struct Engine {
     ssh_config: Option<Arc<Path>>,
     /// The client, while there is one. Locked only to copy it.
     client: Arc<Mutex<Option<Docker>>>,
-    /// The file with static services.
-    services: Option<Arc<Path>>,
+    /// The file with static services, and the rules that validate them.
+    services: Option<Arc<(PathBuf, Rules)>>,
     /// The Go template for the tags of every container.
     go_tags: Option<Arc<GoTags>>,
     /// The static services from the last successful read. Locked only to copy or replace them.
@@ -87,7 +88,7 @@ pub(crate) struct Engine {
 
 #[derive(Debug, Default)]
 struct StaticServices {
-    services: Vec<Container>,
+    services: Services,
     /// Errors that have been logged already.
     faults: Vec<String>,
 }
@@ -104,37 +105,54 @@ impl Engine {
             tls: config.docker_tls.clone().map(Arc::new),
             ssh_config: config.docker_ssh_config.as_deref().map(Into::into),
             client: Arc::new(Mutex::new(None)),
-            services: config.services.as_deref().map(Into::into),
+            services: config.services.clone().map(|path| {
+                // The host's name may not be known yet, and any valid one will do.
+                let node = "node".to_owned();
+                Arc::new((
+                    path,
+                    Rules {
+                        node,
+                        ..config.rules.clone()
+                    },
+                ))
+            }),
             go_tags: config.go_tags.clone().map(Arc::new),
             static_services: Arc::default(),
             inputs,
         }
     }
 
-    /// Reloads the static services. Keeps the previous ones if the file cannot be read.
+    /// Reloads the static services. Keeps the previous ones that an error may hide.
     fn read_services(&self) -> Vec<Container> {
-        let Some(path) = &self.services else {
+        let Some((path, rules)) = self.services.as_deref() else {
             return Vec::new();
         };
         let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
-        let text = text.map_err(|error| error.to_string());
-        let read = text.and_then(|text| services::read(&text));
         let mut known = self
             .static_services
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let faults = match read {
-            Ok((found, faults)) => {
-                known.services = found;
-                faults
-            }
-            Err(reason) => vec![reason],
+        let faults = match text {
+            Ok(text) => known.services.update(&text, rules),
+            Err(error) => vec![error.to_string()],
         };
         for fault in faults.iter().filter(|fault| !known.faults.contains(fault)) {
             tracing::warn!("{}: {fault}", path.display());
         }
         known.faults = faults;
-        known.services.clone()
+        known.services.iter().cloned().collect()
+    }
+
+    /// Fails if the last read of the static services found errors.
+    pub(crate) fn check_services(&self) -> Result<(), String> {
+        let known = self.static_services.lock();
+        let faults = &known.unwrap_or_else(PoisonError::into_inner).faults;
+        match self.services.as_deref() {
+            Some((path, _)) if !faults.is_empty() => {
+                Err(format!("{}: {}", path.display(), faults.join("; ")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The service from the file with this id or name.

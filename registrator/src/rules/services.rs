@@ -4,17 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use registrator_catalog::record::Proto;
+use registrator_catalog::record::{Proto, State};
 use serde::Deserialize;
 use serde_yaml::Value;
+use syntax::yaml::{self, Scalars};
 
 use crate::rules::container::{Container, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT};
+use crate::rules::desired::{Outcome, Rules, evaluate};
 use crate::rules::signal;
-
-#[derive(Deserialize)]
-struct File {
-    services: Vec<Value>,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -42,35 +39,116 @@ struct Service {
     route: Option<String>,
 }
 
-/// Parses a services file. Returns the valid services and a message for each invalid one. Fails only if the file as a
-/// whole is malformed.
-pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
-    let text = &syntax::textfile::json_as_yaml(text);
-    let file: File = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
-    let mut found: BTreeMap<String, Container> = BTreeMap::new();
-    let mut faults = Vec::new();
-    for (number, value) in file.services.into_iter().enumerate() {
-        let number = number + 1;
-        match serde_yaml::from_value::<Service>(normalize(value)) {
-            Ok(service) if service.port == 0 => {
-                faults.push(format!("service {number}: port 0 is invalid"));
-            }
-            Ok(service) => {
-                let container = container(service);
-                if let Some(duplicate) = found.insert(container.id.clone(), container) {
-                    faults.push(format!(
-                        "service {number}: {} is listed twice with the same address and port",
-                        duplicate.name
-                    ));
-                }
-            }
-            Err(error) => faults.push(format!("service {number}: {error}")),
-        }
-    }
-    Ok((found.into_values().collect(), faults))
+/// The services in use: those of the file, and the last good ones that an error in it may hide.
+#[derive(Debug, Default)]
+pub struct Services {
+    /// By id.
+    current: BTreeMap<String, Container>,
+    /// The invalid entries of the last read, each with the services that stay until it is corrected.
+    held: Vec<(Value, BTreeSet<String>)>,
 }
 
-/// Normalizes quoted numbers, numeric names and tags, and an upper-case protocol.
+impl Services {
+    /// The services, sorted by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Container> {
+        self.current.values()
+    }
+
+    /// Reads a new version of the file, and returns a message for each error. A malformed file changes nothing.
+    ///
+    /// Any part of an entry may be mistyped, and a file may end in the middle of one. A newly invalid entry therefore
+    /// keeps every service that disappeared with the same edit. Later edits of other entries apply as usual.
+    pub fn update(&mut self, text: &str, rules: &Rules) -> Vec<String> {
+        let entries = match entries(text) {
+            Ok(entries) => entries,
+            Err(reason) => return vec![reason],
+        };
+        let (mut found, mut faults, mut invalid) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (at, entry) in entries.into_iter().enumerate() {
+            if let Err(fault) = self.add(&entry, rules, &mut found) {
+                faults.push(format!("service {}: {fault}", at + 1));
+                invalid.push(entry);
+            }
+        }
+        let mut gone = std::mem::take(&mut self.current);
+        gone.retain(|id, old| {
+            !found.contains_key(id) && !found.values().any(|new| replaces(new, old))
+        });
+        let hold = |entry: Value| {
+            let known = self.held.iter().find(|(old, _)| *old == entry);
+            let ids = known.map_or_else(|| gone.keys().cloned().collect(), |(_, ids)| ids.clone());
+            (entry, ids)
+        };
+        self.held = invalid.into_iter().map(hold).collect();
+        gone.retain(|id, _| self.held.iter().any(|(_, ids)| ids.contains(id)));
+        found.extend(gone);
+        self.current = found;
+        faults
+    }
+
+    /// Adds an entry to `found`. If the rules object to it, its last good version is added instead, if there is one.
+    fn add(
+        &self,
+        entry: &Value,
+        rules: &Rules,
+        found: &mut BTreeMap<String, Container>,
+    ) -> Result<(), String> {
+        let service = serde_yaml::from_value::<Service>(normalize(entry.clone()));
+        let service = service.map_err(|error| error.to_string())?;
+        if service.port == 0 {
+            return Err("port 0 is invalid".to_owned());
+        }
+        let new = container(service);
+        let fault = objection(&new, rules);
+        let good = self.current.get(&new.id);
+        let good = good.filter(|old| fault.is_some() && objection(old, rules).is_none());
+        match found.insert(new.id.clone(), good.cloned().unwrap_or(new)) {
+            Some(duplicate) => Err(format!(
+                "{} is listed twice with the same address and port",
+                duplicate.name
+            )),
+            None => fault.map_or(Ok(()), Err),
+        }
+    }
+}
+
+/// The entries of a services file. Fails if the file as a whole is malformed.
+fn entries(text: &str) -> Result<Vec<Value>, String> {
+    let select = |path: &[&str]| match path {
+        ["services", "port" | "weight" | "priority" | "maintenance"] => Scalars::Typed,
+        ["services", "check", _] => Scalars::Exact,
+        _ => Scalars::Text,
+    };
+    let file = yaml::parse(text, &select).map_err(|error| yaml::describe(&error, text))?;
+    let entries = file.get("services").and_then(Value::as_sequence).cloned();
+    entries.ok_or_else(|| "there is no list of services; for none, write `services: []`".to_owned())
+}
+
+/// Whether `new` is a later version of `old` by its explicit id. Both would need the same key.
+fn replaces(new: &Container, old: &Container) -> bool {
+    let id = new.labels.get("muster.id");
+    id.is_some() && id == old.labels.get("muster.id") && new.name == old.name
+}
+
+/// The first invalid setting of a service, such as an unknown check or a name that no layout can write.
+fn objection(service: &Container, rules: &Rules) -> Option<String> {
+    let warnings = evaluate(service, rules, State::Up, "").warnings;
+    // A check that has not run would hide the verdict of the layouts.
+    let mut unchecked = service.clone();
+    unchecked
+        .labels
+        .retain(|label, _| !label.starts_with("muster.check."));
+    let verdicts = evaluate(&unchecked, rules, State::Up, "").verdicts;
+    let skipped = verdicts
+        .iter()
+        .filter(|verdict| matches!(&verdict.outcome, Outcome::Skipped(why) if why.is_invalid()));
+    warnings
+        .into_iter()
+        .chain(skipped.map(ToString::to_string))
+        .next()
+}
+
+/// Normalizes quoted numbers and an upper-case protocol.
 fn normalize(mut service: Value) -> Value {
     let Value::Mapping(fields) = &mut service else {
         return service;
@@ -83,12 +161,6 @@ fn normalize(mut service: Value) -> Value {
                 }
             }
             ("proto", Value::String(text)) => text.make_ascii_lowercase(),
-            ("name" | "id", Value::Number(number)) => *value = number.to_string().into(),
-            ("tags", Value::Sequence(tags)) => {
-                for tag in tags.iter_mut().filter(|tag| tag.is_number()) {
-                    *tag = scalar_text(tag).into();
-                }
-            }
             _ => {}
         }
     }
@@ -169,6 +241,7 @@ fn container(service: Service) -> Container {
 /// A YAML scalar as text.
 fn scalar_text(value: &Value) -> String {
     match value {
+        Value::Null => String::new(),
         Value::String(text) => text.clone(),
         Value::Bool(flag) => flag.to_string(),
         Value::Number(number) => number.to_string(),
@@ -192,10 +265,38 @@ fn digest(identity: &str) -> String {
 #[cfg(test)]
 mod tests {
     use registrator_catalog::layout::{Kind, Layout};
-    use registrator_catalog::record::State;
 
     use super::*;
-    use crate::rules::desired::{Outcome, Rules, evaluate};
+
+    fn rules() -> Rules {
+        Rules::new("n", vec![Layout::new(Kind::Native, "s")])
+    }
+
+    fn read(text: &str) -> (Vec<Container>, Vec<String>) {
+        let mut services = Services::default();
+        let faults = services.update(text, &rules());
+        (services.iter().cloned().collect(), faults)
+    }
+
+    #[test]
+    fn an_invalid_entry_keeps_only_the_services_that_disappeared_with_it() {
+        let mut services = Services::default();
+        for (entries, ports) in [
+            ("port: 1; port: 2; port: 3, id: c", [1, 2, 3].as_slice()),
+            ("prot: 1; port: 2; port: 4, id: c", &[1, 2, 4]),
+            ("prot: 1; port: 5", &[1, 5]),
+            ("port: l; port: 5", &[1, 5]),
+            ("port: 5; port: 5", &[1, 5]),
+            ("port: 5", &[5]),
+        ] {
+            let entry = |rest| format!("- {{name: a, address: 10.0.0.1, {rest}}}\n");
+            let list: String = entries.split("; ").map(entry).collect();
+            services.update(&format!("services:\n{list}"), &rules());
+            let found = services.iter().flat_map(|service| &service.exposed);
+            let found: BTreeSet<u16> = found.map(|port| port.number).collect();
+            assert_eq!(Vec::from_iter(found), ports, "{entries}");
+        }
+    }
 
     #[test]
     fn services_are_read_as_people_write_them() {
@@ -203,7 +304,7 @@ mod tests {
             "services: [{name: '7', address: 10.0.0.9, port: 53, proto: udp, tags: ['1.10']}]";
         let typed =
             "services: [{name: 7, address: 10.0.0.9, port: '53', proto: UDP, tags: ['1.10']}]";
-        assert_eq!(read(typed).unwrap(), read(clean).unwrap());
+        assert_eq!(read(typed), read(clean));
     }
 
     #[test]
@@ -216,15 +317,14 @@ mod tests {
             "  - {name: db, address: 10.0.0.9, port: 0}\n",
             "  - {name: db, address: 10.0.0.9, port: 1, colour: red}\n",
             "  - {name: db, address: 10.0.0.9, port: 5432}\n",
-        ))
-        .unwrap();
+        ));
         assert_eq!((found.len(), faults.len()), (2, 4), "{faults:?}");
         assert!(
             faults[0].starts_with("service 3: ")
                 && faults[3].ends_with("twice with the same address and port"),
             "{faults:?}"
         );
-        let rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);
+        let rules = rules();
         let mut records = Vec::new();
         for container in &found {
             let evaluation = evaluate(container, &rules, State::Up, "now");
@@ -243,6 +343,6 @@ mod tests {
             ("10.0.0.9", 5432, 100)
         );
         assert_eq!(db.container, None);
-        assert!(read("services: 1").is_err() && read(": :").is_err());
+        assert!(read("services: 1").1.len() == 1 && read(": :").1.len() == 1);
     }
 }

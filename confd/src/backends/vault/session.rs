@@ -1,5 +1,6 @@
 //! An authenticated session with a Vault server: sends requests and reads all secrets below a path.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use store_client::mirror::KeyRange;
 use syntax::percent;
 use tokio::time::Instant;
 
+use super::leases::Lease;
 use super::login::IssuedToken;
 use super::responses;
 use super::secrets::{Mount, insert_field, insert_secret};
@@ -60,6 +62,18 @@ pub(super) struct Session {
     pub(super) issued_at: Instant,
     /// Whether a complete read has succeeded with this token.
     pub(super) has_read_all: bool,
+    /// The secrets that this token's reads have created, by API path.
+    pub(super) held: BTreeMap<String, Held>,
+    /// Whether this token has looked itself up, so that a later denial means that it has ended.
+    pub(super) may_look_up: bool,
+}
+
+/// A secret that is used until its lease ends, because another read would create another one.
+pub(super) struct Held {
+    secret: Map<String, Value>,
+    lease: Lease,
+    /// When to renew or replace it; `None` for never.
+    due: Option<Instant>,
 }
 
 pub(super) fn is_denied(error: &SourceError) -> bool {
@@ -172,6 +186,10 @@ impl Session {
                 };
             }
             other => other?,
+        }
+        // Nothing is stored below a created secret, and its policy rarely allows a listing.
+        if self.held.contains_key(path) {
+            return Ok(ReadResult::Complete(keys));
         }
         let mut hidden = None;
         let mut pending = vec![path.to_owned()];
@@ -298,12 +316,75 @@ impl Session {
             // The mount itself holds no secret.
             return Ok(None);
         }
+        if let Some(held) = self.held.get(&at) {
+            return Ok(Some(held.secret.clone()));
+        }
         let Some(response) = self.get(&percent::path(&at)).await? else {
             return Ok(None);
         };
         let data = if versioned { "/data/data" } else { "/data" };
         // A version that was deleted has no data.
-        Ok(response.pointer(data).and_then(Value::as_object).cloned())
+        let secret = response.pointer(data).and_then(Value::as_object).cloned();
+        if let (Some(secret), Some(lease)) = (secret.clone(), Lease::read(&at, &response)) {
+            let due = lease.due_after().map(|wait| Instant::now() + wait);
+            self.held.insert(at, Held { secret, lease, due });
+        }
+        Ok(secret)
+    }
+
+    /// Renews the leases that are due. Forgets the secrets that cannot be renewed, so that the next read replaces them.
+    pub(super) async fn renew_leases(&mut self) -> Result<(), SourceError> {
+        if self.held.is_empty() {
+            return Ok(());
+        }
+        // Vault revokes a token's leases together with the token.
+        match self.get("auth/token/lookup-self").await {
+            Ok(_) => self.may_look_up = true,
+            Err(error) if !is_denied(&error) => return Err(error),
+            Err(_) if self.may_look_up => self.held.clear(),
+            Err(_) => {}
+        }
+        let now = Instant::now();
+        let due = self
+            .held
+            .iter()
+            .filter(|(_, held)| held.due.is_some_and(|due| due <= now));
+        let due: Vec<_> = due
+            .map(|(path, held)| (path.clone(), held.lease.clone()))
+            .collect();
+        for (path, lease) in due {
+            match (self.renew_lease(&lease).await?, self.held.get_mut(&path)) {
+                (Some(wait), Some(held)) => held.due = Some(now + wait),
+                _ => {
+                    tracing::info!(
+                        path,
+                        "replacing a Vault secret whose lease cannot be extended"
+                    );
+                    self.held.remove(&path);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the time until the next renewal, or `None` if the lease cannot be extended.
+    async fn renew_lease(&mut self, lease: &Lease) -> Result<Option<Duration>, SourceError> {
+        let Some(id) = &lease.id else {
+            return Ok(None);
+        };
+        let body = serde_json::json!({"lease_id": id});
+        match self.request(Method::PUT, "sys/leases/renew", &body).await {
+            Ok(response) => Ok(response.and_then(|response| lease.due_after_renewal(&response))),
+            // The lease has expired or was revoked, or the policy forbids renewals.
+            Err(error) if matches!(error.reason, Reason::Refused | Reason::Invalid) => Ok(None),
+            Err(other) => Err(other),
+        }
+    }
+
+    /// When the token or a lease is due next.
+    pub(super) fn next_renewal(&self) -> Option<Instant> {
+        let leases = self.held.values().filter_map(|held| held.due);
+        leases.chain(self.renew_at).min()
     }
 
     /// Reads the last element of `path` as a field of the parent secret.
@@ -346,6 +427,9 @@ impl Session {
         if self.issued.as_ref().map(|current| &current.token) != Some(&issued.token) {
             self.issued_at = Instant::now();
             self.has_read_all = false;
+            // The previous token is no longer renewed, and its leases end with it.
+            self.held.clear();
+            self.may_look_up = false;
         }
         self.renew_at = issued.renew_after().map(|wait| Instant::now() + wait);
         self.issued = Some(issued);

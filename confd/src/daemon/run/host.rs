@@ -17,6 +17,7 @@ pub(crate) fn globals(config: &Config) -> Globals {
         now: jiff::ZonedDateTime::now(),
         host: Arc::new(host::OsHost {
             keyring: config.secret_keyring.clone(),
+            ..host::OsHost::default()
         }),
         ..Globals::default()
     }

@@ -93,6 +93,7 @@ impl Fields<'_> {
             prefix,
             lenient,
             matches_prefixes: lenient && origin != KeyOrigin::Store,
+            other_backends: None,
             mode: self.mode()?,
             owner: self.account("uid", "owner")?,
             group: self.account("gid", "group")?,

@@ -429,7 +429,7 @@ fn service_value(found: &Registration) -> TeraResult<Value> {
 fn service_names(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("service_names", &kwargs, &["root"])?;
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
-    with_frame(|frame| Ok(Value::from(frame.reader.lsdir(root))))
+    with_frame(|frame| Ok(Value::from(frame.reader.service_names(root))))
 }
 
 /// The routes that records claim. The routes in `fixed`, a list of maps with `host`, `path` and `service`, take

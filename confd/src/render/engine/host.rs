@@ -21,6 +21,11 @@ pub trait Host: Send + Sync + std::fmt::Debug {
         Err("cannot decrypt the value: no keyring is configured".to_owned())
     }
 
+    /// Whether the registry `name` has keys now or had some earlier in this process. Fixtures may always be empty.
+    fn has_seen_registry(&self, _name: &str, _has_keys: bool) -> bool {
+        true
+    }
+
     /// The addresses of a local network interface, in the system's order.
     fn interface(&self, _name: &str) -> Vec<IpAddr> {
         Vec::new()

@@ -7,6 +7,7 @@ use registrator_catalog::instance::is_label;
 use registrator_catalog::route::Auth;
 use serde_json::json;
 use serde_yaml::Value;
+use syntax::yaml::{self, Scalars};
 
 use super::inspector::Inspector;
 use super::show::print;
@@ -127,13 +128,16 @@ pub(super) fn file(path: &str, json: bool) -> VerbResult {
 
 /// Faults by service of a Compose file.
 fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
-    let file: Value = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
+    let parse =
+        |scalars| yaml::parse(text, &|_| scalars).map_err(|error| yaml::describe(&error, text));
+    let (file, typed) = (parse(Scalars::Text)?, parse(Scalars::Typed)?);
     let services = file
         .get("services")
         .and_then(Value::as_mapping)
         .ok_or("it has no services")?;
     let mut found = BTreeMap::new();
     for (name, service) in services {
+        let unquoted = unquoted(service, &typed["services"][name]);
         let name = scalar_text(name).unwrap_or_default();
         let mut labels = pairs(service.get("labels"));
         let unescaped = unescape(&mut labels);
@@ -145,9 +149,31 @@ fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
             .iter()
             .filter_map(|text| Port::parse(text))
             .collect();
-        found.insert(name, [unescaped, faults(&labels, &env, &ports)].concat());
+        found.insert(
+            name,
+            [unquoted, unescaped, faults(&labels, &env, &ports)].concat(),
+        );
     }
     Ok(found)
+}
+
+/// Reports our labels and variables with a number that Compose would rewrite, such as `1.10` to `1.1`.
+fn unquoted(service: &Value, typed: &Value) -> Vec<String> {
+    let mut faults = Vec::new();
+    for (section, kind) in [("labels", "label"), ("environment", "variable")] {
+        for (name, text) in pairs(service.get(section)) {
+            let is_ours = name.starts_with("muster.") || name.starts_with("SERVICE_");
+            if let Value::Number(number) = &typed[section][&name]
+                && is_ours
+                && number.to_string() != text
+            {
+                faults.push(format!(
+                    "{kind} {name}: Compose reads {text} as the number {number}; put it in quotes"
+                ));
+            }
+        }
+    }
+    faults
 }
 
 /// Replaces `$$` with `$`, as Compose does. Reports password hashes in which Compose would expand variables.
@@ -190,14 +216,9 @@ fn string_list(value: Option<&Value>) -> Vec<String> {
         .collect()
 }
 
-/// A text, number or boolean as Compose reads it.
+/// A scalar as it was written.
 fn scalar_text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
-        Value::Bool(flag) => Some(flag.to_string()),
-        _ => None,
-    }
+    value.as_str().map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -40,6 +40,8 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
         let mut inspector = Inspector::new(&config).await?;
         inspector.read_overrides(&config).await?;
         let containers = inspector.containers().await?;
+        // A running agent keeps the last good entries, which the file no longer shows.
+        inspector.engine.check_services()?;
         let (decided, on_node) = inspector.decisions(&config, &containers).await;
         stored.extend(on_node?);
         for (container, evaluation) in containers.iter().zip(decided) {

@@ -4,8 +4,20 @@
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use syntax::yaml::{self, Scalars};
 
 use super::{Args, ConfigError};
+
+/// The options that are booleans or numbers.
+const TYPED: [&str; 7] = [
+    "internal",
+    "explicit",
+    "opt-in",
+    "allow-scripts",
+    "publish-status",
+    "ttl",
+    "resync",
+];
 
 /// Declares each option of the file once: its key, the field of [`Args`] that it fills, and its type.
 macro_rules! options {
@@ -142,6 +154,10 @@ impl<'de> serde::de::Visitor<'de> for TextVisitor {
         Ok(Text(number.to_string()))
     }
 
+    fn visit_f64<E>(self, number: f64) -> Result<Text, E> {
+        Ok(Text(number.to_string()))
+    }
+
     fn visit_seq<A: serde::de::SeqAccess<'de>>(self, mut list: A) -> Result<Text, A::Error> {
         let mut parts = Vec::new();
         while let Some(Text(part)) = list.next_element()? {
@@ -160,7 +176,7 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
     if text.trim().is_empty() {
         return Ok(File::default());
     }
-    serde_yaml::from_str(&text).map_err(|source| match unknown_name(&text) {
+    parse(&text).map_err(|source| match unknown_name(&text) {
         Some(name) => ConfigError::Unknown {
             path: path.to_owned(),
             line: line_of(&text, &name),
@@ -176,6 +192,18 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
             source: Box::new(source),
         },
     })
+}
+
+/// Parses the file. Values stay as written, as they do in flags.
+fn parse(text: &str) -> Result<File, serde_yaml::Error> {
+    let select = |path: &[&str]| match path {
+        [name] if TYPED.contains(name) => Scalars::Typed,
+        _ => Scalars::Text,
+    };
+    let document = yaml::parse(text, &select)?;
+    // Only an error from the text has a line number.
+    serde_yaml::from_value(document)
+        .map_err(|error| serde_yaml::from_str::<File>(text).err().unwrap_or(error))
 }
 
 /// The first key of the file that is not an option.

@@ -3,8 +3,14 @@
 //! Keys are flag names, except that TLS settings are nested in two groups. A list may be a sequence or a
 //! comma-separated string. A duration may be a number of nanoseconds, as Go writes it, or a string such as `5s`.
 
-use serde_yaml::{Mapping, Value};
+use std::any::TypeId;
+use std::path::PathBuf;
 
+use clap::{Command, CommandFactory as _};
+use serde_yaml::{Mapping, Value};
+use syntax::yaml::{self, Scalars};
+
+use super::args::Args;
 use super::error::ConfigError;
 
 /// Far larger than any real configuration.
@@ -99,7 +105,12 @@ pub(super) fn settings(
 }
 
 fn read(text: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>, String> {
-    let document: Value = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
+    let command = Args::command();
+    let select = |path: &[&str]| match is_text(&command, path) {
+        true => Scalars::Text,
+        false => Scalars::Typed,
+    };
+    let document = yaml::parse(text, &select).map_err(|error| yaml::describe(&error, text))?;
     let mut settings = Vec::new();
     let document = match document {
         Value::Null => return Ok(settings),
@@ -122,6 +133,19 @@ fn read(text: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>,
         warnings.push("the configuration file contains no settings".to_owned());
     }
     Ok(settings)
+}
+
+/// Whether a setting is a name, path or secret, which must stay as written even if it looks like a number.
+fn is_text(command: &Command, path: &[&str]) -> bool {
+    match path {
+        [name] if !is_duration(name) => command.get_arguments().any(|flag| {
+            let kind = flag.get_value_parser().type_id();
+            flag.get_long() == Some(name)
+                && (kind == TypeId::of::<String>() || kind == TypeId::of::<PathBuf>())
+        }),
+        [_, name] => name.ends_with("-file") || name.starts_with("allowed-"),
+        _ => false,
+    }
 }
 
 fn group_settings(
