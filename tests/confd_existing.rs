@@ -1,6 +1,6 @@
 //! Folders as people have them, with what the original confd lets pass: started through a link called confd, without a store.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
@@ -38,8 +38,12 @@ impl Folder {
     }
 
     fn run(&self, line: &str) -> Output {
+        self.run_as(&self.path("confd"), line)
+    }
+
+    fn run_as(&self, program: &Path, line: &str) -> Output {
         let line = line.replace("DIR", &self.0.path().display().to_string());
-        Command::new(self.path("confd"))
+        Command::new(program)
             .args(line.split_whitespace())
             .env("CONFD_STATE_DIR", self.path("state"))
             .env("DB_HOST", "db1")
@@ -213,4 +217,123 @@ fn a_folder_is_checked_before_switching() {
     assert_eq!(folder.rendered("changes").as_deref(), Some(&b"port 2"[..]));
     assert!(folder.rendered("new").is_none() && !folder.path("ran").exists());
     assert!(!folder.path("state").exists());
+}
+
+const TAGS_ONLY: &str = "{% if exists(key=\"/a\") %}on{% else %}off{% endif %}";
+
+/// Templates whose names do not tell their language, in single resources, a set and a `for_each`.
+fn folder_of_both_languages() -> Folder {
+    let folder = Folder::new();
+    folder.write("keys.yaml", "a: 1\nsites: {one: {port: 80}}\n");
+    folder.resource("tags", TAGS_ONLY, "");
+    let fields = "{% for pair in gets(pattern=\"/a\") %}{{ pair.value }}{% endfor %}";
+    folder.resource("fields", fields, "");
+    folder.resource("comment", "{# not for the file #}text", "");
+    folder.resource("includes", "{% include \"tags\" %}", "");
+    folder.resource("go", "{% if a %}{{getv \"/a\"}}{% endif %}", "");
+    folder.resource("apache", "%{%Y-%m-%d}t", "");
+    folder.resource("named", TAGS_ONLY, "engine = \"gotmpl\"");
+    folder.write("templates/site", "{{ vars.each }}");
+    let out = folder.path("out").display().to_string();
+    let head = "[template]\nkeys = [\"/\"]\n";
+    folder.write(
+        "conf.d/each.toml",
+        format!(
+            "{head}src = \"site\"\nfor_each = \"/sites\"\ndest = \"{out}/each-{{{{name}}}}\"\n"
+        ),
+    );
+    let file =
+        |src: &str, more: &str| format!("{{src = \"{src}\", dest = \"{out}/set-{src}\"{more}}}");
+    let files = [
+        file("fields", ", engine = \"tera\""),
+        file("go", ""),
+        file("tags", ""),
+    ];
+    folder.write(
+        "conf.d/set.toml",
+        format!("{head}files = [{}]\n", files.join(", ")),
+    );
+    folder
+}
+
+#[test]
+fn a_template_that_is_plainly_tera_is_rendered_as_tera_under_both_names() {
+    for is_link in [true, false] {
+        let folder = folder_of_both_languages();
+        let output = match is_link {
+            true => folder.run(FILE),
+            false => folder.run_as(Path::new(MUSTER), &format!("confd {FILE}")),
+        };
+        let told = text(&output);
+        for (name, expected) in [
+            ("tags", "on"),
+            ("fields", "1"),
+            ("comment", "text"),
+            ("includes", "on"),
+            ("each-one", "one"),
+            ("set-fields", "1"),
+            ("set-tags", "on"),
+            ("set-go", "{% if a %}1{% endif %}"),
+            ("go", "{% if a %}1{% endif %}"),
+            ("apache", "%{%Y-%m-%d}t"),
+            ("named", TAGS_ONLY),
+        ] {
+            let rendered = folder.rendered(name).unwrap_or_default();
+            let rendered = String::from_utf8_lossy(&rendered);
+            assert_eq!(rendered, expected, "{name}: {told}");
+        }
+        assert!(output.status.success(), "{told}");
+        // tags, fields, comment, includes, each and set.
+        assert_eq!(told.matches("is rendered as Tera").count(), 6, "{told}");
+    }
+}
+
+#[test]
+fn verbs_read_a_tera_template_as_the_agent_does() {
+    let folder = Folder::new();
+    folder.write("keys.yaml", "a: 1\n");
+    folder.resource("tags", TAGS_ONLY, "");
+    folder.write("out/tags", "on");
+    let run = |verb: &str| {
+        let output = folder.run(&format!(
+            "{verb} -backend file -file DIR/keys.yaml -confdir DIR"
+        ));
+        assert!(output.status.success(), "{verb}: {}", text(&output));
+        output
+    };
+    assert_eq!(run("render tags").stdout, b"on");
+    assert!(!text(&run("diff")).contains("{%"));
+    for verb in ["lint", "doctor", "-check-config", "check-migration DIR"] {
+        let told = text(&run(verb));
+        assert!(told.contains("set engine = \"tera\""), "{verb}: {told}");
+    }
+}
+
+#[test]
+fn a_template_of_doubtful_language_changes_no_file() {
+    for template in [
+        "{% if true %}{{ hostname }}{% endif %}",
+        "{% if true %}never closed",
+        "{% include \"gone\" %}",
+        "{% for s in [1] %}{{ s | nope }}{% endfor %}",
+    ] {
+        let folder = Folder::new();
+        folder.write("keys.yaml", "a: 1\n");
+        let reload = format!("reload_cmd = \"touch {}\"", folder.path("ran").display());
+        folder.resource("doubt", template, &reload);
+        folder.resource("good", "{{getv \"/a\"}}", "");
+        folder.write("out/doubt", "live");
+        let output = folder.run(FILE);
+        let told = text(&output);
+        assert_eq!(folder.rendered("doubt").as_deref(), Some(&b"live"[..]));
+        assert!(!folder.path("ran").exists(), "{template}");
+        assert_eq!(output.status.code(), Some(1), "{template}: {told}");
+        assert!(told.contains("set engine = "), "{template}: {told}");
+        assert_eq!(folder.rendered("good").as_deref(), Some(&b"1"[..]));
+        for verb in ["lint", "doctor", "diff", "render doubt"] {
+            let line = format!("{verb} -backend file -file DIR/keys.yaml -confdir DIR");
+            let told = text(&folder.run(&line));
+            assert!(told.contains("set engine = "), "{verb}: {template}: {told}");
+        }
+    }
 }

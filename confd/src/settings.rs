@@ -4,4 +4,5 @@ pub mod confdir;
 pub mod config;
 pub mod dialect;
 pub mod front;
+mod language;
 pub(crate) mod layers;

@@ -275,7 +275,6 @@ fn toml_is_read_as_the_original_reads_it() {
             "{text}: {:?}",
             resource.warnings
         );
-        assert_eq!(resource.engine, Some(EngineName::GoTemplates));
     }
     assert_eq!(read("uid = -1").unwrap().owner, None);
     assert_eq!(read("owner = 0").unwrap().owner, Some(Account::Id(0)));
@@ -285,14 +284,10 @@ fn toml_is_read_as_the_original_reads_it() {
     for wrong in ["mode = 644", "uid = \"root\"", "check_cmd = 1"] {
         assert!(read(wrong).is_err(), "{wrong}");
     }
-    for (src, path, engine) in [
-        ("/a.tmpl", "a.tmpl", Some(EngineName::GoTemplates)),
-        ("../b", "../b", Some(EngineName::GoTemplates)),
-        ("a.tera", "a.tera", None),
-    ] {
+    for (src, path) in [("/a.tmpl", "a.tmpl"), ("../b", "../b")] {
         let text = format!("[Template]\nSrc = \"{src}\"\ndest = \"out/a\"\n");
         let resource = parse("a.toml", &text, &Defaults::default()).unwrap();
-        assert_eq!((resource.src.as_str(), resource.engine), (path, engine));
+        assert_eq!((resource.src.as_str(), resource.engine), (path, None));
     }
 }
 

@@ -12,6 +12,7 @@ use crate::decide::format::Format;
 use crate::decide::resource::{self, Resource};
 use crate::render::engine::{self, CompileOptions, Sources, Template};
 use crate::render::hash::ContentHash;
+use crate::settings::language;
 
 /// Maximum size of a template or resource file. Anything above 16 MiB is there by mistake.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -92,6 +93,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
                         if resource.lenient {
                             resolve_paths(&mut resource, &templates, &mut sources, &mut unreadable);
                         }
+                        language::select(&mut resource, &sources)?;
                         let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
                         compile_resource(resource, &source_text, &sources, &unreadable)
                     });

@@ -1,11 +1,13 @@
 //! `confd doctor`: lists the settings of an existing setup that behave differently than in the original confd or its
-//! fork. It only reads the configuration files.
+//! fork. It only reads the configuration files and templates.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::print;
 use crate::decide::agent::Fault;
+use crate::render::engine::EngineName;
+use crate::settings::confdir::{self, CompiledResource};
 use crate::settings::config::{BackendKind, Config};
 
 /// Resource keys that behave differently, with an explanation. Each is reported once per file, in this order.
@@ -97,7 +99,40 @@ fn report(config: &Config) -> String {
         lines.extend(mode(&text));
         add_section(&format!("conf.d/{name}"), &lines, &mut out);
     }
+    let compiled = confdir::load(&config.confdir, &config.defaults).unwrap_or_default();
+    let templates = config.confdir.join("templates");
+    let lines = compiled
+        .values()
+        .flat_map(|one| template_differences(one.as_ref(), &templates));
+    add_section("templates", &lines.collect::<Vec<_>>(), &mut out);
     out
+}
+
+/// The Tera templates of a TOML resource, or the reason why one of its existing templates is refused.
+fn template_differences(
+    compiled: Result<&CompiledResource, &Fault>,
+    templates: &Path,
+) -> Vec<String> {
+    match compiled {
+        Ok(compiled) => {
+            let parts = compiled.resource.parts().iter();
+            parts
+                .filter(|part| part.lenient && part.engine == Some(EngineName::Tera))
+                .map(|part| {
+                    format!(
+                        "{} is rendered as Tera here; confd reads every template as Go. To choose, set engine = \"tera\" or engine = \"gotmpl\"",
+                        part.src
+                    )
+                })
+                .collect()
+        }
+        Err(fault) => {
+            let location = fault.location.as_ref();
+            let exists = location.is_some_and(|at| templates.join(&at.file).is_file());
+            let hint = fault.hint.as_ref().map(|hint| format!("; {hint}"));
+            Vec::from_iter(exists.then(|| format!("{}{}", fault.message, hint.unwrap_or_default())))
+        }
+    }
 }
 
 fn add_section(name: &str, lines: &[String], out: &mut String) {

@@ -84,7 +84,7 @@ impl Fields<'_> {
         }
         Ok(Resource {
             name: stem(self.file).to_owned(),
-            engine: self.engine(&src)?,
+            engine: self.engine()?,
             src,
             dest,
             files: Vec::new(),
@@ -125,12 +125,8 @@ impl Fields<'_> {
         })
     }
 
-    /// TOML resources default to Go templates, as in confd, unless the file ends in `.tera`.
-    fn engine(&self, src: &str) -> Result<Option<EngineName>, ResourceError> {
+    fn engine(&self) -> Result<Option<EngineName>, ResourceError> {
         match self.text("engine")?.as_deref() {
-            None if is_toml(self.file) && !src.ends_with(".tera") => {
-                Ok(Some(EngineName::GoTemplates))
-            }
             None => Ok(None),
             Some("tera") => Ok(Some(EngineName::Tera)),
             Some("gotmpl") => Ok(Some(EngineName::GoTemplates)),
