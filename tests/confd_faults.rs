@@ -263,6 +263,37 @@ fn a_token_that_ended_is_had_anew_without_a_gap() {
     });
 }
 
+#[test]
+fn a_refused_login_with_two_passwords_is_explained() {
+    let store = Store::start(Maker::Muster(MUSTER.into()));
+    for words in [
+        &["put", "/name", "one"][..],
+        &["user", "add", "root:s3cret"],
+        &["user", "grant-role", "root", "root"],
+        &["auth", "enable"],
+    ] {
+        assert!(!store.client().run(words).is_empty());
+    }
+    let confdir = Confdir::new();
+    confdir.add("out", "/name", "{{ getv(key='/name') }}\n", "");
+    let run = |words: &[&str]| {
+        let words = [words, &["--user=root:s3cret"]].concat();
+        let agent = Agent::confd_flags(MUSTER, confdir.path(), &store.endpoint(), &words);
+        let output = agent.command().output().expect("confd runs");
+        let told = String::from_utf8_lossy(&output.stderr).into_owned();
+        (output.status.success(), told)
+    };
+    for mode in ["--onetime", "diff"] {
+        let (is_done, told) = run(&[mode, "--password=other", "--startup-timeout=2s"]);
+        assert!(!is_done, "{told}");
+        assert!(told.contains("remove the separate password"), "{told}");
+        assert!(!told.contains("s3cret"), "{told}");
+    }
+    let (is_done, told) = run(&["--onetime"]);
+    assert!(is_done && !told.contains("separate password"), "{told}");
+    confdir.becomes("out", "one\n");
+}
+
 fn token_ends(maker: Maker) {
     let mut store = Store::prepare(maker).with_option("--auth-token-ttl=1");
     store.restart();
