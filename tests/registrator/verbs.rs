@@ -1,6 +1,7 @@
 //! What `muster registrator <verb>` says and does: what is, what would be, and who is taken out of traffic.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use end_to_end::docker::{Engine, Spec};
 use end_to_end::store::Maker;
@@ -360,4 +361,26 @@ fn a_drained_container_leaves_waits_and_stops() {
         scene.service.becomes(&[&stays, &goes]);
         both_are_offered("the stop to have ended the drain");
     });
+}
+
+#[test]
+fn a_container_that_ignores_its_stop_signal_is_stopped_within_the_timeout() {
+    let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
+    let _agent = scene.agent().started();
+    // The stop timeout of the container, `--timeout`, and the seconds that the process may get after the signal.
+    for (own, timeout, grace) in [("1", "6s", 1..=5), ("7", "6s", 7..=7)] {
+        let deaf = scene.web_with(|spec| {
+            spec.option("--stop-signal=SIGWINCH")
+                .option(&format!("--stop-timeout={own}"))
+        });
+        scene.service.becomes(&[&deaf]);
+        let words = ["drain", deaf.id(), "--then", "stop", "--timeout", timeout];
+        let begun = Instant::now();
+        let (text, status) = asked(&scene, &words);
+        assert_eq!(status, 0, "{text}");
+        let mut notes = grace.map(|seconds| format!(" has {seconds} s to finish"));
+        assert!(notes.any(|note| text.contains(&note)), "{text}");
+        assert!(begun.elapsed() < Duration::from_secs(50), "{text}");
+        assert_eq!(deaf.inspect("{{.State.ExitCode}}").unwrap(), "137");
+    }
 }

@@ -101,6 +101,8 @@ pub(super) async fn run(
     };
     let limit = args.timeout.as_deref().map(time).transpose()?;
     let started = Instant::now();
+    // `--timeout` bounds all waits together.
+    let remaining = || limit.map(|limit| limit.saturating_sub(started.elapsed()));
     let ttl = args.expires.as_deref().map(parse_ttl).transpose()?;
     store.write(&target.key(), &override_value, ttl).await?;
     // Leave internal fields out of the output.
@@ -129,17 +131,19 @@ pub(super) async fn run(
             config,
             store,
             &target,
-            limit.unwrap_or(REQUESTS_TIMEOUT_DEFAULT),
+            remaining().unwrap_or(REQUESTS_TIMEOUT_DEFAULT),
         )
         .await?;
         text.extend(unfinished.iter().map(|line| format!("{line}\n")));
         let delay = Scheme::new(&container.labels).drain_delay_ms;
         sleep(Duration::from_millis(delay.unwrap_or(0))).await;
         // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
-        let grace = match delay {
-            Some(_) => container.stop_timeout_seconds,
-            None => container.stop_timeout_seconds.max(STOP_GRACE_SECONDS),
+        let extended = match delay {
+            Some(_) => 0,
+            None => STOP_GRACE_SECONDS.min(remaining().map_or(u64::MAX, |left| left.as_secs())),
         };
+        // As with `docker stop`, the container always gets its own stop timeout.
+        let grace = container.stop_timeout_seconds.max(extended);
         if delay.is_none() {
             eprintln!(
                 "note: {} gets its stop signal now and has {grace} s to finish requests; label muster.drain.delay sets a \

@@ -177,7 +177,8 @@ pub struct Args {
     /// drain, maintenance, weight: reason to store with the override
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// drain, maintenance: longest wait [default: 30s, and 90s for the requests in flight before --then stop]
+    /// drain, maintenance: longest wait in all; --then stop still grants muster.drain.delay and the container's stop
+    /// timeout [default: 30s, then 90s for the requests in flight and 60s after the stop signal]
     #[arg(long, value_name = "TIME")]
     pub timeout: Option<String>,
     /// Token for Consul's access control
