@@ -29,6 +29,9 @@ use crate::logging::Logging;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// The checksum of the source files, from `build.rs`.
+const BUILD: &str = env!("MUSTER_BUILD");
+
 /// Service discovery for containers: muster registers them and keeps proxies, DNS and configuration files up to date.
 #[derive(Debug, Parser)]
 #[command(
@@ -100,7 +103,7 @@ enum Command {
     Man(manual::Man),
     /// List all commands, flags, variables, routes, labels, keys, functions, metrics and exit statuses
     Reference(reference::Reference),
-    /// Print the version of muster and the etcd version that its store is compatible with
+    /// Print the version and build of muster, and the etcd version that its store is compatible with
     Version,
 }
 
@@ -123,6 +126,7 @@ fn main() -> ExitCode {
     if is_registrator() {
         disable_huge_pages();
     }
+    store_server::process::version::set_build(BUILD);
     let args: Vec<OsString> = std::env::args_os().collect();
     let invoked_as = name::invoked_as(&args);
     let mut args = name::expand_args(args);
@@ -238,7 +242,7 @@ fn run(
         }
         Command::Doctor(doctor) => Ok(runtime()?.block_on(store_ctl::doctor::run(doctor.words))),
         Command::Upgrade(upgrade) => {
-            Ok(runtime()?.block_on(store_ctl::upgrade::run(upgrade.words)))
+            Ok(runtime()?.block_on(store_ctl::upgrade::run(upgrade.words, BUILD)))
         }
         Command::Health(health) => health.run(),
         Command::Pause => pause::run(),
@@ -265,6 +269,7 @@ fn run(
                 "etcd {} (behaviour of the store)",
                 store_server::process::version::ETCD_VERSION
             );
+            println!("build {BUILD}");
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -369,3 +369,22 @@ fn a_clock_that_is_off_is_found() {
     let off = off.unwrap_or_else(|| panic!("{found:?}"));
     says(off, "wrong", " s ", "synchronize the clocks");
 }
+
+/// The line `build NAME` of `muster version`.
+fn own_build() -> String {
+    let output = Command::new(MUSTER).arg("version").output();
+    let told = String::from_utf8(output.expect("muster runs").stdout).expect("text");
+    let first = format!("muster {}\netcd ", env!("CARGO_PKG_VERSION"));
+    assert!(told.starts_with(&first), "{told}");
+    let build = told.lines().find_map(|line| line.strip_prefix("build "));
+    build.unwrap_or_else(|| panic!("{told}")).to_owned()
+}
+
+#[test]
+fn version_and_upgrade_check_name_the_build() {
+    let build = own_build();
+    assert_eq!(build.len(), 12, "{build}");
+    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let (_, told) = upgrade(&store.endpoint(), &["--check"]);
+    assert!(told.contains(&build), "{told}");
+}

@@ -1,6 +1,7 @@
 //! `muster upgrade --check`: checks whether a rolling upgrade to another version is possible. It collects the same
 //! member data as `doctor`, contacts only the cluster and changes nothing.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
@@ -48,7 +49,8 @@ pub fn clap_command() -> clap::Command {
 }
 
 /// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
-pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
+/// `build` is this program's build name.
+pub async fn run(argv: Vec<std::ffi::OsString>, build: &str) -> ExitCode {
     let mut args = match cmdline::read::<Args>(argv) {
         Ok(args) => args,
         Err(error) => error.exit(),
@@ -58,7 +60,11 @@ pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
         Err(failure) => Err(Finding::error("store", failure.one_line(), "")),
     };
     let found = match examined {
-        Ok(all) => evaluate(&all, args.to),
+        Ok(all) => {
+            let mut found = evaluate(&all, args.to);
+            found.extend(build_findings(&all, build));
+            found
+        }
         Err(finding) => vec![finding],
     };
     doctor::print_findings(&found, args.json)
@@ -109,8 +115,7 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
             .filter(|member| member.status.is_ok())
             .map(|member| evaluate_member(member, to)),
     );
-    let versions: std::collections::BTreeSet<Version> =
-        all.iter().filter_map(member_version).collect();
+    let versions: BTreeSet<Version> = all.iter().filter_map(member_version).collect();
     if versions.len() > 1 {
         let list: Vec<String> = versions.iter().map(Version::to_string).collect();
         found.push(match versions.contains(&to) {
@@ -124,6 +129,30 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
                 "finish one upgrade before the next",
             ),
         });
+    }
+    found
+}
+
+/// Names the build of each muster member, so that an upgrade within one version can be followed.
+fn build_findings(all: &[MemberProbe], own: &str) -> Vec<Finding> {
+    const CHECK: &str = "build";
+    let mut found = Vec::new();
+    let mut builds = BTreeSet::new();
+    for member in all.iter().filter(|one| member_version(one).is_some()) {
+        let page = member.metrics.as_ref();
+        let build = page.and_then(|page| page::label(&page.text, "muster_source_info", "build"));
+        let has = match build {
+            Some(build) if build == own => format!("{own}, the same as this program"),
+            Some(build) => format!("{build}; this program is {own}"),
+            None => format!("an earlier build without a name; this program is {own}"),
+        };
+        let detail = format!("{} at {}: {has}", member.name, member.endpoint);
+        found.push(Finding::ok(CHECK, detail));
+        builds.insert(build);
+    }
+    if builds.len() > 1 {
+        let detail = "different builds run side by side; compare `endpoint hashkv` only between members of one build";
+        found.push(Finding::ok(CHECK, detail));
     }
     found
 }
@@ -238,6 +267,31 @@ mod tests {
         mixed[0] = member("a", "0.2.0");
         assert_eq!(worst(&mixed, "0.2.0"), Severity::Ok);
         assert_eq!(worst(&mixed, "0.1.1"), Severity::Warning);
+    }
+
+    #[test]
+    fn builds_of_one_version_are_told_apart() {
+        let built = |name: &str, build: &str| {
+            let mut one = member(name, "0.1.0");
+            let line = format!("muster_source_info{{build=\"{build}\"}} 1\n");
+            one.metrics.as_mut().unwrap().text.push_str(&line);
+            one
+        };
+        let mixed = [built("a", "new"), built("b", "old"), member("c", "0.1.0")];
+        let found = build_findings(&mixed, "new");
+        let endings = [
+            ": new, the same as this program",
+            ": old; this program is new",
+            ": an earlier build without a name; this program is new",
+            "only between members of one build",
+        ];
+        assert_eq!(found.len(), endings.len());
+        for (finding, ending) in found.iter().zip(endings) {
+            assert!(finding.detail.ends_with(ending), "{}", finding.detail);
+            assert_eq!(finding.state, Severity::Ok);
+        }
+        let equal = [built("a", "old"), built("b", "old")];
+        assert_eq!(build_findings(&equal, "new").len(), 2);
     }
 
     #[test]

@@ -106,6 +106,7 @@ async fn serve(config: Config) -> ExitCode {
     };
     tracing::info!(
         version = version::PRODUCT_VERSION,
+        build = version::build(),
         etcd_version = version::ETCD_VERSION,
         name = config.name,
         data_dir = %config.data_dir.display(),
