@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Archives the on-disk state of an earlier commit or release, so that later versions are tested against it.
-# tests/faults/kept/COMMIT.tar.gz contains a store's data folder, with registrations in every layout, and confd's
-# folders. tests/faults/kept.rs depends on the data that this script writes.
+# tests/faults/kept/COMMIT.tar.gz contains a store's data folder, with registrations in every layout, routes and their
+# locks, and confd's folders. tests/faults/kept.rs depends on the data that this script writes. Needs Docker.
 #
-#   scripts/kept.sh COMMIT
+#   scripts/kept.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# = 1 ] || { echo "usage: scripts/kept.sh COMMIT" >&2; exit 2; }
 
-program=$(scripts/earlier.sh "$1")
+program=${MUSTER_EARLIER:-$(scripts/earlier.sh "$1")}
 commit=$(git rev-parse --short=7 "$1^{commit}")
 work=$(mktemp -d)
 # Below the ephemeral port range.
@@ -16,8 +16,15 @@ export ETCDCTL_ENDPOINTS=http://127.0.0.1:21390
 "$program" store --data-dir "$work/data" --listen-client-urls $ETCDCTL_ENDPOINTS --advertise-client-urls $ETCDCTL_ENDPOINTS \
     --snapshot-count=50 --snapshot-catchup-entries=5 >"$work/log" 2>&1 &
 store=$!
-registrator=''
-trap 'kill -KILL $registrator $store 2>/dev/null || true; rm -rf "$work"' EXIT
+registrator='' router='' containers=() image=''
+clean_up() {
+    # shellcheck disable=SC2086 # An agent that has not started is left out.
+    kill -KILL $registrator $router $store 2>/dev/null || true
+    [ ${#containers[@]} = 0 ] || docker rm --force "${containers[@]}" >/dev/null
+    [ -z "$image" ] || docker rmi "$image" >/dev/null
+    rm -rf "$work"
+}
+trap clean_up EXIT
 ctl() { "$program" ctl "$@" >/dev/null; }
 
 until ctl endpoint health 2>/dev/null; do sleep 0.1; done
@@ -63,9 +70,27 @@ for root in /services/ /old/ /skydns/ grpc/ traefik/ /own/; do
 done
 until keys /services/dns/ | grep -q .; do sleep 0.1; done
 
+# Routes, if this commit has them: an open one, and one with a password, which only a container can have.
+if "$program" routes --help >/dev/null 2>&1; then
+    image=$(tar --create --dereference --directory /bin busybox | docker import -)
+    run() { containers+=("$(docker run --detach --expose 80 --label kept="$commit" "$@" "$image" /busybox sleep 600)"); }
+    run --label muster.name=shop --label muster.route=shop.test
+    # shellcheck disable=SC2016 # The hash of the password "secret".
+    run --label muster.name=admin --label muster.route=shop.test/admin --label 'muster.route.auth=ann:$apr1$Nrd0QJO5$76RXggrPkOZlfhQmzlMKQ0'
+    "$program" registrator --endpoints $ETCDCTL_ENDPOINTS --filter "labels.kept == \"$commit\"" --internal --node n2 --node-id n2 \
+        --prefix /routed --ttl 24h --route-hold 24h --publish-status=false >>"$work/log" 2>&1 &
+    router=$!
+    for root in /routed/ /muster/routes/; do
+        until [ "$(keys $root | grep -c .)" = 2 ]; do sleep 0.1; done
+    done
+fi
+
 # Leave the files as after a crash.
-kill -KILL $registrator $store
-wait $registrator $store 2>/dev/null || true
+# shellcheck disable=SC2086
+{
+    kill -KILL $registrator $router $store
+    wait $registrator $router $store 2>/dev/null || true
+}
 
 mkdir -p tests/faults/kept
 # The reserve segment is all zeros, and the store recreates it.

@@ -25,7 +25,7 @@ pub(crate) struct Logging {
     directives: Option<String>,
     /// A file that receives a copy of the log.
     file: Option<PathBuf>,
-    /// The log flags from the command line, for components that set up their own logging.
+    /// The log flags from the command line as the store spells them, because it sets up its own logging.
     pub(crate) args: Vec<OsString>,
 }
 
@@ -38,7 +38,13 @@ impl Logging {
     ) -> Result<Self, Failure> {
         let [format, level, file] = [FORMAT, LEVEL, FILE].map(|name| take_last(args, name));
         let level = level.filter(|level| !level.is_empty());
-        let given = [(FORMAT, &format), (LEVEL, &level), (FILE, &file)].into_iter();
+        let outputs = file.as_ref().map(|file| format!("stderr,{file}"));
+        let given = [
+            (FORMAT, &format),
+            (LEVEL, &level),
+            ("log-outputs", &outputs),
+        ]
+        .into_iter();
         let given = given.filter_map(|(name, value)| Some((name, value.as_ref()?)));
         let taken = given.map(|(name, value)| OsString::from(format!("--{name}={value}")));
         let taken = taken.collect();

@@ -171,3 +171,15 @@ fn a_reader_who_leaves_is_no_fault() {
         assert!(ended.status.success(), "{words:?}: {}", ended.status);
     }
 }
+
+#[test]
+fn the_log_file_flag_adds_an_output_to_the_store() {
+    let output = Command::new(env!("CARGO_BIN_EXE_muster"))
+        .env_clear()
+        .args(["store", "--log-file", "store.log", "--print-config"])
+        .output()
+        .unwrap();
+    let shown = String::from_utf8_lossy(&output.stdout);
+    let line = "log-outputs: \"stderr,store.log\"";
+    assert!(shown.contains(line), "{output:?}");
+}

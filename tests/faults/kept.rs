@@ -1,6 +1,6 @@
 //! What earlier commits and releases have left on disk, as a loss of power leaves it: each later one goes on with it. An
 //! archive has the data folder of a store, and since 521edd2 also registrations in every layout and the folders of a confd.
-//! `scripts/kept.sh` made them, and says what is in them.
+//! Since 3bd33fb it has routes and their locks too. `scripts/kept.sh` made them, and says what is in them.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,11 +8,15 @@ use std::process::Command;
 use end_to_end::agents::Agent;
 use end_to_end::store::{Maker, Store};
 use end_to_end::wait;
+use serde_json::Value;
 
 use super::MUSTER;
 
 /// What the paths of an archive begin with, in place of the folder it was made in.
 const FOLDER: &str = "/FOLDER";
+
+/// The prefix of the records with routes.
+const ROUTED: &str = "/routed";
 
 #[test]
 fn folders_of_earlier_versions_are_gone_on_with() {
@@ -22,7 +26,7 @@ fn folders_of_earlier_versions_are_gone_on_with() {
         .map(|entry| entry.expect("an entry").path())
         .collect();
     assert!(!archives.is_empty());
-    let mut with_agents = 0;
+    let (mut with_agents, mut with_routes) = (0, 0);
     for archive in archives {
         let folder = tempfile::tempdir().expect("a folder");
         let unpacked = Command::new("tar")
@@ -42,6 +46,10 @@ fn folders_of_earlier_versions_are_gone_on_with() {
             registrations_go_on(&store, folder.path());
             files_go_on(&store, folder.path());
         }
+        if !store.client().keys(ROUTED).expect("the keys").is_empty() {
+            with_routes += 1;
+            routes_keep_their_owners_and_passwords(&store, folder.path());
+        }
         // And with what it has made of them.
         store.kill();
         store.restart();
@@ -49,6 +57,7 @@ fn folders_of_earlier_versions_are_gone_on_with() {
         assert_eq!(written, "/kept/new\nnow\n");
     }
     assert!(with_agents > 0, "no archive has registrations");
+    assert!(with_routes > 0, "no archive has routes");
 }
 
 /// All that the script has written is there, and more can be.
@@ -120,6 +129,45 @@ fn registrations_go_on(store: &Store, folder: &Path) {
     });
     let now = LAYOUTS.map(|(_, web)| client.keys(web).expect("the keys"));
     assert_eq!(now, of_web);
+}
+
+/// Stored records give the same routes, and a stored lock holds its route against a new claim while the owner is away.
+fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
+    // The fields `counts` and `auth` of a service's claim.
+    let claim = |service: &str, path: &str| {
+        let output = Command::new(MUSTER)
+            .args(["routes", "--json", "--prefix", ROUTED])
+            .args(["--endpoints", &store.endpoint()])
+            .output()
+            .expect("muster runs");
+        let routes: Vec<Value> = serde_json::from_slice(&output.stdout).expect("a list");
+        let mut of_host = routes.iter().filter(|route| route["host"] == "shop.test");
+        let found = of_host.find(|route| route["service"] == service && route["path"] == path);
+        found.map(|route| (route["counts"] == true, route["auth"] == true))
+    };
+    assert_eq!(claim("shop", "/"), Some((true, false)));
+    assert_eq!(claim("admin", "/admin"), Some((true, true)));
+
+    let client = store.client();
+    assert_eq!(client.run(&["del", "--prefix", "/routed/shop/"]), "1\n");
+    let rival = "services: [{name: rival, address: 10.0.0.7, port: 80, route: 'shop.test,shop.test/free'}]\n";
+    let _agent = Agent::registrator_of_file(MUSTER, folder, &store.endpoint(), rival)
+        .with(&["--ttl", "24h", "--takeover", "--prefix", ROUTED])
+        .started();
+    wait::until(
+        "the rival to get only the free route",
+        wait::LONG,
+        || match (claim("rival", "/"), claim("rival", "/free")) {
+            (Some((false, _)), Some((true, _))) => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
+    let lock = client.run(&[
+        "get",
+        "--print-value-only",
+        "/muster/routes/routed/shop.test/",
+    ]);
+    assert!(lock.contains("\"service\":\"shop\""), "{lock}");
 }
 
 /// A confd knows which content its service runs on, so it reloads nothing; it follows the next change, and can go back to what

@@ -150,8 +150,14 @@ fn settings_are_taken_from_files() {
         let text = Value::Object(group).to_string();
         write(folder, "store.yaml", &text);
         let words = ["store", "--config-file=store.yaml", "--print-config"];
-        let shown = said(&run_in(folder, "muster", &words, &[]));
-        assert!(shown.contains("# configuration file"), "{text}: {shown}");
+        let output = run_in(folder, "muster", &words, &[]);
+        let shown = said(&output);
+        // An empty example sets nothing, but has to be accepted.
+        let is_taken = match text.ends_with(":\"\"}}") {
+            true => output.status.success(),
+            false => shown.contains("# configuration file"),
+        };
+        assert!(is_taken, "{text}: {shown}");
     }
 
     let confd = settings_of("confd.toml");

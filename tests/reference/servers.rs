@@ -45,7 +45,7 @@ impl Servers {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::create_dir(folder.path().join("conf.d")).expect("made");
         let here = || SocketAddr::from(([127, 0, 0, 1], port::free()));
-        let (registrator, confd, proxy) = (here(), here(), here());
+        let (registrator, confd, dns, proxy) = (here(), here(), here(), here());
         let services = "services:\n- {name: web, address: 10.0.0.9, port: 80}\n";
         let agents = vec![
             Agent::registrator_of_file(MUSTER, folder.path(), &endpoint, services)
@@ -53,6 +53,9 @@ impl Servers {
                 .started(),
             Agent::confd(MUSTER, folder.path(), &endpoint)
                 .with(&["--listen", &confd.to_string()])
+                .started(),
+            Agent::dns(MUSTER, &here().to_string(), &endpoint, "off")
+                .with(&["--status-listen", &dns.to_string()])
                 .started(),
         ];
         let mut command = Command::new(MUSTER);
@@ -62,6 +65,7 @@ impl Servers {
             ("store", store),
             ("registrator", registrator),
             ("confd", confd),
+            ("dns", dns),
             ("grpc-proxy", proxy),
         ]);
         let servers = Self {
