@@ -120,6 +120,10 @@ peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved a
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)
 	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all faults::versions -- --include-ignored --nocapture
 
+.PHONY: compatible
+compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=521edd2; FILTER=confd:: for some)
+	$(WITH_DOCKER) scripts/compatible.sh $(FROM) $(FILTER)
+
 .PHONY: fmt
 fmt: ## format the code
 	cargo fmt --all

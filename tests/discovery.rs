@@ -135,7 +135,7 @@ fn a_domain_s_records_make_a_cluster() {
     assert_eq!(process.wait_exit(wait::LONG).code(), Some(1));
     let text = process.lines().join("\n");
     assert!(
-        text.contains("list no member at http://127.0.0.1:"),
+        text.contains("failed to find this member: the SRV records of cluster.test list no member at http://127.0.0.1:"),
         "{text}"
     );
     assert!(

@@ -43,7 +43,9 @@ pub(crate) enum DiscoveryError {
         source: Box<SrvError>,
     },
     /// No SRV record matches this member.
-    #[error("the SRV records of {domain} list no member at {urls}: found {found}")]
+    #[error(
+        "find this member: the SRV records of {domain} list no member at {urls}: found {found}"
+    )]
     NotListed {
         domain: String,
         /// This member's advertised peer URLs.

@@ -1,0 +1,114 @@
+#!/usr/bin/env bash
+# Runs the end-to-end tests of an earlier commit or release against the current program. Exits with 1 if a test fails that
+# tests/differences/COMMIT.txt does not list. A line there has a test's name and the reason; a reason that begins with
+# "Not run:" leaves out a test that would hang.
+#
+#   scripts/compatible.sh COMMIT [FILTER…]   runs the tests whose names (SUITE::TEST) contain a filter; default: all
+#   scripts/compatible.sh --no-run COMMIT    only builds
+#
+# MUSTER_CURRENT names a program to test instead of this tree's. Tests and logs stay in target/earlier/tests-COMMIT/.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/earlier-tree.sh
+. scripts/earlier-tree.sh
+
+# These tests build a program, image or package from their own source tree, so they say nothing about the current program.
+readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|images|package)::|deploy::kubernetes::the_pods)'
+# Ends a suite in which a test hangs.
+readonly SUITE_TIMEOUT=45m
+
+run=true
+if [ "${1-}" = --no-run ]; then run=false && shift; fi
+[ $# -ge 1 ] || { echo "usage: scripts/compatible.sh [--no-run] COMMIT [FILTER…]" >&2; exit 2; }
+commit=$(resolve "$1")
+shift
+work=$target/earlier/tests-$commit
+program=$work/bin/muster
+differences=tests/differences/${commit:0:7}.txt
+listing=$([ ! -f "$differences" ] || grep -v '^#' "$differences" || true)
+
+# Builds one executable per suite into $work/suites.
+build_tests() {
+    local tree=$work/tree built name
+    unpack "$commit" "$tree"
+    (cd "$tree" && cargo fetch --locked --quiet)
+    # The earlier program is not built, so no test can run it by mistake.
+    echo 'fn main() {}' >"$tree/src/main.rs"
+    sed -i -E '/^\[dependencies\]/,/^$/{/^(clap|confd|dns|mimalloc|registrator|store-)/d}' "$tree/Cargo.toml"
+    grep -rlF --include='*.rs' CARGO_BIN_EXE_muster "$tree/tests" | xargs sed -i 's/CARGO_BIN_EXE_muster/MUSTER_UNDER_TEST/g'
+    MUSTER_UNDER_TEST=$program cargo_in "$tree" test --offline --no-run -p muster --test '*' --message-format json-render-diagnostics |
+        sed -n '/"kind":\["test"\]/s/.*"executable":"\([^"]*\)".*/\1/p' >"$work/built"
+    rm -rf "$work/suites.new"
+    mkdir "$work/suites.new"
+    while read -r built; do
+        name=${built##*/}
+        mv "$built" "$work/suites.new/${name%-*}"
+    done <"$work/built"
+    mv "$work/suites.new" "$work/suites"
+}
+
+# Copies the current program to the path that the tests start. A build during the run does not change the copy.
+install_program() {
+    [ -n "${MUSTER_CURRENT-}" ] || cargo build --quiet -p muster
+    mkdir -p "$work/bin"
+    cp "${MUSTER_CURRENT:-$target/debug/muster}" "$program.$$"
+    mv "$program.$$" "$program"
+}
+
+# run_suite EXECUTABLE FILTER…: appends `ok NAME` or `FAILED NAME` to $results for each selected test.
+run_suite() {
+    local suite=${1##*/} executable=$1 prefix='' listed name names=() log
+    shift
+    # Later releases have one executable, whose test names begin with the suite.
+    [ "$suite" = all ] || prefix=$suite::
+    listed=$("$executable" --list --format terse | sed -n "s/^\(.*\): test$/$prefix\1/p")
+    "$executable" --list --format terse --ignored | sed -n "s/^\(.*\): test$/$prefix\1/p" >"$logs/ignored"
+    sed -n 's/ *Not run: .*//p' <<<"$listing" >>"$logs/ignored"
+    while read -r name; do names+=("${name#"$prefix"}"); done < <(
+        grep -vxFf "$logs/ignored" <<<"$listed" | grep -vE "$OWN_BUILD" | grep -Ff <(printf '%s\n' "$@") | grep .
+    )
+    [ ${#names[@]} != 0 ] || return 0
+    log=$logs/$suite.log
+    echo "$suite: ${#names[@]} tests" >&2
+    # The tests mostly wait, as in scripts/run-built.sh.
+    local threads=$(($(nproc) * 3))
+    (cd "$work/tree" && env -u CARGO_TARGET_DIR RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" \
+        timeout --foreground $SUITE_TIMEOUT "$executable" --exact "${names[@]}") >"$log" 2>&1 </dev/null || true
+    # Output of child processes can break up a test's own line, so read the summary. Without one, no test has passed.
+    local failed
+    failed=$(printf '%s\n' "${names[@]}")
+    if grep -aq '^test result: ' "$log"; then
+        failed=$(tac "$log" | sed -n '/^test result: FAILED/,/^failures:$/s/^    //p')
+    fi
+    for name in "${names[@]}"; do
+        if grep -qxF "$name" <<<"$failed"; then echo "FAILED $prefix$name"; else echo "ok $prefix$name"; fi
+    done >>"$results"
+}
+
+[ -d "$work/suites" ] || build_tests
+install_program
+$run || exit 0
+
+logs=$(mktemp --directory "$work/logs.XXXX")
+results=$logs/results
+touch "$results"
+for executable in "$work"/suites/*; do run_suite "$executable" "$@"; done
+[ -s "$results" ] || { echo "error: no test matches: $*" >&2; exit 2; }
+
+known=$(cut -d ' ' -f 1 <<<"$listing")
+passed=0 expected=0 new=0
+while read -r result name; do
+    if grep -qxF "$name" <<<"$known"; then result+=' listed'; fi
+    case $result in
+        ok) passed=$((passed + 1)) ;;
+        'ok listed') passed=$((passed + 1)) && echo "note: $name passes; remove it from $differences" ;;
+        'FAILED listed') expected=$((expected + 1)) ;;
+        FAILED) new=$((new + 1)) && echo "new difference: $name" ;;
+    esac
+done <"$results"
+echo "$passed passed, $expected known differences, $new new; logs: $logs"
+[ $new = 0 ] || {
+    echo "error: tests of ${commit:0:7} fail with the current program" >&2
+    echo "hint: rerun one with FILTER=NAME; mend the program, or list the test with its reason in $differences" >&2
+    exit 1
+}
