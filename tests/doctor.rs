@@ -386,5 +386,6 @@ fn version_and_upgrade_check_name_the_build() {
     assert_eq!(build.len(), 12, "{build}");
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let (_, told) = upgrade(&store.endpoint(), &["--check"]);
-    assert!(told.contains(&build), "{told}");
+    let line = format!("{build}, the same as this program");
+    assert!(told.contains(&line), "{told}");
 }

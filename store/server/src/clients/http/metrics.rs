@@ -111,6 +111,9 @@ fn versions(page: &mut Exposition, member: u64) {
     let name = "muster_build_info";
     page.metric(name, Gauge, "Version of muster.");
     page.sample(name, &[("version", version::PRODUCT_VERSION)], 1);
+    let name = "muster_source_info";
+    page.metric(name, Gauge, "Build of muster: a checksum of its sources.");
+    page.sample(name, &[("build", version::build())], 1);
     let name = "etcd_server_id";
     page.metric(name, Gauge, "Id of this member.");
     page.sample(name, &[("server_id", &format!("{member:x}"))], 1);
