@@ -22,6 +22,8 @@ readonly ETCD_DIR="$CACHE/etcd-$ETCD_VERSION"
 readonly CONSUL_DEB=pool/main/c/consul/consul_1.8.7+dfsg1-2+b3_amd64.deb
 readonly CONSUL_DEB_SHA256=e4e888bba104daba1d9161f49bfc52649a7e4efd45b1a7ead5bc54f2cb9c89d9
 readonly CONSUL_DIR="$CACHE/consul-1.8.7"
+# systemd-resolved is only unpacked, because its package would take over this machine's resolver.
+readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/clients` pins them and their dependencies.
 readonly CLIENTS="$CACHE/clients"
 SOURCE=$(dirname "$0")/..
@@ -75,6 +77,7 @@ busybox_is_static() {
 pip_works() { have python3 && python3 -m pip --version >/dev/null 2>&1; }
 postgres_installed() { compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null; }
 consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
+resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
 client_pins() { cat "$CLIENT_PINS"/*.txt "$CLIENT_PINS/package-lock.json" | sha256sum; }
@@ -174,6 +177,7 @@ find_missing_for_tests() {
     consul_installed || {
         missing+=("Consul 1.8.7 (Debian 11: consul)")
     }
+    resolved_installed || missing+=("systemd-resolved (unpacked, not installed)")
     { have chromium && have chromedriver; } || need "headless Chromium" chromium chromium-driver
     have dpkg-deb || need "dpkg-deb" dpkg
     have lintian || need "lintian" lintian
@@ -316,6 +320,22 @@ install_clients() {
     mv "$new" "$CLIENTS"
 }
 
+install_resolved() {
+    resolved_installed && return 0
+    log_info "unpacking systemd-resolved into $RESOLVED_DIR"
+    local new=$RESOLVED_DIR.new
+    rm -rf "$new" "$RESOLVED_DIR"
+    mkdir -p "$new/lib/systemd"
+    (
+        cd "$new"
+        apt-get -q download systemd-resolved libsystemd-shared || exit
+        for package in *.deb; do dpkg-deb --extract "$package" root && rm "$package"; done
+        # Put the library next to the program, at a path that is the same on all releases and architectures.
+        find root \( -name systemd-resolved -perm -u+x -o -name 'libsystemd-shared-*.so' \) -type f -exec cp {} lib/systemd/ \;
+    ) >"$log" 2>&1 </dev/null || { tail -n 20 "$log" >&2; fail "apt-get could not fetch systemd-resolved" "run apt-get update"; }
+    mv "$new" "$RESOLVED_DIR"
+}
+
 install_lint() {
     lint_installed && return 0
     log_info "fetching oxlint (npm) into $LINT"
@@ -393,6 +413,7 @@ install_packages
 if [ "$purpose" = tests ]; then
     install_etcd
     install_consul
+    install_resolved
     install_clients
     install_lint
 fi

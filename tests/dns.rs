@@ -1,6 +1,7 @@
 //! Services answer to their names: `muster dns` on a real store, asked by `dig`, by glibc's resolver, and by whoever else
 //! sends messages to its port.
 
+mod forwarding;
 mod resolvers;
 
 use std::collections::BTreeSet;
@@ -628,22 +629,27 @@ fn glibc_resolves_and_strangers_are_refused() {
     });
 }
 
+/// Builds the image `box`, which has only busybox.
+fn build_box(engine: &Engine, folder: &Path) {
+    std::fs::write(
+        folder.join("Dockerfile"),
+        "FROM scratch\nCOPY busybox /bin/busybox\n",
+    )
+    .and_then(|()| std::fs::copy(programs::busybox(), folder.join("busybox")))
+    .expect("written");
+    let context = folder.display().to_string();
+    engine
+        .run(&["build", "--tag", "box", &context])
+        .expect("an image");
+}
+
 /// Each with its own resolver configuration, as people start them.
 #[test]
 fn containers_find_services_untouched() {
     let own = OwnEngine::start(&[]);
     let engine = own.engine();
     let folder = tempfile::tempdir().expect("temporary folder");
-    std::fs::write(
-        folder.path().join("Dockerfile"),
-        "FROM scratch\nCOPY busybox /bin/busybox\n",
-    )
-    .and_then(|()| std::fs::copy(programs::busybox(), folder.path().join("busybox")))
-    .expect("written");
-    let context = folder.path().display().to_string();
-    engine
-        .run(&["build", "--tag", "box", &context])
-        .expect("an image");
+    build_box(&engine, folder.path());
 
     let client = "http://127.0.0.1:2379";
     let mut store = own.beside(Path::new(MUSTER));

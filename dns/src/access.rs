@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 
 use crate::host::Host;
+use crate::isolation::Isolation;
 
 /// Unknown clients cause at most one read of the interfaces per interval. An engine takes longer than this from
 /// creating a network to running a container on it.
@@ -18,11 +19,14 @@ pub(crate) struct Access {
     allow_local: bool,
     allowed: RwLock<Vec<IpNet>>,
     next_reread: Mutex<Instant>,
+    /// Decides which of the clients may have their queries forwarded.
+    pub(crate) isolation: Isolation,
 }
 
 impl Access {
-    pub(crate) fn new(configured: Vec<IpNet>, allow_local: bool) -> Self {
+    pub(crate) fn new(configured: Vec<IpNet>, allow_local: bool, isolation: Isolation) -> Self {
         Self {
+            isolation,
             allowed: RwLock::new(configured.clone()),
             configured,
             allow_local,
@@ -32,6 +36,7 @@ impl Access {
 
     /// Applies the host's current networks.
     pub(crate) fn update(&self, host: &Host) {
+        self.isolation.update(host);
         if self.allow_local {
             let allowed = [&self.configured[..], &host.clients].concat();
             *self.allowed.write().unwrap_or_else(PoisonError::into_inner) = allowed;
@@ -77,7 +82,11 @@ mod tests {
     #[test]
     fn a_local_network_is_allowed_before_the_next_poll() {
         for allow_local in [true, false] {
-            let access = Access::new(vec!["198.51.100.0/24".parse().unwrap()], allow_local);
+            let access = Access::new(
+                vec!["198.51.100.0/24".parse().unwrap()],
+                allow_local,
+                Isolation::new(String::new()),
+            );
             assert_eq!(access.allows([127, 0, 0, 1].into()), allow_local);
             assert!(access.allows([198, 51, 100, 7].into()));
             assert!(!access.allows([203, 0, 113, 7].into()));

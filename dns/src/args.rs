@@ -34,6 +34,10 @@ pub struct Args {
     /// host]
     #[arg(long, value_name = "SERVERS", env = "MUSTER_DNS_FORWARD")]
     pub forward: Option<String>,
+    /// The container engine, which is asked for its internal networks: unix:///path or tcp://host:port [default:
+    /// unix:///var/run/docker.sock]
+    #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
+    pub docker_host: Option<String>,
     /// How long clients may cache answers, 0s to 1h [default: 1s]
     #[arg(long, value_name = "TIME", env = "MUSTER_DNS_TTL")]
     pub ttl: Option<String>,

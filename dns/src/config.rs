@@ -16,6 +16,7 @@ use crate::table::Settings;
 
 /// `.internal` is reserved for private use (ICANN, 2024), so it cannot collide with a public name.
 const DOMAIN_DEFAULT: &str = "muster.internal";
+const ENGINE_DEFAULT: &str = "unix:///var/run/docker.sock";
 const PORT_DEFAULT: u16 = 53;
 const PREFIX_DEFAULT: &str = "/services";
 /// 1 s: clients drop a removed address within a second, and a busy client sends one query per second.
@@ -35,6 +36,8 @@ pub struct Config {
     pub allow_local: bool,
     /// Upstream servers for names outside the registry.
     pub forward: Option<Servers>,
+    /// The container engine, as in `DOCKER_HOST`.
+    pub engine: String,
     /// How long to keep answering while the store is unreachable; `None` for no limit.
     pub stale_max: Option<Duration>,
     /// Queries per second for each client; 0 for no limit.
@@ -130,6 +133,11 @@ impl Config {
             allow,
             allow_local,
             forward,
+            engine: args
+                .docker_host
+                .clone()
+                .filter(|address| !address.is_empty())
+                .unwrap_or_else(|| ENGINE_DEFAULT.to_owned()),
             stale_max: duration(args.stale_max.as_deref(), "stale-max")?,
             rate: args.rate.unwrap_or(RATE_DEFAULT),
             status_listen: status_listen.transpose()?,

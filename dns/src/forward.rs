@@ -1,33 +1,30 @@
-//! Forwards queries outside the registry to the host's name servers or to configured ones. `hickory-resolver` caches
-//! responses for their TTL. Concurrent identical queries share one upstream request, and the server never forwards to
-//! itself.
+//! Forwards queries outside the registry to the host's name servers or to configured ones, and caches the responses for
+//! their TTL. Concurrent identical queries share one upstream request. `upstream.rs` asks the servers.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::Duration;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use hickory_proto::op::{Query, ResponseCode};
-use hickory_proto::rr::{Name, Record, RecordType};
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{
-    ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts,
-};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::system_conf;
+use hickory_proto::rr::{Name, RData};
 use tokio::sync::OnceCell;
 
 use crate::lookup::Answer;
+use crate::upstream;
 
-/// 2 s for each of two attempts: clients time out after 5 s (resolv.conf(5)).
-const TIMEOUT: Duration = Duration::from_secs(2);
-const ATTEMPTS: usize = 1;
-/// 4,096 responses, a few megabytes: enough for the names that one host's containers use.
-const CACHED_MAX: u64 = 4_096;
+/// 4,096 responses, a few megabytes: enough for the names that one host's containers use. When the cache is full, its
+/// older half is dropped.
+const CACHED_MAX: usize = 4_096;
+/// One day, whatever a record says.
+const CACHED_SECONDS_MAX: u32 = 86_400;
 /// 1,024 distinct queries in flight. Further ones get SERVFAIL, and the client retries.
 const WAITING_MAX: usize = 1_024;
 const PORT: u16 = 53;
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// The addresses of systemd-resolved, and the file in which it lists its own upstream servers.
+const RESOLVED_STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
+const RESOLVED_SERVERS: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The upstream name servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,77 +34,67 @@ pub enum Servers {
     Configured(Vec<SocketAddr>),
 }
 
-/// The pending response to a forwarded query, shared by all clients with the same query.
-type PendingAnswer = Arc<OnceCell<Answer>>;
+/// A name in lower case, and a record type.
+type Key = (Name, u16);
 
 #[derive(Debug)]
 pub(crate) struct Forwarder {
-    servers: Servers,
-    current: RwLock<Option<(Vec<SocketAddr>, TokioResolver)>>,
-    waiting: Mutex<BTreeMap<(Name, u16), PendingAnswer>>,
+    configured: Servers,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    servers: Vec<SocketAddr>,
+    /// The pending responses, each shared by all clients with the same query.
+    waiting: BTreeMap<Key, Arc<OnceCell<Answer>>>,
+    /// Responses with the time of their arrival.
+    cache: BTreeMap<Key, (Instant, Answer)>,
 }
 
 impl Forwarder {
     /// Has no upstream servers until [`Forwarder::refresh`] is called.
-    pub(crate) fn new(servers: Servers) -> Self {
+    pub(crate) fn new(configured: Servers) -> Self {
         Self {
-            servers,
-            current: RwLock::default(),
-            waiting: Mutex::default(),
+            configured,
+            state: Mutex::default(),
         }
     }
 
-    /// Updates the upstream servers, excluding this server's own addresses. Keeps the old list if the new one is empty.
-    pub(crate) fn refresh(&self, own: impl Fn(SocketAddr) -> bool) {
-        let mut servers = match &self.servers {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates the upstream servers. Keeps the old list while `/etc/resolv.conf` has none.
+    pub(crate) fn refresh(&self, is_own: impl Fn(SocketAddr) -> bool) {
+        let listed = match &self.configured {
             Servers::Configured(servers) => servers.clone(),
-            Servers::System => system_servers(),
+            Servers::System => name_servers(RESOLV_CONF),
         };
-        servers.retain(|server| !own(*server));
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        let is_known = current.as_ref().is_some_and(|(known, _)| *known == servers);
-        if servers.is_empty() || is_known {
+        if listed.is_empty() {
             return;
         }
-        match resolver(&servers) {
-            Ok(resolver) => *current = Some((servers, resolver)),
-            Err(error) => {
-                tracing::warn!(%error, "failed to set up the resolver for the upstream name servers");
-            }
+        let servers = without_loops(listed, &name_servers(RESOLVED_SERVERS), is_own);
+        let mut state = self.state();
+        if state.servers != servers {
+            state.servers = servers;
+            state.cache.clear();
         }
     }
 
     /// The current upstream servers.
     pub(crate) fn servers(&self) -> Vec<SocketAddr> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
-        current
-            .as_ref()
-            .map(|(servers, _)| servers.clone())
-            .unwrap_or_default()
+        self.state().servers.clone()
     }
 
-    /// Returns the upstream response, or SERVFAIL if no server responds.
+    /// Returns the upstream response, or SERVFAIL if no server has one.
     pub(crate) async fn query(&self, query: &Query) -> Answer {
         let key = (query.name.to_lowercase(), u16::from(query.query_type));
-        // Identical queries wait for the same response. This also breaks forwarding loops: a query that comes back from
-        // an upstream server is not sent again.
-        let cell = {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            if waiting.len() >= WAITING_MAX && !waiting.contains_key(&key) {
-                return failure(ResponseCode::ServFail);
-            }
-            waiting.entry(key.clone()).or_default().clone()
+        let cached = self.state().cached(&key);
+        let mut answer = match cached {
+            Some(answer) => answer,
+            None => self.shared_lookup(key, query).await,
         };
-        let answer = cell.get_or_init(|| self.lookup(&key.0, query.query_type));
-        let mut answer = answer.await.clone();
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting
-            .get(&key)
-            .is_some_and(|known| Arc::ptr_eq(known, &cell))
-        {
-            waiting.remove(&key);
-        }
-        drop(waiting);
         for record in &mut answer.answers {
             if record.name == query.name {
                 record.name.clone_from(&query.name);
@@ -116,78 +103,191 @@ impl Forwarder {
         answer
     }
 
-    async fn lookup(&self, name: &Name, kind: RecordType) -> Answer {
-        let resolver = {
-            let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
-            current.as_ref().map(|(_, resolver)| resolver.clone())
-        };
-        let Some(resolver) = resolver else {
-            return failure(ResponseCode::ServFail);
-        };
-        match resolver.lookup(name.clone(), kind).await {
-            Ok(found) => Answer {
-                answers: found.answers().to_vec(),
-                ..failure(ResponseCode::NoError)
-            },
-            Err(NetError::Dns(DnsError::NoRecordsFound(no_records))) => Answer {
-                authorities: no_records
-                    .soa
-                    .map(|soa| Record::into_record_of_rdata(*soa))
-                    .into_iter()
-                    .collect(),
-                ..failure(no_records.response_code)
-            },
-            Err(NetError::Dns(DnsError::ResponseCode(code))) => failure(code),
-            Err(error) => {
-                tracing::debug!(%name, %kind, %error, "no response from the upstream name servers");
-                failure(ResponseCode::ServFail)
+    /// Identical queries wait for the same response, so a query that an upstream server sends back is not sent again.
+    async fn shared_lookup(&self, key: Key, query: &Query) -> Answer {
+        let cell = {
+            let waiting = &mut self.state().waiting;
+            if waiting.len() >= WAITING_MAX && !waiting.contains_key(&key) {
+                return failure();
             }
+            waiting.entry(key.clone()).or_default().clone()
+        };
+        let query = Query::query(key.0.clone(), query.query_type);
+        let answer = cell.get_or_init(|| self.lookup(&query)).await.clone();
+        let mut state = self.state();
+        if state
+            .waiting
+            .get(&key)
+            .is_some_and(|known| Arc::ptr_eq(known, &cell))
+        {
+            state.waiting.remove(&key);
+            state.remember(key, &answer);
+        }
+        answer
+    }
+
+    async fn lookup(&self, query: &Query) -> Answer {
+        let servers = self.servers();
+        let Some(mut response) = upstream::ask(&servers, query).await else {
+            tracing::debug!(?servers, name = %query.name, "no upstream name server has a response");
+            return failure();
+        };
+        // Only a negative response needs its SOA record; other sections would only enlarge the response.
+        response
+            .authorities
+            .retain(|record| matches!(record.data, RData::SOA(_)));
+        Answer {
+            code: response.response_code,
+            answers: response.answers,
+            authorities: response.authorities,
+            additionals: Vec::new(),
         }
     }
 }
 
-fn failure(code: ResponseCode) -> Answer {
+impl State {
+    /// The cached response with its TTLs reduced by its age, unless it has expired.
+    fn cached(&self, key: &Key) -> Option<Answer> {
+        let (arrived_at, answer) = self.cache.get(key)?;
+        let age = u32::try_from(arrived_at.elapsed().as_secs()).ok();
+        let age = age.filter(|age| *age < lifetime_seconds(answer))?;
+        let mut answer = answer.clone();
+        for record in answer.answers.iter_mut().chain(&mut answer.authorities) {
+            record.ttl -= age;
+        }
+        Some(answer)
+    }
+
+    fn remember(&mut self, key: Key, answer: &Answer) {
+        if lifetime_seconds(answer) == 0 {
+            return;
+        }
+        if self.cache.len() >= CACHED_MAX {
+            let mut arrivals: Vec<Instant> = self.cache.values().map(|(at, _)| *at).collect();
+            let (_, median, _) = arrivals.select_nth_unstable(CACHED_MAX / 2);
+            self.cache.retain(|_, (at, _)| at > median);
+        }
+        self.cache.insert(key, (Instant::now(), answer.clone()));
+    }
+}
+
+/// The shortest TTL; for a negative response also its SOA record's minimum (RFC 2308 5). 0 without records.
+fn lifetime_seconds(answer: &Answer) -> u32 {
+    let answers = answer.answers.iter().map(|record| record.ttl);
+    let authorities = answer.authorities.iter().map(|record| match &record.data {
+        RData::SOA(soa) => record.ttl.min(soa.minimum),
+        _ => record.ttl,
+    });
+    answers
+        .chain(authorities)
+        .min()
+        .unwrap_or(0)
+        .min(CACHED_SECONDS_MAX)
+}
+
+fn failure() -> Answer {
     Answer {
-        code,
+        code: ResponseCode::ServFail,
         answers: Vec::new(),
         authorities: Vec::new(),
         additionals: Vec::new(),
     }
 }
 
-/// The name servers in `/etc/resolv.conf`; empty if the file is unreadable.
-fn system_servers() -> Vec<SocketAddr> {
-    let servers = match system_conf::read_system_conf() {
-        Ok((config, _)) => config.name_servers().to_vec(),
-        Err(_) => Vec::new(),
+/// Removes this server from `listed`. If systemd-resolved asks this server, the two would wait for each other, so its
+/// other servers (`resolved`) take its place.
+fn without_loops(
+    listed: Vec<SocketAddr>,
+    resolved: &[SocketAddr],
+    is_own: impl Fn(SocketAddr) -> bool,
+) -> Vec<SocketAddr> {
+    let is_stub = |server: &SocketAddr| {
+        RESOLVED_STUBS
+            .iter()
+            .any(|stub| *server == (*stub, PORT).into())
     };
-    let address = |server: &NameServerConfig| SocketAddr::new(server.ip, PORT);
-    servers.iter().map(address).collect()
+    let is_asked_by_resolved = resolved.iter().any(|server| is_own(*server));
+    let all =
+        listed
+            .into_iter()
+            .flat_map(|server| match is_asked_by_resolved && is_stub(&server) {
+                true => resolved.to_vec(),
+                false => vec![server],
+            });
+    all.filter(|server| !is_own(*server)).collect()
 }
 
-fn resolver(servers: &[SocketAddr]) -> Result<TokioResolver, NetError> {
-    let server = |address: &SocketAddr| {
-        let mut connections = vec![ConnectionConfig::udp(), ConnectionConfig::tcp()];
-        for connection in &mut connections {
-            connection.port = address.port();
+/// The name servers in a file of the format resolv.conf(5); empty if it is unreadable.
+fn name_servers(path: &str) -> Vec<SocketAddr> {
+    let bytes = std::fs::read(path).unwrap_or_default();
+    let server = |line: &str| {
+        let mut words = line
+            .trim_start_matches('\u{feff}')
+            .split(['#', ';'])
+            .next()?
+            .split_whitespace();
+        let address = words
+            .next()
+            .filter(|word| *word == "nameserver")
+            .and(words.next())?;
+        match address.parse::<IpAddr>() {
+            Ok(address) => Some(SocketAddr::new(address, PORT)),
+            // A link-local address with the index of its interface.
+            Err(_) => format!("[{address}]:{PORT}").parse().ok(),
         }
-        let ip: IpAddr = address.ip();
-        NameServerConfig::new(ip, true, connections)
     };
-    let servers = servers.iter().map(server).collect();
-    let config = ResolverConfig::from_parts(None, Vec::new(), servers);
-    let provider = TokioRuntimeProvider::default();
-    let mut builder = TokioResolver::builder_with_config(config, provider);
-    *builder.options_mut() = options();
-    builder.build()
+    String::from_utf8_lossy(&bytes)
+        .lines()
+        .filter_map(server)
+        .collect()
 }
 
-fn options() -> ResolverOpts {
-    let mut options = ResolverOpts::default();
-    options.timeout = TIMEOUT;
-    options.attempts = ATTEMPTS;
-    options.cache_size = CACHED_MAX;
-    // The host's `/etc/hosts` does not apply to containers.
-    options.use_hosts_file = ResolveHosts::Never;
-    options
+#[cfg(test)]
+mod tests {
+    use hickory_proto::rr::Record;
+    use hickory_proto::rr::rdata::A;
+
+    use super::*;
+
+    fn servers(text: &str) -> Vec<SocketAddr> {
+        let server = |address: &str| SocketAddr::new(address.parse().unwrap(), PORT);
+        text.split_whitespace().map(server).collect()
+    }
+
+    #[test]
+    fn resolved_is_bypassed_only_if_it_asks_this_server() {
+        let is_own = |server: SocketAddr| server.ip() == Ipv4Addr::LOCALHOST;
+        for (listed, resolved, expected) in [
+            ("127.0.0.53", "192.0.2.1", "127.0.0.53"),
+            ("127.0.0.53", "127.0.0.1 192.0.2.1", "192.0.2.1"),
+            ("127.0.0.53 192.0.2.2", "127.0.0.1", "192.0.2.2"),
+            ("127.0.0.1 192.0.2.2", "", "192.0.2.2"),
+        ] {
+            assert_eq!(
+                without_loops(servers(listed), &servers(resolved), is_own),
+                servers(expected)
+            );
+        }
+    }
+
+    #[test]
+    fn a_full_cache_keeps_the_newest_responses() {
+        let mut state = State::default();
+        let answer = |ttl| Answer {
+            answers: vec![Record::from_rdata(
+                Name::root(),
+                ttl,
+                RData::A(A(Ipv4Addr::LOCALHOST)),
+            )],
+            ..failure()
+        };
+        for number in 0..5_000 {
+            state.remember((Name::root(), number), &answer(600));
+        }
+        state.remember((Name::root(), 5_000), &answer(0));
+        let is_cached =
+            [0, 4_999, 5_000].map(|number| state.cached(&(Name::root(), number)).is_some());
+        assert_eq!(is_cached, [false, true, false]);
+        assert!(state.cache.len() <= CACHED_MAX);
+    }
 }

@@ -57,6 +57,8 @@ pub(crate) enum Reply {
 #[derive(Debug)]
 pub(crate) struct Forward {
     request: Request,
+    client: IpAddr,
+    server: IpAddr,
     transport: Transport,
     received_at: Instant,
 }
@@ -163,6 +165,8 @@ impl Handler {
             None if self.forwarder.is_some() && request.wants_recursion() => {
                 Reply::Forward(Box::new(Forward {
                     request,
+                    client,
+                    server: packet.server,
                     transport,
                     received_at,
                 }))
@@ -178,12 +182,22 @@ impl Handler {
     pub(crate) async fn forwarded(&self, question: Forward) -> Vec<u8> {
         let Forward {
             request,
+            client,
+            server,
             transport,
             received_at,
         } = question;
         let (Some(forwarder), Some(query)) = (&self.forwarder, request.query()) else {
             return Vec::new();
         };
+        if self.access.isolation.is_closed(client, server).await {
+            self.counts.record(
+                Some(query.query_type),
+                Outcome::Refused,
+                received_at.elapsed(),
+            );
+            return request.refusal(ResponseCode::Refused);
+        }
         let answer = forwarder.query(query).await;
         let outcome = match answer.code {
             ResponseCode::ServFail => Outcome::Failed,

@@ -16,6 +16,37 @@ pub(crate) struct Host {
     pub(crate) addresses: Vec<IpAddr>,
     /// Networks that `--allow local` stands for.
     pub(crate) clients: Vec<IpNet>,
+    pub(crate) bridges: Vec<Bridge>,
+}
+
+/// One address of a container bridge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Bridge {
+    name: String,
+    /// The kernel does not reuse the index of an interface.
+    pub(crate) index: u32,
+    /// The host's address on the bridge, with the length of the prefix.
+    pub(crate) network: IpNet,
+}
+
+impl Bridge {
+    pub(crate) fn exists(&self) -> bool {
+        let index = fs::read_to_string(Path::new(INTERFACES).join(&self.name).join("ifindex"));
+        index.is_ok_and(|index| index.trim().parse() == Ok(self.index))
+    }
+
+    /// Whether it is named like a network that `docker network create` made.
+    pub(crate) fn is_dockers(&self) -> bool {
+        let id = self.name.strip_prefix("br-").unwrap_or_default();
+        id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
+    /// Podman turns off IP forwarding on the bridge of an internal network (podman-network-create(1)).
+    pub(crate) fn is_closed_by_podman(&self) -> bool {
+        let forwarding =
+            || fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{}/forwarding", self.name));
+        self.name.starts_with("podman") && forwarding().is_ok_and(|value| value.trim() == "0")
+    }
 }
 
 impl Host {
@@ -30,6 +61,15 @@ impl Host {
             let address = interface.ip();
             let is_local = interface.is_loopback() || is_container_bridge(&interface.name);
             let network = network.ok().filter(|_| is_local);
+            if let Some(network) =
+                network.filter(|_| !interface.is_loopback() && !interface.is_link_local())
+            {
+                host.bridges.push(Bridge {
+                    name: interface.name.clone(),
+                    index: interface.index.unwrap_or_default(),
+                    network,
+                });
+            }
             host.clients
                 .push(network.map_or_else(|| address.into(), |network| network.trunc()));
             // A link-local address needs an interface name, which resolver configurations do not carry.

@@ -2,7 +2,8 @@
 //!
 //! Pure: `table` holds the names, `lookup` answers from it, `message` parses queries and encodes responses, `limiter`
 //! limits each client's rate. I/O: `sockets` passes queries to `handler`, `follow` syncs the table with the store,
-//! `forward` queries upstream servers, `host` reads the host's addresses, `api` serves the status, `run` starts them
+//! `forward` and `upstream` query other servers for the clients that
+//! `isolation` permits, `host` reads the host's addresses, `api` serves the status, `run` starts them
 //! all, and `verb` implements `muster explain`.
 
 mod access;
@@ -17,6 +18,7 @@ mod freshness;
 mod handler;
 mod host;
 mod instance;
+mod isolation;
 mod limiter;
 pub mod lookup;
 pub mod message;
@@ -28,6 +30,7 @@ mod sockets;
 mod spelling;
 mod status;
 pub mod table;
+mod upstream;
 mod verb;
 
 pub use args::{Args, RegistryArgs};

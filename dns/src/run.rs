@@ -19,6 +19,7 @@ use crate::follow::follow;
 use crate::forward::Forwarder;
 use crate::handler::Handler;
 use crate::host::Host;
+use crate::isolation::Isolation;
 use crate::sockets::{BindError, Sockets};
 use crate::status::{Status, Store};
 use crate::table::Table;
@@ -66,7 +67,11 @@ impl Agent {
     pub fn start(config: Config) -> Result<Self, StartError> {
         let table = Table::new(config.settings.clone());
         let forwarder = config.forward.clone().map(Forwarder::new);
-        let access = Access::new(config.allow.clone(), config.allow_local);
+        let access = Access::new(
+            config.allow.clone(),
+            config.allow_local,
+            Isolation::new(config.engine.clone()),
+        );
         let handler = Handler::new(table, access, config.rate, config.stale_max, forwarder);
         let handler = Arc::new(handler);
         let mut listeners = Listeners {

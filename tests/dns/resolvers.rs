@@ -21,18 +21,32 @@ struct Host {
 }
 
 impl Host {
-    fn start(port: u16) -> Self {
-        let mut host = Self {
+    fn new() -> Self {
+        Self {
             processes: Vec::new(),
             net: Net::new(1),
             folder: tempfile::tempdir().unwrap(),
-        };
-        let up = format!(
-            "MUSTER_DNS_FORWARD=off exec {MUSTER} up --without registrator,confd --data-dir data --dns=127.0.0.1:{port}"
+        }
+    }
+
+    fn start(port: u16) -> Self {
+        let mut host = Self::new();
+        host.up(
+            "export MUSTER_DNS_FORWARD=off",
+            &format!("--dns=127.0.0.1:{port}"),
         );
-        host.run(&up);
-        host.processes[0].wait_line("muster is up", wait::LONG);
         host
+    }
+
+    /// Starts muster after the shell command `setup`.
+    fn up(&mut self, setup: &str, flag: &str) {
+        self.run(&format!(
+            "{setup}; exec {MUSTER} up --without registrator,confd --data-dir data {flag}"
+        ));
+        self.processes
+            .last_mut()
+            .unwrap()
+            .wait_line("muster is up", wait::LONG);
     }
 
     /// A shell command in the host's network and folder, with mounts of its own.
@@ -151,24 +165,59 @@ fn coredns_stands_in_front() {
     host.resolves("127.0.0.1", DIG, "shop.muster.internal");
 }
 
+/// With the manual's drop-in, and muster's default listen addresses and forwarding.
 #[test]
-#[ignore = "run by `make peers`"]
-fn systemd_resolved_stands_in_front() {
-    let mut host = Host::start(53);
-    host.write(
-        "muster.conf",
-        "[Resolve]\nDNS=127.0.0.1\nDomains=~muster.internal\n",
-    );
+fn systemd_resolved_stands_in_front_without_a_loop() {
+    let mut host = Host::new();
+    let manual = include_str!("../../docs/dns.md");
+    let row = manual
+        .lines()
+        .find(|line| line.contains("resolved.conf.d/muster.conf"))
+        .unwrap();
+    let settings: Vec<&str> = row.split('`').skip(3).step_by(2).collect();
+    host.write("muster.conf", &settings.join("\n"));
     host.write(
         "passwd",
         "root:x:0:0::/:/bin/sh\nsystemd-resolve:x:65534:65534::/:/bin/false\n",
     );
-    let program = programs::peer("systemd/lib/systemd/systemd-resolved");
+    host.write("stub.conf", "nameserver 127.0.0.53\n");
+    // The host's own network: an interface with a name server, as systemd-networkd announces it.
+    let uplink = "ip link add uplink type veth peer name far; ip addr add 192.0.2.53/24 dev uplink; \
+        ip link set uplink up; ip link set far up; mkdir -p -m 755 run/systemd/netif/links; \
+        printf 'ADMIN_STATE=configured\\nOPER_STATE=routable\\nDNS=192.0.2.53\\n' \
+        > run/systemd/netif/links/$(ip -o link show uplink | cut -d: -f1); chmod -R a+rX .";
+    assert!(host.shell(uplink).status().unwrap().success());
     host.run(&format!(
-        "mount -t tmpfs none /run; mount --bind passwd /etc/passwd; install -D -m 644 -t /run/systemd/resolved.conf.d muster.conf; \
+        "exec {} --no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=192.0.2.53 \
+         --address=/known.example.com/192.0.2.1 --address=/#/",
+        programs::system("dnsmasq").display()
+    ));
+    host.processes[0].wait_line("started", wait::LONG);
+    let mounts = "mount --bind stub.conf /etc/resolv.conf; mount --bind run /run";
+    let program = programs::systemd_resolved();
+    host.run(&format!(
+        "{mounts}; mount --bind passwd /etc/passwd; install -D -m 644 -t /run/systemd/resolved.conf.d muster.conf; \
          LD_LIBRARY_PATH={} exec {}",
         program.parent().unwrap().display(),
         program.display()
     ));
+    wait::until("resolved to list its servers", wait::LONG, || {
+        let listed =
+            std::fs::read_to_string(host.folder.path().join("run/systemd/resolve/resolv.conf"));
+        let listed = listed.map_err(|error| format!("{error}: {}", host.processes[1].tail()))?;
+        listed.contains("192.0.2.53").then_some(()).ok_or(listed)
+    });
+    host.up(mounts, "--dns");
     host.resolves("127.0.0.53", DIG, "shop.muster.internal");
+    for server in ["127.0.0.53", "127.0.0.1"] {
+        for (name, expected) in [("known", "192.0.2.1"), ("none", "status: NXDOMAIN")] {
+            let output = host
+                .shell(&format!(
+                    "dig -r +time=3 +tries=1 @{server} {name}.example.com"
+                ))
+                .output();
+            let printed = String::from_utf8(output.unwrap().stdout).unwrap();
+            assert!(printed.contains(expected), "{server}: {printed}");
+        }
+    }
 }

@@ -49,6 +49,21 @@ pub fn peer(path: &str) -> PathBuf {
     program
 }
 
+/// systemd-resolved, which `scripts/deps.sh` unpacks without installing it.
+///
+/// # Panics
+/// When it is not there.
+#[must_use]
+pub fn systemd_resolved() -> PathBuf {
+    let program = cache().join("resolved/lib/systemd/systemd-resolved");
+    assert!(
+        program.is_file(),
+        "{} is missing\nhint: `make deps` installs it",
+        program.display()
+    );
+    program
+}
+
 /// Packages that `scripts/deps.sh` has fetched for a client of another language.
 ///
 /// # Panics
