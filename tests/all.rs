@@ -30,6 +30,7 @@ mod json;
 mod lost_disks;
 mod manual;
 mod members;
+mod origins;
 mod overview;
 mod patroni;
 mod recipes;

@@ -3,6 +3,7 @@
 //! measures the disk with an unnamed temporary file.
 
 mod addresses;
+mod browsers;
 mod certificates;
 mod clock;
 mod disk;
@@ -170,6 +171,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     let all = probe_members(listed.clone(), globals).await;
     found.extend(members::evaluate(&all));
     for probe in &all {
+        found.extend(browsers::check(&probe.endpoint, globals).await);
         let date = probe
             .metrics
             .as_ref()

@@ -217,6 +217,8 @@ impl Connection {
         let connection_stats = Arc::clone(&api.connection_stats);
         let _open = connection_stats.enter();
         let permit = self.permit.clone();
+        let loopback = matches!(&self.socket, Socket::Tcp(socket)
+            if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
         // Both phases are boxed, so a connection uses memory only for its current phase.
         let Some((stream, caller)) = Box::pin(self.open(&api, settings.handshake_timeout)).await
         else {
@@ -225,6 +227,7 @@ impl Connection {
         let info = ConnectionInfo {
             protocols,
             secure: matches!(stream, Stream::Tls(_)),
+            loopback,
         };
         let handle = api.handle.clone();
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -316,6 +319,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) protocols: Protocols,
     /// Whether the connection uses TLS.
     pub(crate) secure: bool,
+    /// Whether the client connected to a loopback address.
+    pub(crate) loopback: bool,
 }
 
 /// The future is boxed, so that a long-lived stream does not keep its memory.

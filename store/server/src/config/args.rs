@@ -370,7 +370,7 @@ pub struct Args {
     )]
     pub host_whitelist: String,
 
-    /// Comma-separated origins allowed to make cross-origin requests; * = any.
+    /// Comma-separated origins allowed to make cross-origin requests; others get 403; * = any.
     #[arg(
         long,
         value_name = "ORIGINS",

@@ -160,6 +160,8 @@ pub struct Config {
     pub protocols: Protocols,
     /// Allowed `Host` values; `None` = any.
     pub hosts: Option<Vec<String>>,
+    /// The names besides `localhost` that `Host` may have on a loopback address; `None` = any.
+    pub loopback_hosts: Option<Vec<String>>,
     /// Allowed CORS origins; `None` = any.
     pub origins: Option<Vec<String>>,
     pub gateway: bool,
@@ -198,6 +200,17 @@ pub enum Protocols {
 }
 
 impl Config {
+    /// Refuses the requests that a foreign web page can make, except from these origins and for these host names. Both are
+    /// comma-separated, and `*` allows all.
+    pub fn refuse_web_pages(&mut self, origins: &str, hosts: &str) {
+        let list = |text: &str| match text.trim_matches([',', ' ']).is_empty() {
+            true => Some(Vec::new()),
+            false => allow_list(text),
+        };
+        self.origins = list(origins);
+        self.loopback_hosts = list(&format!("{hosts},{}", self.advertise_client_urls.join(",")));
+    }
+
     /// A one-member store with defaults, for programs that embed one.
     ///
     /// # Errors
@@ -292,6 +305,7 @@ impl Config {
                 )
                 .collect(),
             hosts: allow_list(&args.host_whitelist),
+            loopback_hosts: None,
             origins: allow_list(&args.cors),
             gateway: args.enable_grpc_gateway,
             v2: args.enable_v2,

@@ -209,7 +209,9 @@ impl Server {
             leader_loss,
             access: Access {
                 hosts: config.hosts.clone(),
+                loopback_hosts: config.loopback_hosts.clone(),
                 origins: config.origins.clone(),
+                logged: Default::default(),
                 gateway: config.gateway,
                 v2: config.v2,
                 ui: config.ui,

@@ -1,7 +1,12 @@
-//! Browser protections for plain HTTP: the host allow list and CORS.
+//! Keeps web pages away from the HTTP side of the client port: the allowed hosts and origins.
 //!
-//! A malicious page can point its own domain at this server (DNS rebinding, CVE-2018-5702), but its requests still
-//! carry that domain as `Host`. TLS needs no such check, because the certificate would not match.
+//! A browser sends a page's simple POST or WebSocket to any address, and CORS only hides the response, so a foreign origin
+//! is refused. A page can also point its own domain at this server (DNS rebinding, CVE-2018-5702), but its requests
+//! still carry that domain as `Host`. TLS needs no such check, because the certificate would not match.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
@@ -13,13 +18,20 @@ use super::text;
 use crate::clients::body::Body;
 use crate::clients::connection::ConnectionInfo;
 
+/// 32 different refusals are logged, each once. A page can invent any number of names.
+const LOGGED_MAX: usize = 32;
+
 /// The values of `--host-whitelist`, `--cors`, `--enable-grpc-gateway`, `--enable-v2` and `--enable-ui`.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Access {
     /// `None` allows any host.
     pub(crate) hosts: Option<Vec<String>>,
+    /// Names or URLs that are allowed on a loopback address besides `localhost` and addresses. `None` allows any.
+    pub(crate) loopback_hosts: Option<Vec<String>>,
     /// `None` allows any origin.
     pub(crate) origins: Option<Vec<String>>,
+    /// The refusals that were logged.
+    pub(crate) logged: Mutex<BTreeSet<String>>,
     pub(crate) gateway: bool,
     pub(crate) v2: bool,
     /// Requires the gateway.
@@ -27,32 +39,85 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Returns an error response for a plaintext request whose host is not allowed.
-    pub(super) fn reject_host<B>(
+    /// Returns the error response for a request whose host or origin is not allowed.
+    pub(crate) fn refusal<B>(
         &self,
         info: ConnectionInfo,
         request: &Request<B>,
     ) -> Option<Response<Body>> {
-        let hosts = self.hosts.as_ref().filter(|_| !info.secure)?;
-        let header = request
-            .headers()
-            .get(HOST)
-            .and_then(|host| host.to_str().ok());
-        let named = header.or_else(|| request.uri().authority().map(|host| host.as_str()));
-        let host = without_port(named.unwrap_or_default());
-        if hosts
-            .iter()
-            .any(|allowed| allowed.eq_ignore_ascii_case(host))
-        {
+        let authority = header(request, HOST.as_str())
+            .or_else(|| request.uri().authority().map(|host| host.as_str()));
+        let authority = authority.unwrap_or_default();
+        let (status, message) = match self.host_status(info, without_port(authority)) {
+            Some(status) => (
+                status,
+                format!(
+                    "The host {:?} is not allowed (protection against DNS rebinding).\n\
+                     To allow it, restart the server with the host added to --host-whitelist (comma-separated).\n",
+                    without_port(authority)
+                ),
+            ),
+            None => (
+                StatusCode::FORBIDDEN,
+                format!(
+                    "Requests from the web page at {:?} are not allowed.\n\
+                     To allow them, restart the server with that origin added to --cors (comma-separated).\n",
+                    self.foreign_origin(request, authority)?
+                ),
+            ),
+        };
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let line: String = message
+            .trim_end()
+            .replace('\n', " ")
+            .chars()
+            .take(500)
+            .collect();
+        if logged.len() < LOGGED_MAX && logged.insert(line.clone()) {
+            tracing::warn!("refused an HTTP request: {line}");
+        }
+        Some(text(status, message))
+    }
+
+    /// The status for a host that is not allowed. 421 is etcd's.
+    fn host_status(&self, info: ConnectionInfo, host: &str) -> Option<StatusCode> {
+        if info.secure {
             return None;
         }
-        Some(text(
-            StatusCode::MISDIRECTED_REQUEST,
-            format!(
-                "The host {host:?} is not allowed (protection against DNS rebinding).\n\
-                 To allow it, restart the server with the host added to --host-whitelist (comma-separated).\n"
-            ),
-        ))
+        if let Some(hosts) = &self.hosts {
+            let is_allowed = hosts
+                .iter()
+                .any(|allowed| allowed.eq_ignore_ascii_case(host));
+            return (!is_allowed).then_some(StatusCode::MISDIRECTED_REQUEST);
+        }
+        let names = self.loopback_hosts.as_ref().filter(|_| info.loopback)?;
+        let name = host.trim_end_matches('.').to_ascii_lowercase();
+        let is_listed =
+            |allowed: &String| without_port(without_scheme(allowed)).eq_ignore_ascii_case(&name);
+        // No page can choose what an address or a name below `localhost` resolves to (RFC 6761 6.3).
+        let is_allowed = name.is_empty()
+            || name.parse::<IpAddr>().is_ok()
+            || name.rsplit('.').next() == Some("localhost")
+            || names.iter().any(is_listed);
+        (!is_allowed).then_some(StatusCode::FORBIDDEN)
+    }
+
+    /// The origin of a request that a page made without permission.
+    fn foreign_origin<'r, B>(&self, request: &'r Request<B>, authority: &str) -> Option<&'r str> {
+        self.origins.as_ref()?;
+        // Browsers set these headers, and a page cannot (Fetch Metadata Request Headers).
+        let site = header(request, "sec-fetch-site");
+        if !request.headers().contains_key(ORIGIN) {
+            // A link is fine; an image or a script of another site is not.
+            let is_embedded = matches!(site, Some("cross-site" | "same-site"))
+                && header(request, "sec-fetch-dest") != Some("document");
+            return is_embedded.then_some("another site");
+        }
+        let origin = header(request, ORIGIN.as_str()).unwrap_or_default();
+        // A proxy in front may end TLS or change `Host`.
+        let is_own =
+            site == Some("same-origin") || without_scheme(origin).eq_ignore_ascii_case(authority);
+        (!is_own && self.origin(request).is_none()).then_some(origin)
     }
 
     /// Returns the value for `Access-Control-Allow-Origin`, if the request's origin is allowed.
@@ -61,11 +126,22 @@ impl Access {
             return Some(HeaderValue::from_static("*"));
         };
         let origin = request.headers().get(ORIGIN)?;
-        let allowed = origins
-            .iter()
-            .any(|allowed| allowed.as_bytes() == origin.as_bytes());
-        allowed.then(|| origin.clone())
+        let is_match = |allowed: &String| {
+            allowed
+                .trim_end_matches('/')
+                .as_bytes()
+                .eq_ignore_ascii_case(origin.as_bytes())
+        };
+        origins.iter().any(is_match).then(|| origin.clone())
     }
+}
+
+fn header<'r, B>(request: &'r Request<B>, name: &str) -> Option<&'r str> {
+    request.headers().get(name)?.to_str().ok()
+}
+
+fn without_scheme(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, rest)| rest)
 }
 
 /// Adds the CORS headers for `origin`.
@@ -115,8 +191,9 @@ mod tests {
             let info = ConnectionInfo {
                 protocols: Protocols::All,
                 secure,
+                loopback: false,
             };
-            let refused = access.reject_host(info, &request(host));
+            let refused = access.refusal(info, &request(host));
             assert_eq!(refused.is_none(), fine, "{host} {secure}");
             if let Some(refused) = refused {
                 assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);

@@ -54,7 +54,7 @@ pub(crate) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let request = Upload::wrap(request);
-    if let Some(refused) = api.access.reject_host(info, &request) {
+    if let Some(refused) = api.access.refusal(info, &request) {
         return refused;
     }
     let origin = api.access.origin(&request);
