@@ -15,7 +15,7 @@ PHASE := scripts/phase.sh
 CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 
 # The ignored tests below these paths need the programs of `make peers`.
-PEER_TESTS := dns:: routes::auth:: routes::traefik::
+PEER_TESTS := dns:: routes::auth:: routes::requests:: routes::traefik::
 
 ## Everyday
 
@@ -112,7 +112,7 @@ torture: long ## run `make long`, 600 simulation seeds and 200 differential test
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --include-ignored --nocapture
 
 .PHONY: peers
-peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
+peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS and Go's resolver; needs micromamba and Go
 	scripts/peers.sh
 	cargo test --test all -- --ignored $(PEER_TESTS)
 

@@ -2,7 +2,11 @@
 //! serves them.
 
 mod auth;
+mod echo;
+mod held;
 mod hosts;
+mod requests;
+mod spellings;
 mod traefik;
 mod unlocked;
 
@@ -31,6 +35,16 @@ struct Scene {
 impl Scene {
     fn start(proxy: &str) -> Self {
         Self::start_with(proxy, None, &[])
+    }
+
+    /// For records that a test writes itself.
+    fn without_engine(proxy: &str, more: &[&str]) -> Self {
+        let flags = ["--without", "registrator"].iter().chain(more);
+        Self::start_with(
+            proxy,
+            None,
+            &flags.map(ToString::to_string).collect::<Vec<_>>(),
+        )
     }
 
     fn start_with(proxy: &str, tls: Option<SocketAddr>, more: &[String]) -> Self {
@@ -198,9 +212,9 @@ fn a_route_stays_with_its_owner_through_a_restart() {
         web::start_with(&Engine::of_machine(), &spec)
     };
     let is_unserved = || {
-        wait::until("the route to be gone", wait::LONG, || {
+        wait::until("the route to be held", wait::LONG, || {
             match scene.get(&host, "/")? {
-                response if response.status == 404 => Ok(()),
+                response if response.status == 503 => Ok(()),
                 response => Err(response.body),
             }
         });

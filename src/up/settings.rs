@@ -42,6 +42,16 @@ pub(crate) struct Args {
     #[arg(long, value_name = "URLS", default_value = LISTEN_DEFAULT)]
     pub(crate) listen_client_urls: String,
 
+    /// Origins of web pages that may call the store, comma-separated, such as https://admin.example.com; * for any
+    /// [default: only its own page]
+    #[arg(long, value_name = "ORIGINS")]
+    pub(crate) cors: Option<String>,
+
+    /// Further host names under which HTTP clients reach the store on loopback, comma-separated; * for any [default:
+    /// localhost and this host's name]
+    #[arg(long, value_name = "HOSTS")]
+    pub(crate) host_whitelist: Option<String>,
+
     /// Members of an external store to use instead of the embedded one, comma-separated
     #[arg(long, value_name = "URLS")]
     pub(crate) endpoints: Option<String>,
@@ -104,6 +114,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
     pub(crate) routes: Option<String>,
 
+    /// Read labels for Traefik only beside traefik.enable=true, like its exposedByDefault=false
+    #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) require_traefik_enable: bool,
+
     /// How long a service keeps its routes against waiting claims after its last instance has left [default: 5m]
     #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
     pub(crate) route_hold: Option<String>,
@@ -117,6 +131,11 @@ pub(crate) struct Args {
     /// from HTTP
     #[arg(long, value_name = "FOLDER", requires = "proxy")]
     pub(crate) proxy_certs: Option<PathBuf>,
+
+    /// Addresses or networks of proxies in front of this one, comma-separated; their X-Forwarded-… headers are passed
+    /// on [default: none]
+    #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]
+    pub(crate) trusted_proxies: Option<String>,
 
     /// Serve DNS on all addresses of this host, or on these (comma-separated, with :port unless it is 53); the
     /// MUSTER_DNS_… variables of `muster dns` apply
@@ -228,8 +247,18 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
         .clone_from(&args.listen_client_urls);
     // No peer port: a cluster of several members needs `muster store`.
     flags.listen_peer_urls = Some(String::new());
-    StoreConfig::validate(flags)
-        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
+    let mut config = StoreConfig::validate(flags)
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    let own_name = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let hosts = format!(
+        "{own_name},{}",
+        args.host_whitelist.as_deref().unwrap_or_default()
+    );
+    config.refuse_web_pages(args.cors.as_deref().unwrap_or_default(), &hosts);
+    Ok(config)
 }
 
 fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failure> {
@@ -246,6 +275,7 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
         ip: args.ip.clone(),
         routes: args.routes.clone(),
         route_hold: args.route_hold.clone(),
+        require_traefik_enable: args.require_traefik_enable,
         // A local proxy reaches containers at their own addresses, even without published ports.
         internal: args.internal || (args.proxy.is_some() && args.ip.is_none()),
         ..registrator::Args::default()
@@ -291,6 +321,7 @@ fn confd(
             proxy: args.proxy.clone(),
             proxy_listen: args.proxy_listen.clone(),
             proxy_certs: args.proxy_certs.clone(),
+            trusted_proxies: args.trusted_proxies.clone(),
         },
         ..confd::Args::default()
     };
@@ -324,6 +355,7 @@ fn dns(args: &Args, listen: &str, endpoints: &str) -> Result<dns::Config, Failur
         key: args.key.clone(),
         ..flags.registry
     };
+    flags.docker_host.clone_from(&args.docker_host);
     dns::Config::resolve(&flags)
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
 }

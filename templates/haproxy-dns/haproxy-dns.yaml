@@ -6,6 +6,8 @@ mode: "0644"
 keys: [/services]
 vars:
   listen: "*:80"
+  # Addresses or networks of proxies in front of this one. Only their X-Forwarded-… headers are passed on.
+  trusted_proxies: []
   # Address and domain of `muster dns`.
   dns: 127.0.0.1:53
   domain: muster.internal

@@ -5,6 +5,8 @@ mode: "0644"
 keys: [/services]
 vars:
   listen: 0.0.0.0:80
+  # Addresses or networks of proxies in front of this one. Only their X-Forwarded-… headers are passed on.
+  trusted_proxies: []
   # Maps hosts and paths to services. The host "_" matches every other host.
   routes:
     - {host: _, path: /, service: web}

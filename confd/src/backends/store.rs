@@ -3,11 +3,13 @@
 //! Every successful read is complete: the store denies a range unless the user may read all of it (etcd documentation,
 //! "Role-based access control"), and marks unfinished pages with `more`. An open watch stays correct when permissions
 //! are revoked. A denied range keeps its last known keys until access returns, while the others are still mirrored.
+//! The locks of routes are optional: their denial is no error of the source, and the render reports it.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use registrator_catalog::route::lock;
 use store_client::backoff::Backoff;
 use store_client::connect;
 use store_client::mirror::{self, Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};
@@ -109,9 +111,15 @@ impl Follower {
         let mut is_refused = self.publish_status(&status.borrow_and_update().clone());
         // The mirror reconnects between denials, so only an event proves that access has returned.
         let mut due: Option<Instant> = None;
+        // The first denial is examined at once, so that it does not delay the start.
+        let mut is_first = !self.denied.contains(&true);
         loop {
-            if is_refused || self.denied.contains(&true) {
-                due = due.or_else(|| Some(Instant::now() + self.backoff.delay()));
+            if due.is_none() && (is_refused || self.denied.contains(&true)) {
+                let delay = match std::mem::take(&mut is_first) {
+                    true => Duration::ZERO,
+                    false => self.backoff.delay(),
+                };
+                due = Some(Instant::now() + delay);
             }
             tokio::select! {
                 // Cancel safe: an event stays in the mirror until it is returned.
@@ -133,8 +141,9 @@ impl Follower {
                     // Errors are ignored here; the mirror reports an unreachable or busy store.
                     let may = mirror::may_read(&self.connect, &self.ranges).await;
                     let refused: Vec<bool> = may.unwrap_or_default().iter().map(|may| !may).collect();
-                    // Restart the mirror only if at least one range is readable.
-                    if refused.contains(&false) && refused != self.denied {
+                    // Restart the mirror only if at least one required range is readable.
+                    let mut ranges = self.ranges.iter().zip(&refused);
+                    if ranges.any(|(range, refused)| !refused && !is_optional(range)) && refused != self.denied {
                         self.backoff.reset();
                         return Some(refused);
                     }
@@ -195,7 +204,8 @@ impl Follower {
         let mut status = status.clone();
         let mut ranges_with_denial = self.denied.iter().zip(&self.ranges);
         if status.error.is_none()
-            && let Some((_, range)) = ranges_with_denial.find(|(refused, _)| **refused)
+            && let Some((_, range)) =
+                ranges_with_denial.find(|(refused, range)| **refused && !is_optional(range))
         {
             let error = denied_error(range);
             status.error = Some(error.message);
@@ -204,7 +214,8 @@ impl Follower {
         }
         self.status_tx.send_if_modified(|published| {
             let changed = *published != status;
-            if changed && published.error != status.error && self.denied.contains(&true) {
+            let is_new_error = status.error.is_some() && published.error != status.error;
+            if is_new_error && self.denied.contains(&true) {
                 tracing::warn!(
                     reason = status.reason.map(Reason::as_str),
                     "{}",
@@ -216,6 +227,10 @@ impl Follower {
         });
         is_refused
     }
+}
+
+fn is_optional(range: &KeyRange) -> bool {
+    *range == KeyRange::prefix(lock::PREFIX.as_bytes())
 }
 
 /// The prefix of a range, with a trailing slash if the range is a path's subtree.

@@ -129,6 +129,10 @@ pub(crate) async fn snapshot(
     let valid = compiled_resources.values().flatten();
     let ranges = valid
         .flat_map(|compiled| for_each::ranges(&compiled.resource))
+        .chain(layers::lock_range(
+            config,
+            compiled_resources.values().flatten(),
+        ))
         .collect();
     let rest = Arc::from(run::backend(config));
     let resources = compiled_resources

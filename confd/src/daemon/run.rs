@@ -15,6 +15,7 @@ mod jobs;
 pub(crate) mod preview;
 mod publish;
 pub(crate) mod redact_output;
+mod refusals;
 pub(crate) mod requests;
 pub(crate) mod services;
 mod settings;
@@ -144,6 +145,9 @@ impl Agent {
                     // Fails only if the caller has stopped waiting.
                     Err(error) => return drop(started_tx.send(Err(error))),
                 };
+                if let Some(socket) = config.front.as_ref().and_then(Front::refusal_socket) {
+                    tokio::spawn(refusals::log(socket));
+                }
                 let status = status_tx.subscribe();
                 let started = unix_time();
                 let announcement =
@@ -533,7 +537,9 @@ impl Runner {
             .jobs
             .compiled_resources()
             .flat_map(|compiled| compiled.resource.scope().ranges());
-        let ranges = KeyRange::normalise(ranges.chain(self.instances.ranges()).collect());
+        let locks = layers::lock_range(&self.config, self.jobs.compiled_resources());
+        let ranges = ranges.chain(self.instances.ranges()).chain(locks);
+        let ranges = KeyRange::normalise(ranges.collect());
         let inputs: BTreeMap<_, _> = compiled_resources
             .into_iter()
             .map(|(name, compiled)| (name, compiled.map(|compiled| (&compiled).into())))

@@ -68,6 +68,11 @@ pub trait Template: Send + Sync {
 
     /// Names of the sources it was compiled from.
     fn files(&self) -> &BTreeSet<String>;
+
+    /// Whether a render may ask for held routes, which needs the locks of routes besides the resource's keys.
+    fn reads_locks(&self) -> bool {
+        false
+    }
 }
 
 /// The inputs of a render other than keys.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use registrator_catalog::route::lock;
 use store_client::mirror::ChangeKind;
 
 use crate::render::glob::Glob;
@@ -42,6 +43,8 @@ pub struct RoutesRead {
     pub registry: String,
     /// Instances that are draining or in maintenance.
     pub drained: BTreeSet<SocketAddr>,
+    /// Whether the locks of routes were read.
+    pub(crate) has_locks: bool,
     /// The htpasswd files that the output refers to.
     pub(crate) password_files: PasswordFiles,
 }
@@ -116,6 +119,7 @@ impl ReadSet {
         self.trees.extend(other.trees);
         self.registries.extend(other.registries);
         if let (Some(own), Some(other)) = (&mut self.routes, &other.routes) {
+            own.has_locks |= other.has_locks;
             for (folder, texts) in other.password_files.clone() {
                 own.password_files.entry(folder).or_default().extend(texts);
             }
@@ -144,7 +148,9 @@ impl ReadSet {
             ChangeKind::Modified => false,
             ChangeKind::Created | ChangeKind::Deleted => true,
         };
+        let has_locks = self.routes.as_ref().is_some_and(|routes| routes.has_locks);
         self.exact.contains(path)
+            || (has_locks && path.starts_with(lock::PREFIX))
             || self.globs.iter().any(|glob| glob.matches(path))
             || contains_ancestor(&self.trees, path)
             || (existence && contains_ancestor(&self.names, path))

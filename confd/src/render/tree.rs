@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use registrator_catalog::record::{Record, State};
+use registrator_catalog::route::{Route, lock};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::render::glob::{Glob, GlobError};
@@ -138,6 +139,13 @@ impl Scope {
         let is_visible = path.starts_with('/') && self.keys.iter().any(is_selected);
         is_visible.then_some(path)
     }
+}
+
+/// The key, if it is the lock of a route.
+pub(crate) fn lock_path(key: &[u8]) -> Option<&str> {
+    std::str::from_utf8(key)
+        .ok()
+        .filter(|key| key.starts_with(lock::PREFIX))
 }
 
 /// Whether two ranges overlap.
@@ -294,6 +302,36 @@ impl Reader {
             .collect();
     }
 
+    /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.
+    pub(crate) fn held_routes(&mut self, root: &str) -> Vec<(Route, String)> {
+        self.reads.routes.get_or_insert_default().has_locks = true;
+        if !self.scope.space.is_empty() {
+            return Vec::new();
+        }
+        if self
+            .snapshot
+            .get(unread_marker(lock::PREFIX).as_bytes())
+            .is_some()
+        {
+            self.note(format!(
+                "a wider route gets the requests of a route without instances, because this user may not read {0}; \
+                 run `muster ctl role grant-permission ROLE read {0} --prefix`",
+                lock::PREFIX
+            ));
+        }
+        let prefix = lock::registry_prefix(&format!("{}{}/", self.scope.prefix, clean(root)));
+        let locks = self
+            .snapshot
+            .prefix(prefix.as_bytes())
+            .filter_map(|(key, entry)| {
+                lock::held(
+                    std::str::from_utf8(&key[prefix.len()..]).ok()?,
+                    &entry.value,
+                )
+            });
+        locks.collect()
+    }
+
     /// The htpasswd files to write into a folder next to the destination.
     pub(crate) fn password_files(&mut self, folder: &str) -> &mut BTreeSet<String> {
         let routes = self.reads.routes.get_or_insert_default();
@@ -435,6 +473,17 @@ impl Reader {
         self.reads.record_tree(&directory);
         let mut found = Vec::new();
         let mut notes = Vec::new();
+        let wanted = KeyRange::prefix(format!("{}{directory}/", self.scope.prefix).as_bytes());
+        if !self
+            .scope
+            .ranges
+            .iter()
+            .any(|range| overlap(range, &wanted))
+        {
+            notes.push(format!(
+                "no services: the resource's keys do not include {directory}"
+            ));
+        }
         let pairs = self.below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
             let key = format!("{directory}{rest}");

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use self::certificates::Certificates;
@@ -23,6 +24,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const UPSTREAM_TIMEOUT: &str = "75s";
 /// How long connections outlive a reload. Any container may cause one, which must not end the WebSockets of the others.
 const OLD_WORKERS_MAX: &str = "1h";
+
+/// The longest path of a Unix socket (unix(7)).
+const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// The supported proxies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +60,8 @@ pub struct ProxyOptions {
     pub listen_tls: Option<SocketAddr>,
     /// Folder with certificates and their keys. Without it the proxy serves only HTTP.
     pub certificates: Option<PathBuf>,
+    /// The senders whose forwarding headers are believed.
+    pub trusted_proxies: Vec<IpNet>,
 }
 
 /// The proxy with its program, folder and ports resolved for this host.
@@ -69,6 +75,8 @@ pub struct Front {
     pub(crate) listen: SocketAddr,
     /// HTTPS address and certificate folder.
     pub(crate) tls: Option<(SocketAddr, PathBuf)>,
+    /// The senders whose forwarding headers are believed.
+    pub(crate) trusted_proxies: Vec<IpNet>,
     /// Whether nginx supports `-e` (since 1.19.5), which sends even startup errors to stderr.
     pub(crate) has_error_flag: bool,
     /// Whether haproxy has a built-in HTTP client (since 2.6).
@@ -110,6 +118,15 @@ impl Front {
 
     pub(crate) fn pid_file(&self) -> PathBuf {
         self.folder.join("pid")
+    }
+
+    /// The socket to which nginx reports refused requests; `None` if its syslog address cannot name the path. haproxy
+    /// limits such log lines itself.
+    pub(crate) fn refusal_socket(&self) -> Option<PathBuf> {
+        let path = self.folder.join("refused.sock");
+        let text = path.to_str()?;
+        let fits = text.len() <= SOCKET_PATH_BYTES_MAX && !text.contains(',');
+        (self.proxy == Proxy::Nginx && fits).then_some(path)
     }
 
     /// Quotes a path for the shell.
@@ -183,6 +200,11 @@ impl Front {
         vars["listen"] = json!(self.listen.to_string());
         vars["routes"] = json!([]);
         vars["timeout"] = json!(UPSTREAM_TIMEOUT);
+        vars["trusted_proxies"] = self
+            .trusted_proxies
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         if let (Some((address, _)), Some(certificates)) = (&self.tls, certificates) {
             vars["listen_tls"] = json!(address.to_string());
             vars["tls_port"] = json!(address.port());
@@ -197,6 +219,7 @@ impl Front {
                 vars["temp_dir"] = json!(self.folder);
                 vars["error_log"] = json!("stderr");
                 vars["access_log"] = json!("off");
+                vars["refusal_socket"] = json!(self.refusal_socket());
                 // Only this nginx reads the file, and its master checks it on reload. A check before would take as long again.
                 let command = format!(
                     "{} -q -c {}",
@@ -252,6 +275,7 @@ mod tests {
                 has_http_client: true,
                 user: None,
                 tls: None,
+                trusted_proxies: Vec::new(),
                 fallback_reason: Some("port 80 is taken".to_owned()),
             };
             let (text, sources) = front.resource(None);

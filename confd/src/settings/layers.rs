@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use registrator_catalog::route::lock;
 use store_client::mirror::KeyRange;
 
 use crate::backends::{Backend, Overlays, Source, from_kind};
 use crate::decide::agent::Fault;
 use crate::decide::resource::{Layer, Resource};
-use crate::settings::confdir::CompiledResources;
+use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
 /// Marks resources with an invalid backend as failed, and notes which ones do not read from a store.
@@ -51,8 +52,23 @@ fn other_backends(config: &Config, resource: &Resource) -> Option<String> {
     if names.is_empty() {
         names.push(config.backend.name());
     }
-    let is_store = |name: &&str| matches!(*name, "store" | "etcd" | "etcdv3");
-    (!names.iter().any(is_store)).then(|| names.join(", "))
+    (!names.iter().any(|name| is_store(name))).then(|| names.join(", "))
+}
+
+fn is_store(backend: &str) -> bool {
+    matches!(backend, "store" | "etcd" | "etcdv3")
+}
+
+/// The range with the locks of routes, if a resource needs it. Only the store has locks.
+pub(crate) fn lock_range<'a>(
+    config: &Config,
+    resources: impl Iterator<Item = &'a CompiledResource>,
+) -> Option<KeyRange> {
+    let mut parts = resources
+        .filter(|compiled| compiled.resource.layers.is_empty())
+        .flat_map(CompiledResource::parts);
+    (is_store(config.backend.name()) && parts.any(|part| part.template.reads_locks()))
+        .then(|| KeyRange::prefix(lock::PREFIX.as_bytes()))
 }
 
 /// Opens one source for all resources: the default backend `rest` plus the backends that they name.

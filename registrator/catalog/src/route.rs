@@ -5,6 +5,7 @@
 pub(crate) mod auth;
 pub(crate) mod field;
 pub mod lock;
+pub mod lookalike;
 mod options;
 mod table;
 
@@ -183,6 +184,12 @@ impl Route {
     pub(crate) fn protection(&self) -> u8 {
         let auth = self.options.auth.as_ref();
         auth.map_or(0, |auth| 2 - u8::from(auth.is_closed()))
+    }
+
+    /// Why the route rejects every request, if it does.
+    #[must_use]
+    pub fn closed_reason(&self) -> Option<&str> {
+        self.options.auth.as_ref()?.closed_reason()
     }
 
     /// Describes the authentication and priority, as a suffix for the route's name.

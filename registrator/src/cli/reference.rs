@@ -152,7 +152,12 @@ fn setting(key: &str) -> String {
         "family" => "ipv4",
         "deregister" => "always",
         "routes" => "shop.example.com,*.internal",
-        "internal" | "explicit" | "opt-in" | "allow-scripts" | "publish-status" => {
+        "internal"
+        | "explicit"
+        | "opt-in"
+        | "require-traefik-enable"
+        | "allow-scripts"
+        | "publish-status" => {
             return format!("{{\"{key}\":true}}");
         }
         "layout-template" => {

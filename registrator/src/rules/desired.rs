@@ -100,6 +100,8 @@ impl Rules {
 pub struct Admission {
     /// Only containers with the label `muster.enable=true`.
     pub opt_in: bool,
+    /// Labels for Traefik count only beside `traefik.enable=true`.
+    pub needs_traefik_enable: bool,
     /// Only ports with an explicit service name.
     pub explicit: bool,
     /// Only containers that match this filter.
@@ -221,7 +223,7 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
         return evaluation;
     }
     let labels = Labels::new(&container.labels, &container.env);
-    let mut claims = Claims::from_container(container);
+    let mut claims = Claims::from_container(container, rules.admission.needs_traefik_enable);
     let ports = candidates(container, rules, &labels, &scheme);
     let claimed = claimed_ports(container, rules, &scheme, &claims, &ports);
     let ports = ports

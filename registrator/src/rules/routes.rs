@@ -1,16 +1,19 @@
 //! [pure] Reads the routes that a container claims, from `muster.*` labels and those of other proxies, and assigns them
-//! to ports. An invalid or unsupported label is reported and claims nothing; invalid authentication closes the route.
+//! to ports. Every label is either used or reported. A setting that may restrict access and cannot be applied closes its
+//! route.
 
 mod caddy;
+mod middlewares;
 mod native;
 mod nginx_proxy;
 mod overlap;
 pub mod ownership;
 mod rule;
+mod settings;
 pub(crate) mod trace;
 mod traefik;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::record::Proto;
 use registrator_catalog::route::{Auth, Route, RouteError, covers};
@@ -20,6 +23,9 @@ pub(crate) use native::{HEADER_LABELS, ROUTE_LABELS};
 
 /// The value that disables routes for a container or a whole agent.
 const NONE: &str = "none";
+
+/// Reported for a label that asks for TLS only.
+const PLAIN_HTTP: &str = "asks for TLS, but the route is served over plain HTTP until the proxy has a certificate for its host";
 
 /// The routes claimed by one container's labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,6 +39,10 @@ pub struct Claims {
     pub faults: Vec<String>,
     /// Labels for other front ends, or parts of them, that are not supported.
     pub unsupported: Vec<String>,
+    /// What the other proxies may have been set to do outside of the container's labels.
+    pub notes: BTreeSet<&'static str>,
+    /// Whether a label asks for a route, with or without success.
+    pub wants_route: bool,
 }
 
 /// A route and the port that it is for.
@@ -93,18 +103,28 @@ impl AllowedRoutes {
 impl Claims {
     /// Reads the labels and the environment of a container.
     #[must_use]
-    pub fn from_container(container: &Container) -> Self {
-        Self::new(&container.labels, &container.env)
+    pub fn from_container(container: &Container, needs_traefik_enable: bool) -> Self {
+        Self::read(&container.labels, &container.env, needs_traefik_enable)
     }
 
-    /// Reads labels and environment.
+    /// Reads labels and environment with the agent's default settings.
     #[must_use]
     pub fn new(labels: &BTreeMap<String, String>, env: &[String]) -> Self {
+        Self::read(labels, env, false)
+    }
+
+    /// With `needs_traefik_enable`, labels for Traefik count only beside `traefik.enable=true`.
+    #[must_use]
+    pub fn read(
+        labels: &BTreeMap<String, String>,
+        env: &[String],
+        needs_traefik_enable: bool,
+    ) -> Self {
         let mut found = Self::default();
         if native::read(labels, &mut found) {
-            traefik::read(labels, &mut found);
+            traefik::read(labels, needs_traefik_enable, &mut found);
             caddy::read(labels, &mut found);
-            nginx_proxy::read(env, &mut found);
+            nginx_proxy::read(labels, env, &mut found);
         }
         found.resolve_overlaps();
         found
@@ -155,10 +175,8 @@ impl Claims {
                     if let Some(first) = taken.find(|first| first.match_key() == route.match_key())
                     {
                         first.strip |= route.strip;
-                        if let Some(auth) = route.options.auth
-                            && let Err(reason) = require(&mut first.options.auth, auth)
-                        {
-                            self.closed(&label, reason);
+                        if let Some(auth) = route.options.auth {
+                            self.require(&mut first.options.auth, auth, &label);
                         }
                         first
                             .options
@@ -185,6 +203,7 @@ impl Claims {
     }
 
     fn claim(&mut self, route: Route, port: PortSelector, label: &str) {
+        self.wants_route = true;
         self.claims.push(Claim {
             route,
             port,
@@ -194,6 +213,7 @@ impl Claims {
 
     /// Reports a label whose route is rejected.
     fn reject(&mut self, label: &str, reason: impl std::fmt::Display) {
+        self.wants_route = true;
         if label.starts_with(crate::rules::scheme::PREFIX) {
             self.faults.push(format!("label {label}: {reason}"));
         } else {
@@ -212,7 +232,19 @@ impl Claims {
         if !list.contains(&text) {
             list.push(text);
         }
-        Auth::CLOSED
+        Auth::closed(&format!("{label}: {reason}"))
+    }
+
+    /// Adds authentication to a route. Two different settings close it.
+    fn require(&mut self, current: &mut Option<Auth>, auth: Auth, label: &str) {
+        *current = Some(match current.take() {
+            Some(known) if known.is_closed() => known,
+            Some(known) if known != auth && !auth.is_closed() => self.closed(
+                label,
+                "the address has two different authentication settings",
+            ),
+            _ => auth,
+        });
     }
 
     /// Reports an ignored option; the route is still claimed.
@@ -265,16 +297,6 @@ impl PortSelector {
             Self::Only | Self::Lowest => listed(),
         })
     }
-}
-
-/// Adds authentication to a route. Two different settings close it.
-fn require(current: &mut Option<Auth>, auth: Auth) -> Result<(), &'static str> {
-    if current.as_ref().is_some_and(|current| *current != auth) {
-        *current = Some(Auth::CLOSED);
-        return Err("the address has two different authentication settings");
-    }
-    *current = Some(auth);
-    Ok(())
 }
 
 fn tcp(number: u16) -> Port {

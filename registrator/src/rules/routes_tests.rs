@@ -28,7 +28,7 @@ fn told_of(ports: &[&str], settings: &[&str], allowed: Option<&str>) -> Vec<Stri
     let routes = routes.iter().flat_map(|(port, routes)| {
         routes.iter().map(|route| {
             let strip = if route.strip { " strip" } else { "" };
-            format!("{} {route}{strip}", port.number)
+            format!("{} {route}{strip}{}", port.number, route.notes())
         })
     });
     let faults = claims.faults.iter().chain(&claims.unsupported);
@@ -235,7 +235,10 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=a.test", "NETWORK_ACCESS=internal"],
-            &["no route from NETWORK_ACCESS: internal is not supported…"],
+            &[
+                "80 a.test (closed)",
+                "label NETWORK_ACCESS closes the route: …",
+            ],
         ),
     ] {
         check(settings, want);
@@ -329,8 +332,43 @@ fn what_stands_beside_a_rule_of_traefik() {
     let rule = "traefik.http.routers.web.rule=Host(`a.test`) && PathPrefix(`/api`)";
     let middleware = "traefik.http.routers.web.middlewares=m";
     let refused = "no route from traefik.http.routers.web.rule: ";
+    let (closed, closes) = (
+        "80 a.test/api (closed)",
+        "label traefik.http.routers.web.rule closes the route: ",
+    );
     for (labels, want) in [
         (&["traefik.enable=false"][..], &[][..]),
+        (
+            &["traefik.enable="],
+            &["no route from traefik.enable: \"\" is not true…"],
+        ),
+        (
+            &["traefik.Enable=yes"],
+            &["no route from traefik.enable: \"yes\" is not true…"],
+        ),
+        (
+            &["traefik.enable=True", "traefik.http.routers.web.tls=false"],
+            &["80 a.test/api"],
+        ),
+        (
+            &["traefik.http.routers.web.tls.options=mtls@file"],
+            &[
+                closed,
+                "traefik.http.routers.web.tls asks for TLS…",
+                &*format!(
+                    "{closes}traefik.http.routers.web.tls.options is not supported and may restrict access"
+                ),
+                "traefik.http.routers.web.tls.options is not applied",
+            ],
+        ),
+        (
+            &["traefik.http.router.web.middlewares=login"],
+            &[
+                closed,
+                &*format!("{closes}traefik.http.router.web.middlewares is not…"),
+                "traefik.http.router.web…",
+            ],
+        ),
         (
             &["traefik.http.services.web.loadbalancer.server.port=80"],
             &["80 a.test/api"],
@@ -366,15 +404,19 @@ fn what_stands_beside_a_rule_of_traefik() {
                 middleware,
                 "traefik.http.middlewares.m.digestauth.users=a:b",
             ],
-            &[&*format!(
-                "{refused}its middleware m (digestauth) is not supported"
-            )],
+            &[
+                closed,
+                &*format!("{closes}its middleware m (digestauth) is not supported"),
+            ],
         ),
         (
             &[middleware],
-            &[&*format!(
-                "{refused}its middleware m is not defined on this container and may restrict access"
-            )],
+            &[
+                closed,
+                &*format!(
+                    "{closes}its middleware m is not defined on this container and may restrict access"
+                ),
+            ],
         ),
         (
             &[middleware, "traefik.http.middlewares.m.compress=true"],
@@ -385,7 +427,10 @@ fn what_stands_beside_a_rule_of_traefik() {
         ),
         (
             &[middleware, "traefik.http.middlewares.m.chain.middlewares=m"],
-            &[&*format!("{refused}its middleware chains form a cycle")],
+            &[
+                closed,
+                &*format!("{closes}its middleware chains form a cycle"),
+            ],
         ),
         (
             &["traefik.http.routers.web.entrypoints=admin"],
@@ -401,7 +446,11 @@ fn what_stands_beside_a_rule_of_traefik() {
                 "traefik.http.routers.secure.entrypoints=websecure",
                 "traefik.http.routers.secure.tls.certresolver=le",
             ],
-            &["80 a.test/api"],
+            &[
+                "80 a.test/api",
+                "traefik.http.routers.secure.tls asks for TLS…",
+                "traefik.http.routers.secure.tls.certresolver is not applied",
+            ],
         ),
     ] {
         check(&[&[rule], labels].concat(), want);
@@ -451,7 +500,10 @@ fn sites_of_caddy() {
                 "caddy.reverse_proxy={{upstreams}}",
                 "caddy.basic_auth.bob=x",
             ],
-            &["no route from caddy: its directive basic_auth.bob is not supported"],
+            &[
+                "80 a.test (closed)",
+                "label caddy closes the route: its directive basic_auth.bob is not supported",
+            ],
         ),
         (
             &["caddy=a.test", "caddy.reverse_proxy=app:80"],
@@ -461,13 +513,63 @@ fn sites_of_caddy() {
             &["caddy=a.test"],
             &["no route from caddy: it has no reverse_proxy"],
         ),
-        (&["caddy.email=me@a.test", "caddy=", "caddy_1=(piece)"], &[]),
+        (
+            &["caddy.email=me@a.test", "caddy=", "caddy_1=(piece)"],
+            &["caddy.email is not applied"],
+        ),
         (
             &["caddy=a.test:8443", "caddy.reverse_proxy={{upstreams}}"],
             &["no route from caddy: \"a.test:8443\" must not have a port…"],
         ),
     ] {
         check(settings, want);
+    }
+}
+
+/// Each setting stands beside a working route of its proxy. `!` marks those that must close it.
+#[test]
+fn every_unused_setting_of_another_proxy_is_reported_by_name() {
+    let traefik = ["traefik.http.routers.a.rule=Host(`a.test`)"];
+    let caddy = ["caddy=a.test", "caddy.reverse_proxy={{upstreams}}"];
+    let nginx_proxy = [
+        "VIRTUAL_HOST=a.test",
+        "VIRTUAL_ENV=/venv",
+        "HSTS=",
+        "PATH=/bin",
+    ];
+    for (base, settings) in [
+        (
+            &traefik[..],
+            "traefik.http.services.a.loadbalancer.sticky.cookie traefik.http.services.a.loadBalancer.healthCheck.path
+             traefik.http.services.a.loadbalancer.passhostheader traefik.docker.network traefik.constraint-label
+             traefik.http.routers.a.tls.certresolver traefik.http.routers.a.tls.domains[0].main traefik.port
+             traefik.http.middlewares.unused.basicauth.users traefik.tcp.services.a.loadbalancer.server.port
+             traefik.http.routers.b.middlewares traefik.http.routers.a.tls traefik.invented
+             !traefik.http.routers.a.tls.options !traefik.http.routers.a.middleware !traefik.http.routers.a.parentrefs
+             !traefik.tls.options.default.clientauth.cafiles",
+        ),
+        (
+            &caddy,
+            "caddy_ingress_network caddy_3.reverse_proxy caddy.encode caddy.tls.dns caddy.reverse_proxy.lb_policy
+             !caddy.tls.client_auth !caddy.tls.0_client_auth.mode !caddy.tls.import !caddy.import !caddy.forward_auth
+             !caddy.@blocked.remote_ip !caddy.handle !caddy.handle_1.respond !caddy.reverse_proxy.rewrite",
+        ),
+        (
+            &nginx_proxy,
+            "VIRTUAL_HOST_MULTIPORTS VIRTUAL_ROOT EXTERNAL_HTTP_PORT EXTERNAL_HTTPS_PORT CERT_NAME SSL_POLICY HTTPS_METHOD
+             LETSENCRYPT_EMAIL com.github.nginx-proxy.nginx-proxy.keepalive !NETWORK_ACCESS
+             !com.github.nginx-proxy.nginx-proxy.ssl_verify_client !com.github.nginx-proxy.nginx-proxy.invented",
+        ),
+    ] {
+        check(base, &["80 a.test"]);
+        for setting in settings.split_whitespace() {
+            let name = setting.trim_start_matches('!');
+            let found = told(&[base, &[&format!("{name}=secret")]].concat());
+            let expected = if name == setting { "80 a.test" } else { "80 a.test (closed)" };
+            let report = found[1..].join("\n");
+            assert_eq!(found[0], expected, "{name}: {report}");
+            assert!(report.contains(name.trim_start_matches("caddy.")) && !report.contains("secret"), "{name}: {report}");
+        }
     }
 }
 
@@ -552,8 +654,8 @@ fn tls_and_headers_from_labels_of_each_kind() {
             "the proxy sets it",
         ),
         (
-            format!("{own}|muster.route.auth=a:b"),
-            r#"{"auth":{"users":{}}}"#,
+            format!("{own}|muster.route.auth=b"),
+            r#"{"auth":{"users":{},"reason":"muster.route.auth: entry 1 is not user:hash with a name of letters, digits and ._@+-"}}"#,
         ),
         (
             "VIRTUAL_HOST=a.test|VIRTUAL_PROTO=https|HTTPS_METHOD=noredirect".to_owned(),

@@ -309,6 +309,7 @@ impl Config {
         config.publish_status = args.publish_status.unwrap_or(true);
         config.rules.admission = Admission {
             opt_in: args.opt_in,
+            needs_traefik_enable: args.require_traefik_enable,
             explicit: args.explicit,
             filter: match args.filter {
                 None => None,

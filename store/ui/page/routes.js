@@ -67,10 +67,11 @@ const row = ({ text, claims, services: [owner, ...others] }) => {
   const own = claims.filter(({ service }) => service === owner);
   const up = own.filter(({ state }) => state === "up").length;
   const hasUsers = own.some(({ auth }) => Object.keys(auth?.users ?? {}).length > 0);
+  const auth = own.findLast((claim) => claim.auth)?.auth;
   const problems = [
     others.length > 0 && `${others.join(", ")} claimed it later`,
     up === 0 && "none of its instances is up",
-    !hasUsers && own.some(({ auth }) => auth) && "closed: invalid access settings",
+    !hasUsers && auth && `closed: ${auth.reason ?? "invalid access settings"}`,
   ];
   return h(
     "tr",

@@ -83,6 +83,8 @@ pub(super) struct Jobs {
     running_steps: usize,
     /// Resources whose last render took less than [`INLINE_RENDER_MAX`].
     renders_inline: BTreeSet<String>,
+    /// The notes of each resource's last render, so that a note is logged once.
+    notes: BTreeMap<String, BTreeSet<String>>,
     /// Results of steps that ran inline.
     ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
@@ -118,6 +120,7 @@ impl Jobs {
             results,
             running_steps: 0,
             renders_inline: BTreeSet::new(),
+            notes: BTreeMap::new(),
             ready: VecDeque::new(),
             exec: None,
         }
@@ -155,6 +158,7 @@ impl Jobs {
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.jobs.retain(|name, _| exists(name));
         self.renders_inline.retain(|name| exists(name));
+        self.notes.retain(|name, _| exists(name));
     }
 
     /// The last error from saving the state file.
@@ -245,7 +249,7 @@ impl Jobs {
         }
     }
 
-    pub(super) fn log(&self, finished: &StepResult) {
+    pub(super) fn log(&mut self, finished: &StepResult) {
         let resource = &finished.name;
         let (step, fault) = match &finished.done {
             Done::Rendered(Output {
@@ -266,9 +270,13 @@ impl Jobs {
             Done::Verified(Err(fault)) => ("verify", fault),
             Done::Restored(Err(fault)) => ("restore", fault),
             Done::Rendered(output) => {
-                for note in &output.notes {
+                let before = self.notes.remove(resource).unwrap_or_default();
+                let notes: BTreeSet<String> = output.notes.iter().cloned().collect();
+                for note in notes.difference(&before) {
                     tracing::warn!(%resource, "{note}");
                 }
+                self.notes
+                    .extend((!notes.is_empty()).then(|| (resource.clone(), notes)));
                 return;
             }
             Done::Replaced(Ok(Replaced { notes, .. })) => {

@@ -29,6 +29,7 @@ use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
+use crate::render::tree::lock_path;
 
 /// Most changes buffered during a render. Beyond that, the resource is rendered again unconditionally.
 const BUFFERED_CHANGES_MAX: usize = 1024;
@@ -156,7 +157,8 @@ impl Reconciler {
         let Some(reads) = &self.reads else { return };
         for change in changes {
             let kind = change.kind();
-            let Some(path) = self.versions.scope.path(&change.key) else {
+            let path = self.versions.scope.path(&change.key);
+            let Some(path) = path.or_else(|| lock_path(&change.key)) else {
                 continue;
             };
             if !reads.matches(path, kind) {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::record::Record;
+use registrator_catalog::route::lookalike::{Place, lookalikes};
 use registrator_catalog::route::{
     ANY_HOST, Auth, Claim, HASH_KINDS, Route, ServedRoute, Table, covers,
 };
@@ -159,13 +160,26 @@ pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<
     found.map(|one| one.file.as_str())
 }
 
-/// Returns all routes in matching order. `per_host` repeats wildcard routes for each host that they cover, for proxies
-/// that select one host first and never fall back to another.
+/// The routes that a template wants besides the claimed ones.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Selection<'a> {
+    pub(super) fixed: &'a [FixedRoute],
+    /// Repeat wildcard routes for each host that they cover, for proxies that select one host first and never fall back
+    /// to another.
+    pub(super) per_host: bool,
+    /// Include the routes that have an owner but no instance.
+    pub(super) held: bool,
+}
+
+/// Returns all routes in matching order.
 pub(super) fn routes(
     reader: &mut Reader,
     root: &str,
-    fixed: &[FixedRoute],
-    per_host: bool,
+    Selection {
+        fixed,
+        per_host,
+        held,
+    }: Selection<'_>,
     support: &AuthSupport,
 ) -> Vec<TemplateRoute> {
     if let Some(folder) = &support.folder {
@@ -178,7 +192,13 @@ pub(super) fn routes(
         since: one.created,
         record: &one.record,
     });
-    let table = Table::new(claims);
+    let locks = if held {
+        reader.held_routes(root)
+    } else {
+        Vec::new()
+    };
+    let mut table = Table::new(claims);
+    table.hold(&locks);
     for refused in &table.rejected {
         reader.note(format!(
             "route {} of {} is ignored: {}",
@@ -238,6 +258,11 @@ pub(super) fn routes(
             &places,
         );
         fields["claimed"] = true.into();
+        if served.instances.is_empty() {
+            fields["held"] = true.into();
+            // A lock's text is not validated, and a template may look up instances by this name.
+            fields["service"] = route.upstream().into();
+        }
         fields["tls"] = json!(route.options.tls);
         if route.options.https {
             fields["scheme"] = "https".into();
@@ -259,7 +284,34 @@ pub(super) fn routes(
         }
         Some(template_route)
     });
-    fixed_routes.chain(claimed).collect()
+    let mut all: Vec<TemplateRoute> = fixed_routes.chain(claimed).collect();
+    add_path_rules(&mut all);
+    all
+}
+
+/// Gives the first route of each host whose requests are divided by path the rules that keep that division safe.
+fn add_path_rules(all: &mut [TemplateRoute]) {
+    let mut hosts: BTreeMap<&str, (usize, Vec<Place<'_>>)> = BTreeMap::new();
+    for (at, TemplateRoute { fields, .. }) in all.iter().enumerate() {
+        let host = fields["host"].as_str().unwrap_or_default();
+        let places = fields["places"].as_array().into_iter().flatten();
+        let (_, known) = hosts.entry(host).or_insert((at, Vec::new()));
+        known.extend(places.map(|place| Place {
+            path: place["path"].as_str().unwrap_or_default(),
+            exact: place["exact"] == true,
+            is_protected: !fields["auth"].is_null(),
+        }));
+    }
+    let divided = hosts
+        .into_values()
+        .filter(|(_, places)| places.iter().any(Place::is_partial));
+    let rules: Vec<_> = divided
+        .map(|(first, places)| (first, lookalikes(&places)))
+        .collect();
+    for (first, lookalikes) in rules {
+        all[first].fields["by_path"] = true.into();
+        all[first].fields["lookalikes"] = json!(lookalikes);
+    }
 }
 
 fn fields(
@@ -272,7 +324,8 @@ fn fields(
     let any_host = host == ANY_HOST;
     let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
         "places": locations, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
-        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0});
+        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0,
+        "held": false, "by_path": false, "lookalikes": []});
     match value {
         Value::Object(fields) => fields,
         // Unreachable: the literal above is an object.

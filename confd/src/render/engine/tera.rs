@@ -140,6 +140,14 @@ impl Template for Compiled {
     fn files(&self) -> &BTreeSet<String> {
         &self.files
     }
+
+    fn reads_locks(&self) -> bool {
+        let mut calls = self
+            .sources
+            .iter()
+            .flat_map(|(_, source)| source.text.split("routes(").skip(1));
+        calls.any(|call| call.contains("held"))
+    }
 }
 
 /// Runs `call` with the current render's frame.

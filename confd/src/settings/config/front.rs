@@ -1,7 +1,9 @@
 //! Flags of the built-in proxy: which program to run, its listen addresses and its certificates.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+
+use ipnet::IpNet;
 
 use super::ConfigError;
 use crate::settings::front::{Proxy, ProxyOptions};
@@ -22,6 +24,10 @@ pub struct FrontArgs {
     /// to it
     #[arg(long, value_name = "FOLDER", env = "CONFD_PROXY_CERTS")]
     pub proxy_certs: Option<PathBuf>,
+    /// Addresses or networks of proxies in front of this one, comma-separated; their X-Forwarded-… headers are passed
+    /// on [default: none]
+    #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]
+    pub trusted_proxies: Option<String>,
 }
 
 impl FrontArgs {
@@ -61,14 +67,36 @@ impl FrontArgs {
                 None => return bad("--proxy", name, "is neither nginx nor haproxy"),
             },
         };
+        let trusted = self.trusted_proxies.as_deref().unwrap_or_default();
+        let networks = trusted
+            .split([',', ' ', '\n'])
+            .map(str::trim)
+            .filter(|text| !text.is_empty());
+        let Some(trusted_proxies) = networks.map(network).collect() else {
+            return bad(
+                "--trusted-proxies",
+                trusted,
+                "must be addresses or networks like 10.0.0.5,192.168.0.0/16",
+            );
+        };
         let certificates = self.proxy_certs.clone();
         Ok(Some(ProxyOptions {
             proxy,
             listen,
             listen_tls,
             certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
+            trusted_proxies,
         }))
     }
+}
+
+/// `10.0.0.0/8`, `10.0.0.5`.
+fn network(text: &str) -> Option<IpNet> {
+    let address = text.parse::<IpAddr>().map(IpNet::from);
+    address
+        .ok()
+        .or_else(|| text.parse().ok())
+        .map(|network| network.trunc())
 }
 
 /// `10.0.0.5:80`, `:8080`, `8080`.
@@ -90,7 +118,7 @@ mod tests {
             let args = FrontArgs {
                 proxy: Some(proxy.to_owned()),
                 proxy_listen: Some(listen.to_owned()),
-                proxy_certs: None,
+                ..FrontArgs::default()
             };
             args.proxy_options(onetime)
         };

@@ -110,6 +110,7 @@ fn resolve_front(options: &ProxyOptions, state_dir: Option<&Path>) -> Result<Fro
                 &["-cc", "version_atleast(2.6) && feature(OPENSSL)"],
             ),
         tls: None,
+        trusted_proxies: options.trusted_proxies.clone(),
         user: user(proxy),
         fallback_reason: None,
         program,

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 /// 32: haproxy computes every user's hash at each reload.
 const USERS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
+/// Enough for a label's name and one sentence.
+const REASON_CHARS_MAX: usize = 300;
 /// Up to 10: a proxy computes the hash for each request and serves nothing else on that thread meanwhile.
 const BCRYPT_COSTS: [&str; 7] = ["04", "05", "06", "07", "08", "09", "10"];
 
@@ -20,12 +22,30 @@ pub const HASH_KINDS: [&str; 4] = ["bcrypt", "apr1", "sha1", "sha-crypt"];
 pub struct Auth {
     /// Hashes by user name. Not validated when read from the registry; [`Auth::users`] skips invalid entries.
     users: BTreeMap<String, String>,
+    /// Why the route is closed, for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 impl Auth {
-    pub const CLOSED: Self = Self {
-        users: BTreeMap::new(),
-    };
+    /// Rejects every request. `reason` goes into the record, so it must not quote a secret.
+    #[must_use]
+    pub fn closed(reason: &str) -> Self {
+        Self {
+            users: BTreeMap::new(),
+            reason: Some(reason.chars().take(REASON_CHARS_MAX).collect()),
+        }
+    }
+
+    /// Why the route rejects every request; `None` if a user can log in.
+    #[must_use]
+    pub fn closed_reason(&self) -> Option<&str> {
+        let reason = self
+            .reason
+            .as_deref()
+            .unwrap_or("its access settings are invalid or unsupported");
+        self.is_closed().then_some(reason)
+    }
 
     /// Parses `user:hash` entries, separated by commas or line breaks.
     pub fn parse(text: &str) -> Result<Self, String> {
@@ -50,7 +70,10 @@ impl Auth {
         }
         match users.is_empty() {
             true => Err("it lists no user".to_owned()),
-            false => Ok(Self { users }),
+            false => Ok(Self {
+                users,
+                reason: None,
+            }),
         }
     }
 

@@ -21,6 +21,23 @@ pub type Owners = BTreeMap<String, String>;
 pub struct Lock {
     /// The owner.
     pub service: String,
+    /// Whether the route strips its path, and so matches only whole segments.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub strip: bool,
+}
+
+/// The route that a lock holds, with its owner; `None` if the name or the value is invalid.
+#[must_use]
+pub fn held(name: &str, value: &[u8]) -> Option<(Route, String)> {
+    let lock: Lock = serde_json::from_slice(value).ok()?;
+    let address = name.trim_start_matches('=');
+    let (host, path) = address.split_at(address.find('/')?);
+    let route = Route {
+        exact: address != name,
+        strip: lock.strip,
+        ..Route::new(host, path).ok()?
+    };
+    route.check().ok().map(|()| (route, lock.service))
 }
 
 /// The name of a route's lock. A leading `=` marks an exact route.
@@ -40,5 +57,11 @@ pub fn layout(layouts: &[Layout]) -> Option<&Layout> {
 /// The prefix of a layout's locks. Registries below different prefixes have different front ends, and so different owners.
 #[must_use]
 pub fn prefix(layout: &Layout) -> String {
-    format!("{PREFIX}{}/", label(&layout.root(), LABEL_BYTES_MAX))
+    registry_prefix(&layout.root())
+}
+
+/// Like [`prefix`], for the records below `root`.
+#[must_use]
+pub fn registry_prefix(root: &str) -> String {
+    format!("{PREFIX}{}/", label(root, LABEL_BYTES_MAX))
 }

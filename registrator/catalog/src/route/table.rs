@@ -1,7 +1,7 @@
 //! Assigns each route to one service. The result depends only on the records, so all front ends agree. Registrators
 //! mark claims that lost against a lock (`lock.rs`). Among the remaining claims for a route, the oldest key wins.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ANY_HOST, Route};
 use crate::record::Record;
@@ -29,7 +29,7 @@ pub struct ServedRoute<'a> {
     pub route: &'a Route,
     /// Name of the service.
     pub service: &'a str,
-    /// Its instances that claim this route, whatever their state.
+    /// Its instances that claim this route, whatever their state. Empty for a route that is only held.
     pub instances: Vec<&'a Record>,
 }
 
@@ -91,6 +91,25 @@ impl<'a> Table<'a> {
         }
         table.routes.sort_by_key(|served| order(served.route));
         table
+    }
+
+    /// Adds the routes that have an owner but no instance, so that no wider route gets their requests.
+    pub fn hold(&mut self, locks: &'a [(Route, String)]) {
+        let served: BTreeSet<_> = self
+            .routes
+            .iter()
+            .map(|served| served.route.match_key())
+            .collect();
+        let absent = locks
+            .iter()
+            .filter(|(route, _)| !served.contains(&route.match_key()));
+        self.routes
+            .extend(absent.map(|(route, service)| ServedRoute {
+                route,
+                service,
+                instances: Vec::new(),
+            }));
+        self.routes.sort_by_cached_key(|served| order(served.route));
     }
 }
 
@@ -184,7 +203,7 @@ mod tests {
             record.routes[0].options.auth = auth;
             record
         };
-        let ranked = [None, Some(Auth::CLOSED), Auth::parse(ANN).ok()].map(with);
+        let ranked = [None, Some(Auth::default()), Auth::parse(ANN).ok()].map(with);
         for (old, new) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             let claims = [(1, &ranked[old]), (2, &ranked[new])];
             let table = Table::new(claims.map(|(since, record)| Claim { since, record }));

@@ -70,7 +70,7 @@ async fn explain_container(
     show::explain(config, &container.id, false).await?;
     let evaluation = inspector.evaluate_healthy(container);
     let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
-    let lacks_route = !has_route && Claims::from_container(container) != Claims::default();
+    let lacks_route = !has_route && Claims::from_container(container, false).wants_route;
     let mut status = if evaluation.wanted.is_empty() || lacks_route {
         FAILED
     } else {
@@ -102,10 +102,20 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
         ))
     });
     let stored: Vec<_> = stored.collect();
-    let table = Table::new(stored.iter().map(|(since, record)| Claim {
+    let mut table = Table::new(stored.iter().map(|(since, record)| Claim {
         since: *since,
         record,
     }));
+    let prefix = lock::registry_prefix(&registry);
+    // Without the permission to read locks, routes are explained from the records alone.
+    let locks = kv
+        .get(prefix.as_str(), Some(GetOptions::new().with_prefix()))
+        .await;
+    let locks = locks.iter().flat_map(|found| found.kvs());
+    let locks: Vec<_> = locks
+        .filter_map(|pair| lock::held(pair.key_str().ok()?.strip_prefix(&prefix)?, pair.value()))
+        .collect();
+    table.hold(&locks);
     let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
     let mut trace = Trace::default();
     trace_route(&mut trace, config, (requested, service), &table, front_ends).await;
@@ -124,10 +134,9 @@ async fn trace_route(
     table: &Table<'_>,
     front_ends: Result<Vec<FrontEnd>, String>,
 ) -> Option<()> {
-    let is_served = table
-        .routes
-        .iter()
-        .any(|served| served.route.matches(&requested.host, &requested.path));
+    let is_served = table.routes.iter().any(|served| {
+        !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
+    });
     for fault in labels(trace, config, requested).await {
         match is_served {
             true => trace.note("label", fault),
@@ -204,7 +213,7 @@ async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<St
             let skipped = evaluation
                 .skipped
                 .iter()
-                .filter(|_| Claims::from_container(&container) != Claims::default());
+                .filter(|_| Claims::from_container(&container, false).wants_route);
             let reasons = skipped
                 .map(ToString::to_string)
                 .chain(evaluation.warnings)

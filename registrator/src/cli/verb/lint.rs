@@ -1,7 +1,7 @@
 //! `registrator lint`: checks the labels of a container,
 //! or of every service in a Compose file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::instance::is_label;
 use registrator_catalog::route::Auth;
@@ -19,8 +19,16 @@ use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
 
+/// Warnings about what another proxy may have done outside of labels. They do not fail the check.
+type Warnings = BTreeSet<&'static str>;
+
 /// Returns the problems in labels and environment.
-fn faults(labels: &BTreeMap<String, String>, env: &[String], ports: &[Port]) -> Vec<String> {
+fn faults(
+    labels: &BTreeMap<String, String>,
+    env: &[String],
+    ports: &[Port],
+    warnings: &mut Warnings,
+) -> Vec<String> {
     let scheme = Scheme::new(labels);
     let mut faults = scheme.faults.clone();
     for label in labels.keys().filter(|label| {
@@ -31,6 +39,7 @@ fn faults(labels: &BTreeMap<String, String>, env: &[String], ports: &[Port]) -> 
         ));
     }
     let claims = Claims::new(labels, env);
+    warnings.extend(claims.notes);
     faults.extend(claims.faults);
     faults.extend(claims.unsupported);
     let settings = Labels::new(labels, env);
@@ -53,7 +62,7 @@ fn faults(labels: &BTreeMap<String, String>, env: &[String], ports: &[Port]) -> 
     faults
 }
 
-fn report(found: &BTreeMap<String, Vec<String>>, json: bool) -> u8 {
+fn report(found: &BTreeMap<String, Vec<String>>, warnings: &Warnings, json: bool) -> u8 {
     let mut text = String::new();
     for (service, faults) in found {
         for fault in faults {
@@ -62,7 +71,18 @@ fn report(found: &BTreeMap<String, Vec<String>>, json: bool) -> u8 {
     }
     let clean = found.values().all(Vec::is_empty);
     if clean {
-        text.push_str("nothing is wrong\n");
+        let scope = if warnings.is_empty() {
+            ""
+        } else {
+            " in the labels"
+        };
+        text.push_str(&format!("nothing is wrong{scope}\n"));
+    }
+    for warning in warnings {
+        match json {
+            true => eprintln!("warning: {warning}"),
+            false => text.push_str(&format!("warning: {warning}\n")),
+        }
     }
     print(json, &json!(found), &text);
     if clean { EXIT_SUCCESS } else { FAILED }
@@ -78,7 +98,8 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
         .chain(container.published.keys())
         .copied()
         .collect();
-    let mut faults = faults(&container.labels, &container.env, &ports);
+    let mut warnings = Warnings::new();
+    let mut faults = faults(&container.labels, &container.env, &ports, &mut warnings);
     let decided = inspector.evaluate_healthy(&container);
     for fault in decided.warnings.iter().chain(&decided.unsupported) {
         if !faults.contains(fault) {
@@ -114,20 +135,25 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
             .collect();
         faults.extend(new);
     }
-    Ok(report(&BTreeMap::from([(container.name, faults)]), json))
+    Ok(report(
+        &BTreeMap::from([(container.name, faults)]),
+        &warnings,
+        json,
+    ))
 }
 
 /// Lints a Compose file.
 pub(super) fn file(path: &str, json: bool) -> VerbResult {
     let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
     let text = text.map_err(|error| format!("read {path}: {error}"))?;
-    compose(&text)
-        .map(|found| report(&found, json))
+    let mut warnings = Warnings::new();
+    compose(&text, &mut warnings)
+        .map(|found| report(&found, &warnings, json))
         .map_err(|reason| format!("{path}: {reason}"))
 }
 
 /// Faults by service of a Compose file.
-fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
+fn compose(text: &str, warnings: &mut Warnings) -> Result<BTreeMap<String, Vec<String>>, String> {
     let parse =
         |scalars| yaml::parse(text, &|_| scalars).map_err(|error| yaml::describe(&error, text));
     let (file, typed) = (parse(Scalars::Text)?, parse(Scalars::Typed)?);
@@ -151,7 +177,7 @@ fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
             .collect();
         found.insert(
             name,
-            [unquoted, unescaped, faults(&labels, &env, &ports)].concat(),
+            [unquoted, unescaped, faults(&labels, &env, &ports, warnings)].concat(),
         );
     }
     Ok(found)
@@ -224,6 +250,34 @@ fn scalar_text(value: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
+        super::compose(text, &mut Warnings::new())
+    }
+
+    #[test]
+    fn labels_of_another_proxy_warn_of_its_own_configuration() {
+        for (service, expected) in [
+            ("environment: [VIRTUAL_HOST=a.test]", Some("htpasswd")),
+            (
+                "labels: ['traefik.http.routers.a.rule=Host(`a.test`)']",
+                Some("entry points"),
+            ),
+            (
+                "labels: [caddy=a.test, 'caddy.reverse_proxy={{upstreams}}']",
+                Some("Caddyfile"),
+            ),
+            ("labels: [muster.route=a.test]", None),
+        ] {
+            let mut warnings = Warnings::new();
+            let found = super::compose(&format!("services: {{a: {{{service}}}}}"), &mut warnings);
+            assert_eq!(found.unwrap()["a"], [""; 0]);
+            let text = warnings
+                .first()
+                .map(|warning| warning.contains(expected.unwrap_or("no warning")));
+            assert_eq!(text, expected.map(|_| true), "{warnings:?}");
+        }
+    }
 
     #[test]
     fn a_hash_in_a_compose_file_needs_doubled_dollars() {

@@ -56,8 +56,8 @@ pub(super) struct CompactRecord {
     pub(super) state: State,
     /// The Compose project, if the service has its default name.
     unnamed_in: Option<Box<str>>,
-    /// Names of the locks of its routes.
-    pub(super) locks: Box<[String]>,
+    /// Names of the locks of its routes, each with whether the route strips its path.
+    pub(super) locks: Box<[(String, bool)]>,
     /// The record's JSON form.
     pub(super) record: Arc<[u8]>,
 }
@@ -138,7 +138,11 @@ impl CompactRecord {
             port: record.port,
             state: record.state,
             unnamed_in,
-            locks: record.routes.iter().map(lock::name).collect(),
+            locks: record
+                .routes
+                .iter()
+                .map(|route| (lock::name(route), route.strip))
+                .collect(),
             record: shared.unwrap_or_else(|| json.into_bytes().into()),
         }
     }
@@ -179,13 +183,13 @@ impl CompactEvaluation {
             .filter_map(|registered| Some((&*registered.name, registered.unnamed_in.as_deref()?)))
     }
 
-    /// The lock of each route, and the service that claims it.
-    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// The lock of each route, the service that claims it, and whether the route strips its path.
+    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str, bool)> {
         self.records().flat_map(|registered| {
             registered
                 .locks
                 .iter()
-                .map(|lock| (lock.as_str(), &*registered.name))
+                .map(|(lock, strip)| (lock.as_str(), &*registered.name, *strip))
         })
     }
 

@@ -32,7 +32,8 @@ impl Agent {
     /// Decides again for the containers whose routes have changed their owner.
     pub(super) fn owners_changed(&mut self, now: Now, owners: Owners, effects: &mut Vec<Effect>) {
         let before = std::mem::replace(&mut self.rules.owners, owners);
-        let differs = |(lock, _): (&str, &str)| before.get(lock) != self.rules.owners.get(lock);
+        let differs =
+            |(lock, ..): (&str, &str, bool)| before.get(lock) != self.rules.owners.get(lock);
         let all = self.containers.iter();
         let affected = all.filter(|(_, tracked)| tracked.evaluation.claimed_locks().any(differs));
         for id in affected.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {

@@ -124,9 +124,10 @@ impl Agent {
             );
         }
         all.sort_unstable();
-        let claimant = |(_, (lock, service)): (_, (&str, &str))| Claimant {
+        let claimant = |(_, (lock, service, strip)): (_, (&str, &str, bool))| Claimant {
             lock: lock.to_owned(),
             service: service.to_owned(),
+            strip,
         };
         all.into_iter().map(claimant).collect()
     }

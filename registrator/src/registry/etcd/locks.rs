@@ -236,7 +236,11 @@ impl LockKeeper {
         let key = format!("{}{}", table.prefix, claimant.lock);
         let service = claimant.service.clone();
         // Serializing strings cannot fail.
-        let value = serde_json::to_vec(&Lock { service }).unwrap_or_default();
+        let value = serde_json::to_vec(&Lock {
+            service,
+            strip: claimant.strip,
+        })
+        .unwrap_or_default();
         let txn = Txn::new()
             .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, 0)])
             .and_then([TxnOp::put(

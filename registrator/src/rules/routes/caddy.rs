@@ -1,62 +1,127 @@
 //! Labels of caddy-docker-proxy: `caddy` with a site's addresses, and `reverse_proxy` below it, alone or inside
-//! `handle`, `handle_path` or `route`. An unknown directive may restrict access, so its site is rejected.
+//! `handle`, `handle_path` or `route`. An unknown directive may restrict access, so it closes the routes of its site.
 
 use std::collections::BTreeMap;
 
 use registrator_catalog::route::Route;
 
-use super::{Claims, PortSelector, host, number};
+use super::settings::Settings;
+use super::{Claims, PLAIN_HTTP, PortSelector, host, number};
 
-/// Directives that are safe to ignore: they affect neither access nor content.
-const IGNORABLE: [&str; 5] = ["encode", "header", "log", "request_header", "tls"];
+/// Directives that are safe to ignore with everything below them: they affect neither access nor content.
+const IGNORABLE: [&str; 4] = ["encode", "header", "log", "request_header"];
+/// Beginnings of the settings of `tls` that are safe to ignore: they obtain the certificate or tune the handshake.
+const IGNORABLE_TLS: [&str; 14] = [
+    "alpn",
+    "ca",
+    "ciphers",
+    "curves",
+    "dns",
+    "eab",
+    "force_automate",
+    "get_certificate",
+    "issuer",
+    "key_type",
+    "on_demand",
+    "propagation_",
+    "protocols",
+    "resolvers",
+];
+/// Beginnings of the settings of `reverse_proxy` that are safe to ignore: balancing, checks, buffers and headers.
+const IGNORABLE_PROXY: [&str; 12] = [
+    "buffer_",
+    "fail_duration",
+    "flush_interval",
+    "header_",
+    "health_",
+    "lb_",
+    "max_",
+    "request_buffers",
+    "response_buffers",
+    "stream_",
+    "trusted_proxies",
+    "unhealthy_",
+];
 /// Directives that take a path and contain other directives.
 const GROUPS: [&str; 3] = ["handle", "handle_path", "route"];
+const NOTE: &str = "Caddy's base Caddyfile and global options are not read, and a site is served over plain HTTP until the \
+    proxy has a certificate for its host";
 
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
-    let sites = labels.iter().filter(|(label, _)| {
+    let own = labels.iter().filter(|(label, _)| {
         let rest = label.strip_prefix("caddy");
-        rest.is_some_and(|rest| rest.is_empty() || rest.strip_prefix('_').is_some_and(is_number))
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '_']))
     });
-    for (label, addresses) in sites {
+    let settings =
+        Settings::new(own.map(|(label, value)| (label.clone(), label.as_str(), value.as_str())));
+    for (rest, site) in settings.below("caddy") {
         // An empty address marks global options; parentheses mark a snippet.
-        let addresses = addresses.trim();
-        if addresses.is_empty() || addresses.starts_with('(') {
-            continue;
+        let is_site = rest.is_empty() || rest.strip_prefix('_').is_some_and(is_number);
+        if is_site
+            && settings
+                .take(site.name)
+                .is_some_and(|addresses| !addresses.is_empty() && !addresses.starts_with('('))
+        {
+            let directives = settings.take_below(&format!("{}.", site.name));
+            let directives = directives
+                .into_iter()
+                .map(|(key, setting)| (key, setting.value));
+            claim(site.name, site.value, &directives.collect(), found);
         }
-        let below = format!("{label}.");
-        let site_labels = labels
-            .iter()
-            .filter_map(|(key, value)| Some((key.strip_prefix(&below)?, value.trim())));
-        let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
-        let has_auth = site_labels.clone().any(|(key, _)| key.contains("auth"));
-        let proxies = match proxies(site_labels, found, label) {
-            Ok(proxies) => proxies,
+    }
+    settings.report_unread(found);
+}
+
+fn claim(label: &str, addresses: &str, directives: &BTreeMap<&str, &str>, found: &mut Claims) {
+    found.notes.insert(NOTE);
+    let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
+    let (proxies, unknown) = proxies(directives, found, label);
+    if directives.keys().any(|key| key.contains("auth")) && proxies.is_err() {
+        let routes = texts
+            .clone()
+            .filter_map(|text| Route::parse(text.rsplit("://").next()?).ok());
+        found.restricted.extend(routes);
+    }
+    let reason = match unknown.as_slice() {
+        [] => None,
+        [key] => Some(format!("its directive {key} is not supported")),
+        keys => Some(format!(
+            "its directives {} are not supported",
+            keys.join(", ")
+        )),
+    };
+    let proxies = match proxies {
+        Ok(proxies) => proxies,
+        Err(cause) => {
+            return found.reject(
+                label,
+                [reason, Some(cause)]
+                    .into_iter()
+                    .flatten()
+                    .collect::<Vec<_>>()
+                    .join("; "),
+            );
+        }
+    };
+    let auth = reason.map(|reason| found.closed(label, reason));
+    for text in texts {
+        let secure = text
+            .strip_prefix("https://")
+            .inspect(|_| found.ignore(label, PLAIN_HTTP));
+        let name = match host(secure.or(text.strip_prefix("http://")).unwrap_or(text)) {
+            Ok(name) => name,
             Err(reason) => {
-                if has_auth {
-                    let routes =
-                        texts.filter_map(|text| Route::parse(text.rsplit("://").next()?).ok());
-                    found.restricted.extend(routes);
-                }
-                found.reject(label, reason);
+                found.reject(label, format!("{text:?} {reason}"));
                 continue;
             }
         };
-        for text in texts {
-            let name = text
-                .strip_prefix("http://")
-                .or(text.strip_prefix("https://"));
-            let name = match host(name.unwrap_or(text)) {
-                Ok(name) => name,
-                Err(reason) => {
-                    found.reject(label, format!("{text:?} {reason}"));
-                    continue;
+        for proxy in &proxies {
+            match proxy.route(&name) {
+                Ok(mut route) => {
+                    route.options.auth.clone_from(&auth);
+                    found.claim(route, proxy.port.clone(), label);
                 }
-            };
-            for proxy in &proxies {
-                match proxy.route(&name) {
-                    Ok(route) => found.claim(route, proxy.port.clone(), label),
-                    Err(reason) => found.reject(label, reason),
-                }
+                Err(reason) => found.reject(label, reason),
             }
         }
     }
@@ -75,6 +140,37 @@ struct ReverseProxy {
 }
 
 impl ReverseProxy {
+    /// `group` is the name and the path of the directive that contains it.
+    fn parse(key: &str, value: &str, group: Option<(&str, Option<&str>)>) -> Result<Self, String> {
+        let (proxy_path, port) = upstream(value)?;
+        let matcher = match (
+            group.and_then(|(_, path)| path).unwrap_or_default(),
+            proxy_path,
+        ) {
+            (matcher, "") | ("", matcher) => matcher,
+            _ => {
+                return Err(format!(
+                    "{key} has a path inside of a path, which is not supported"
+                ));
+            }
+        };
+        let (path, exact) = match matcher {
+            "" | "*" => ("/", false),
+            path if !path.starts_with('/') => {
+                return Err(format!("{path:?} is not supported, only paths are"));
+            }
+            path => path
+                .strip_suffix('*')
+                .map_or((path, true), |path| (path, false)),
+        };
+        Ok(Self {
+            path: path.to_owned(),
+            exact,
+            strip: group.is_some_and(|(name, _)| strip_order(name) == "handle_path"),
+            port,
+        })
+    }
+
     fn route(&self, host: &str) -> Result<Route, String> {
         let route = Route::new(host, &self.path).map_err(|reason| format!("it {reason}"))?;
         match (self.exact, self.strip) {
@@ -97,70 +193,53 @@ fn strip_order(name: &str) -> &str {
     }
 }
 
+/// Returns the site's `reverse_proxy` directives, and the keys of those that may restrict access. Reports the rest.
 fn proxies<'a>(
-    directives: impl Iterator<Item = (&'a str, &'a str)>,
+    directives: &BTreeMap<&'a str, &str>,
     found: &mut Claims,
     label: &str,
-) -> Result<Vec<ReverseProxy>, String> {
-    let directives: BTreeMap<&str, &str> = directives.collect();
-    let mut proxies = Vec::new();
-    for (key, value) in &directives {
-        let names: Vec<&str> = key.split('.').collect();
-        let (group, rest) = match names.as_slice() {
-            [first, rest @ ..] if GROUPS.contains(&strip_order(first)) => (Some(*first), rest),
-            all => (None, all),
+) -> (Result<Vec<ReverseProxy>, String>, Vec<&'a str>) {
+    let (mut proxies, mut unknown) = (Vec::new(), Vec::new());
+    let is_among = |name: &str, starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
+    for (key, value) in directives {
+        let (group, rest) = match key.split_once('.').unwrap_or((key, "")) {
+            (first, rest) if GROUPS.contains(&strip_order(first)) => (Some(first), rest),
+            _ => (None, *key),
         };
-        let Some(name) = rest.first().map(|name| strip_order(name)) else {
-            // The group's path is read together with its nested directives.
-            continue;
+        let has_proxy = |group: &str| {
+            let mut nested = directives
+                .keys()
+                .filter_map(|key| key.strip_prefix(group)?.strip_prefix('.'));
+            nested.any(|name| strip_order(name) == "reverse_proxy")
         };
-        if IGNORABLE.contains(&name) {
-            found.ignore(&format!("{label}.{key}"), "is not applied");
-            continue;
-        }
-        match (name, rest.len()) {
-            ("reverse_proxy", 1) => {}
-            ("reverse_proxy", _) if strip_order(rest[1]) != "transport" => {
-                found.ignore(&format!("{label}.{key}"), "is not applied");
+        let is_ignorable = match rest.split('.').map(strip_order).collect::<Vec<_>>()[..] {
+            // A group without a proxy takes its requests from the service.
+            _ if group.is_some_and(|group| !has_proxy(group)) => false,
+            // The group's path is read together with its proxy.
+            [""] => continue,
+            ["reverse_proxy"] => {
+                proxies.push(ReverseProxy::parse(
+                    key,
+                    value,
+                    group.map(|group| (group, directives.get(group).copied())),
+                ));
                 continue;
             }
-            _ => return Err(format!("its directive {key} is not supported")),
+            ["reverse_proxy", setting, ..] => is_among(setting, &IGNORABLE_PROXY),
+            ["tls", setting, ..] => is_among(setting, &IGNORABLE_TLS),
+            [name, ..] => name == "tls" || IGNORABLE.contains(&name),
+            [] => false,
+        };
+        match is_ignorable {
+            true => found.ignore(&format!("{label}.{key}"), "is not applied"),
+            false => unknown.push(*key),
         }
-        let group_path = match group {
-            Some(group) => directives.get(group).copied().unwrap_or_default(),
-            None => "",
-        };
-        let (proxy_path, port) = upstream(value)?;
-        let matcher = match (group_path, proxy_path) {
-            (matcher, "") | ("", matcher) => matcher,
-            _ => {
-                return Err(format!(
-                    "{key} has a path inside of a path, which is not supported"
-                ));
-            }
-        };
-        let strip = group.is_some_and(|group| strip_order(group) == "handle_path");
-        let (path, exact) = match matcher {
-            "" | "*" => ("/", false),
-            path if !path.starts_with('/') => {
-                return Err(format!("{path:?} is not supported, only paths are"));
-            }
-            path => match path.strip_suffix('*') {
-                Some(path) => (path, false),
-                None => (path, true),
-            },
-        };
-        proxies.push(ReverseProxy {
-            path: path.to_owned(),
-            exact,
-            strip,
-            port,
-        });
     }
-    match proxies.is_empty() {
+    let proxies = match proxies.is_empty() {
         true => Err("it has no reverse_proxy".to_owned()),
-        false => Ok(proxies),
-    }
+        false => proxies.into_iter().collect(),
+    };
+    (proxies, unknown)
 }
 
 /// Parses `[/path] {{upstreams [http] [port]}}` into path and port.

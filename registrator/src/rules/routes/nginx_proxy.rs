@@ -1,22 +1,93 @@
-//! Reads routes from the environment variables of nginx-proxy (`VIRTUAL_HOST` and others).
-//! The variables of its ACME companion are reported as ignored.
+//! Reads routes from the variables (`VIRTUAL_HOST` and others) and labels of nginx-proxy and its ACME companion. The
+//! environment also belongs to the service, so only their names count.
+
+use std::collections::BTreeMap;
 
 use registrator_catalog::route::{Options, Route, Tls};
 
+use super::settings::Settings;
 use super::{Claims, PortSelector, host, is_https, number};
 
-pub(super) fn read(env: &[String], found: &mut Claims) {
-    if get(env, "VIRTUAL_HOST_MULTIPORTS").is_some() {
+/// Beginnings of the variables' names (nginx-proxy documentation, "Configuration summary").
+const VARIABLES: [&str; 12] = [
+    "ACME_",
+    "CERT_NAME",
+    "ENABLE_HTTP_ON_MISSING_CERT",
+    "EXTERNAL_HTTPS_PORT",
+    "EXTERNAL_HTTP_PORT",
+    "HSTS",
+    "HTTPS_METHOD",
+    "LETSENCRYPT_",
+    "NETWORK_ACCESS",
+    "SERVER_TOKENS",
+    "SSL_POLICY",
+    "VIRTUAL_",
+];
+/// Python's variables, which many images set.
+const FOREIGN_VARIABLES: &str = "VIRTUAL_ENV";
+const LABELS: &str = "com.github.nginx-proxy.nginx-proxy.";
+/// Labels that cannot restrict access.
+const IGNORABLE: [&str; 7] = [
+    "debug-endpoint",
+    "http2.enable",
+    "http3.enable",
+    "keepalive",
+    "loadbalance",
+    "non-get-redirect",
+    "trust-default-cert",
+];
+const NOTE: &str = "files in nginx-proxy's container are not read: passwords (htpasswd/), CA files for client certificates \
+    (certs/*.ca.crt) and vhost.d/ do not apply. Move passwords into the label muster.route.auth";
+
+pub(super) fn read(labels: &BTreeMap<String, String>, env: &[String], found: &mut Claims) {
+    let is_ours = |name: &str| {
+        VARIABLES.iter().any(|start| name.starts_with(start))
+            && !name.starts_with(FOREIGN_VARIABLES)
+    };
+    let variables = env.iter().filter_map(|pair| pair.split_once('='));
+    let variables = variables.filter(|(name, _)| is_ours(name));
+    let labels = labels.iter().filter(|(label, _)| label.starts_with(LABELS));
+    let all = variables.chain(labels.map(|(label, value)| (label.as_str(), value.as_str())));
+    let settings = Settings::new(all.map(|(name, value)| (name.to_owned(), name, value)));
+    // An empty value is an unset one.
+    for (key, _) in settings
+        .unread("")
+        .iter()
+        .filter(|(_, setting)| setting.value.is_empty())
+    {
+        settings.take(key);
+    }
+    let (hosts, multiports) = (
+        get(&settings, "VIRTUAL_HOST"),
+        get(&settings, "VIRTUAL_HOST_MULTIPORTS"),
+    );
+    if multiports.is_some() {
         let reason = "is not supported; use the labels muster.ports.<name>.route instead";
         found.reject("VIRTUAL_HOST_MULTIPORTS", reason);
     }
-    let Some(hosts) = get(env, "VIRTUAL_HOST") else {
-        return;
-    };
-    let parsed = match host_options(env) {
+    match hosts {
+        Some(hosts) => claim(hosts, &settings, found),
+        // nginx-proxy ignores such a container too.
+        None if multiports.is_none() => return,
+        None => {}
+    }
+    for name in ["LETSENCRYPT_HOST", "ACME_HOST"] {
+        if get(&settings, name).is_some() {
+            found.ignore(name, "orders no certificate");
+        }
+    }
+    settings.report_unread(found);
+}
+
+fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
+    found.notes.insert(NOTE);
+    let auth = restriction(settings)
+        .map(|name| found.closed(name, "it is not supported and may restrict access"));
+    let mut parsed = match host_options(settings) {
         Ok(parsed) => parsed,
         Err((name, reason)) => return found.reject(name, reason),
     };
+    parsed.options.auth = auth;
     for text in hosts.split(',').filter(|text| !text.trim().is_empty()) {
         match host(text).and_then(|host| Route::new(&host, parsed.path)) {
             Ok(mut route) => {
@@ -30,18 +101,24 @@ pub(super) fn read(env: &[String], found: &mut Claims) {
             Err(reason) => found.reject("VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
-    for name in ["LETSENCRYPT_HOST", "ACME_HOST"] {
-        if get(env, name).is_some() {
-            found.ignore(name, "orders no certificate");
-        }
-    }
 }
 
-/// The last value of a variable, if it has one.
-fn get<'a>(env: &'a [String], name: &str) -> Option<&'a str> {
-    let mut pairs = env.iter().rev().filter_map(|pair| pair.split_once('='));
-    let (_, value) = pairs.find(|(key, _)| *key == name)?;
-    Some(value.trim()).filter(|value| !value.is_empty())
+/// The name of a setting that may restrict access.
+fn restriction<'a>(settings: &Settings<'a>) -> Option<&'a str> {
+    if get(settings, "NETWORK_ACCESS").is_some_and(|text| text != "external") {
+        return Some("NETWORK_ACCESS");
+    }
+    let mut labels = settings.unread(LABELS).into_iter();
+    let (_, setting) = labels.find(|(key, setting)| {
+        !IGNORABLE.contains(key) && (*key, setting.value) != ("ssl_verify_client", "off")
+    })?;
+    settings.take(setting.name);
+    Some(setting.name)
+}
+
+/// Reads a variable, if it has a value.
+fn get<'a>(settings: &Settings<'a>, name: &str) -> Option<&'a str> {
+    settings.take(name).filter(|value| !value.is_empty())
 }
 
 /// Settings shared by all hosts in `VIRTUAL_HOST`.
@@ -53,20 +130,25 @@ struct HostOptions<'a> {
     options: Options,
 }
 
-fn host_options(env: &[String]) -> Result<HostOptions<'_>, (&'static str, String)> {
-    let get = |name| get(env, name);
-    if let Some(text) = get("NETWORK_ACCESS").filter(|text| *text != "external") {
-        let reason =
-            format!("{text} is not supported, and ignoring it would make the service public");
-        return Err(("NETWORK_ACCESS", reason));
-    }
+fn host_options<'a>(settings: &Settings<'a>) -> Result<HostOptions<'a>, (&'static str, String)> {
+    let get = |name| get(settings, name);
+    let is_off = |text: &str| text.eq_ignore_ascii_case("false") || text == "0";
+    let needs_certificate = get("ENABLE_HTTP_ON_MISSING_CERT").is_some_and(is_off);
+    let method = settings
+        .peek("HTTPS_METHOD")
+        .unwrap_or("redirect")
+        .to_ascii_lowercase();
+    let tls = match method.as_str() {
+        "noredirect" | "nohttps" => Some(Tls::Optional),
+        "nohttp" => Some(Tls::Required),
+        "redirect" if needs_certificate => Some(Tls::Required),
+        "redirect" => Some(Tls::Auto),
+        _ => None,
+    };
     let options = Options {
         https: is_https(get("VIRTUAL_PROTO")).map_err(|reason| ("VIRTUAL_PROTO", reason))?,
-        tls: match get("HTTPS_METHOD") {
-            Some("noredirect" | "nohttps") => Tls::Optional,
-            Some("nohttp") => Tls::Required,
-            _ => Tls::Auto,
-        },
+        // An unknown method stays unread, and so is reported.
+        tls: tls.inspect(|_| _ = get("HTTPS_METHOD")).unwrap_or_default(),
         ..Options::default()
     };
     let path = get("VIRTUAL_PATH").unwrap_or("/");

@@ -22,7 +22,9 @@ impl Claims {
             let is_weaker = |claim: &&Claim| auth.is_none() || claim.route.options.auth != *auth;
             let closed = self.claims.iter().filter(is_weaker).filter_map(|claim| {
                 let mut route = within(&skipped, &claim.route)?;
-                route.options.auth = Some(Auth::CLOSED);
+                let reason =
+                    format!("the route {skipped} may restrict access and cannot be served");
+                route.options.auth = Some(Auth::closed(&reason));
                 Some(Claim {
                     route,
                     ..claim.clone()
@@ -163,7 +165,7 @@ mod tests {
             R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test (password)
             R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=login@file -> a.test (closed)
             R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=redirect@file; R.b.entrypoints=web; R.a.entrypoints=websecure -> a.test
-            R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.forwardauth.address=x -> a.test, a.test/x (closed)
+            R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.forwardauth.address=x -> a.test, */x (closed), a.test/x (closed)
             R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test, */x (password), a.test/x (password)
             R.a.rule=Host(`a.test`); R.b.rule=PathRegexp(`^/x`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test (closed)
             R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.users=ann:secret -> a.test (closed)

@@ -15,6 +15,8 @@ pub struct Claimant {
     pub lock: String,
     /// Name of the service.
     pub service: String,
+    /// See [`lock::Lock::strip`].
+    pub strip: bool,
 }
 
 /// The owners of routes, as successive reads of the records show them.
@@ -126,6 +128,7 @@ mod tests {
         let claimants = ["b", "a"].map(|service| Claimant {
             lock: "x.test/".into(),
             service: service.into(),
+            strip: false,
         });
         let of = |service: &str| Owners::from([("x.test/".into(), service.into())]);
         let none = Owners::new();

@@ -90,6 +90,17 @@ impl Trace {
             );
             return self.fail("owner", &refused.reason, hint);
         };
+        if served.instances.is_empty() {
+            let hint = format!(
+                "start one; or wait for --route-hold, or run `muster ctl del '{locks}{}'` to release the route",
+                lock::name(served.route)
+            );
+            let text = format!(
+                "service {} holds {} and has no instance, so clients get 503",
+                served.service, served.route
+            );
+            return self.fail("instances", text, hint);
+        }
         self.pass(
             "record",
             format!(
@@ -160,18 +171,15 @@ impl Trace {
             );
             self.note("priority", text);
         }
-        match options
-            .auth
-            .as_ref()
-            .map(|auth| auth.users(&HASH_KINDS).len())
-        {
-            None => {}
-            Some(0) => self.fail(
+        if let Some(reason) = served.route.closed_reason() {
+            let hint = "correct or remove that label; `muster registrator lint CONTAINER` on its host lists all";
+            return self.fail("auth", format!("the route is closed: {reason}"), hint);
+        }
+        if let Some(auth) = &options.auth {
+            self.pass(
                 "auth",
-                "the route is closed: its access settings are invalid or unsupported",
-                "run `muster registrator lint CONTAINER` on its host",
-            )?,
-            Some(count) => self.pass("auth", format!("{count} user(s) with a password")),
+                format!("{} user(s) with a password", auth.users(&HASH_KINDS).len()),
+            );
         }
         Some(())
     }

@@ -1,331 +1,281 @@
-//! Labels of Traefik 2 and 3: routers, rules, service ports and middlewares. A route with an unsupported
-//! middleware is rejected, because ignoring the middleware could expose the service.
+//! Labels of Traefik 2 and 3: routers, their rules and their services. A router with a setting that may restrict access
+//! and cannot be applied gets closed routes. `rule.rs` parses rules, and `middlewares.rs` applies middlewares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::route::{Auth, Options, Route, add_header};
+use registrator_catalog::route::Route;
 
-use super::{Claims, PortSelector, is_https, number, require, rule};
-use crate::rules::labels::boolean;
+use super::middlewares::{self, Effects, local_name};
+use super::settings::Settings;
+use super::{Claims, PLAIN_HTTP, PortSelector, is_https, number, rule};
 
 const PREFIX: &str = "traefik.";
 /// The public entry points, as Traefik's documentation names them. Others may be private.
-const ENTRY_POINTS: [&str; 4] = ["web", "websecure", "http", "https"];
-/// Middlewares that are safe to ignore: they affect neither access nor content.
-const IGNORABLE: [&str; 11] = [
-    "buffering",
-    "circuitbreaker",
-    "compress",
-    "contenttype",
-    "errors",
-    "grpcweb",
-    "inflightreq",
-    "passtlsclientcert",
-    "ratelimit",
-    "redirectscheme",
-    "retry",
+const PLAIN_POINTS: [&str; 2] = ["web", "http"];
+const TLS_POINTS: [&str; 2] = ["websecure", "https"];
+/// Beginnings of router settings that cannot restrict access.
+const IGNORABLE: [&str; 4] = [
+    "observability.",
+    "rulesyntax",
+    "tls.certresolver",
+    "tls.domains",
 ];
-/// 8: deeper nesting of middleware chains is treated as a cycle.
-const CHAINS_MAX: usize = 8;
+/// The values that Traefik reads as true (Go's `strconv.ParseBool`), and as false.
+const TRUE: [&str; 6] = ["1", "t", "T", "true", "True", "TRUE"];
+const FALSE: [&str; 6] = ["0", "f", "F", "false", "False", "FALSE"];
 
-type OptionsByName<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
+const NOTE: &str = "Traefik's own configuration is not read: middlewares and TLS options on its entry points, its \
+    constraints and exposedByDefault=false do not apply. Move passwords into labels, and see --require-traefik-enable";
 
-/// The effect of a router's middlewares and service on its routes.
-#[derive(Default)]
-struct MiddlewareEffects {
-    /// Path prefixes to strip.
-    prefixes: BTreeSet<String>,
-    options: Options,
-}
-
-pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
-    let (mut routers, mut services, mut middlewares) = (
-        OptionsByName::new(),
-        OptionsByName::new(),
-        OptionsByName::new(),
-    );
-    for (label, value) in labels {
-        // Traefik's labels are case-insensitive.
-        let lower = label.to_ascii_lowercase();
-        let Some(key) = lower.strip_prefix(PREFIX) else {
-            continue;
+/// `needs_enable` is Traefik's `exposedByDefault=false`.
+pub(super) fn read(labels: &BTreeMap<String, String>, needs_enable: bool, found: &mut Claims) {
+    // Traefik's labels are case-insensitive.
+    let settings = Settings::new(labels.iter().filter_map(|(label, value)| {
+        let key = label.to_ascii_lowercase().strip_prefix(PREFIX)?.to_owned();
+        Some((key, label.as_str(), value.as_str()))
+    }));
+    let routers = settings.groups("http.routers.");
+    match settings.take("enable") {
+        Some(value) if FALSE.contains(&value) => return,
+        Some(value) if !TRUE.contains(&value) => {
+            let reason = format!("{value:?} is not true, which disables all labels for Traefik");
+            return found.reject("traefik.enable", reason);
+        }
+        Some(_) if routers.is_empty() => {
+            found.ignore(
+                "traefik.enable",
+                "gives no route without a router that has a rule",
+            );
+        }
+        None if needs_enable && !settings.below("").is_empty() => {
+            let reason = "it is missing, and --require-traefik-enable is set";
+            return found.reject("traefik.enable", reason);
+        }
+        _ => {}
+    }
+    for name in &routers {
+        found.notes.insert(NOTE);
+        let router = Router {
+            name,
+            all: &routers,
+            settings: &settings,
         };
-        let parts: Vec<&str> = key.splitn(4, '.').collect();
-        let tree = match parts.as_slice() {
-            ["enable"] if boolean(value) == Some(false) => {
-                return;
-            }
-            ["http", "routers", ..] => &mut routers,
-            ["http", "services", ..] => &mut services,
-            ["http", "middlewares", ..] => &mut middlewares,
-            ["tcp" | "udp", "routers", _, "rule"] => {
-                found.reject(label, "only HTTP routers are supported");
-                continue;
-            }
-            ["frontend", ..] => {
-                found.reject(label, "it is a label of Traefik 1");
-                continue;
-            }
+        router.claim(found);
+    }
+    for (key, setting) in settings.unread("") {
+        let reason = match key.split('.').collect::<Vec<_>>()[..] {
+            ["tcp" | "udp", "routers", _, "rule"] => "only HTTP routers are supported",
+            ["frontend", ..] => "it is a label of Traefik 1",
             _ => continue,
         };
-        if let [_, _, name, option] = parts.as_slice() {
-            let options = tree.entry((*name).to_owned()).or_default();
-            options.insert((*option).to_owned(), value);
-        }
+        settings.take(key);
+        found.reject(setting.name, reason);
     }
-    for (name, router) in &routers {
-        let label = format!("traefik.http.routers.{name}.rule");
-        let label = label.as_str();
-        let Some(rule) = router.get("rule") else {
-            found.reject(label, "it is missing");
-            continue;
+    settings.report_unread(found);
+}
+
+#[derive(Clone, Copy)]
+struct Router<'s> {
+    name: &'s str,
+    /// The names of all routers of the container.
+    all: &'s BTreeSet<&'s str>,
+    settings: &'s Settings<'s>,
+}
+
+impl<'s> Router<'s> {
+    fn key(&self, option: &str) -> String {
+        format!("http.routers.{}.{option}", self.name)
+    }
+
+    fn take(&self, option: &str) -> Option<&'s str> {
+        self.settings.take(&self.key(option))
+    }
+
+    fn peek(&self, option: &str) -> Option<&'s str> {
+        self.settings.peek(&self.key(option))
+    }
+
+    fn siblings(self) -> impl Iterator<Item = Self> {
+        self.all.iter().map(move |name| Self { name, ..self })
+    }
+
+    fn claim(self, found: &mut Claims) {
+        let label = format!("{PREFIX}{}", self.key("rule"));
+        let Some(rule) = self.take("rule") else {
+            return found.reject(&label, "it is missing");
         };
-        let mut effects = MiddlewareEffects::default();
-        let names = router.get("middlewares").copied().unwrap_or_default();
-        let known = apply(names, &middlewares, &mut effects, found, 0);
-        let may_restrict =
-            effects.options.auth.is_some() || (known.is_err() && !has_https_twin(router, &routers));
-        let read = require_public(router).and_then(|()| {
-            let port = port(router, &services, &mut effects.options)?;
-            effects.options.priority = priority(router, rule, &routers)?;
+        let mut effects = Effects::default();
+        let names = self.take("middlewares").unwrap_or_default();
+        let applied = middlewares::apply(names, self.settings, &mut effects, found, 0);
+        let (public, service, priority) =
+            (self.require_public(), self.service(), self.priority(rule));
+        self.report_tls(found);
+        let mut restriction = self.unknown_restriction().or(applied.err());
+        // The HTTP router of such a pair usually redirects, and the other one decides on access.
+        let redirect = restriction.take_if(|_| self.has_https_twin());
+        if let Some(reason) = restriction {
+            effects.options.auth = Some(found.closed(&label, reason));
+        }
+        let read = public.and_then(|()| {
+            let (port, https) = service?;
+            (effects.options.https, effects.options.priority) = (https, priority?);
             let routes = rule::routes(rule)?.into_iter().map(|route| {
                 let options = effects.options.clone();
                 stripped(Route { options, ..route }, &effects.prefixes)
             });
-            known?;
+            redirect.map_or(Ok(()), Err)?;
             Ok((port, routes.collect::<Result<Vec<Route>, String>>()?))
         });
         match read {
             Ok((port, routes)) => routes
                 .into_iter()
-                .for_each(|route| found.claim(route, port.clone(), label)),
+                .for_each(|route| found.claim(route, port.clone(), &label)),
             Err(reason) => {
-                found.reject(label, reason);
-                match may_restrict.then(|| rule::routes(rule)) {
+                found.reject(&label, reason);
+                match effects.options.auth.is_some().then(|| rule::routes(rule)) {
                     None => {}
                     Some(Ok(routes)) => found.restricted.extend(routes),
                     Some(Err(_)) => {
                         let reason = "it may restrict access to any address of the container";
-                        found.default_auth = Some(found.closed(label, reason));
+                        found.default_auth = Some(found.closed(&label, reason));
                     }
                 }
             }
         }
     }
-}
 
-/// Whether the router is for plain HTTP, and another one serves its rule over HTTPS. That one then decides on access.
-fn has_https_twin(router: &BTreeMap<String, &str>, all: &OptionsByName<'_>) -> bool {
-    let is_on = |router: &BTreeMap<String, &str>, points: [&str; 2]| {
-        router
-            .get("entrypoints")
-            .is_some_and(|point| points.contains(&point.trim()))
-    };
-    is_on(router, ["web", "http"])
-        && all.values().any(|candidate| {
-            candidate.get("rule") == router.get("rule") && is_on(candidate, ["websecure", "https"])
-        })
-}
-
-/// Once a router of the container has a priority, the others get Traefik's default: the length of their rule.
-fn priority(
-    router: &BTreeMap<String, &str>,
-    rule: &str,
-    all: &OptionsByName<'_>,
-) -> Result<i64, String> {
-    match router.get("priority").map_or("0", |text| text.trim()) {
-        "0" if all.values().any(|other| other.contains_key("priority")) => {
-            Ok(i64::try_from(rule.len()).unwrap_or(i64::MAX))
+    /// Names a setting that was not read and may restrict access. Traefik itself rejects all labels of a container with
+    /// an unknown section.
+    fn unknown_restriction(&self) -> Option<String> {
+        if matches!(self.peek("tls.options"), Some("" | "default")) {
+            self.take("tls.options");
         }
-        text => text
-            .parse()
-            .map_err(|_| format!("its priority {text:?} is not an integer")),
-    }
-}
-
-fn require_public(router: &BTreeMap<String, &str>) -> Result<(), String> {
-    let points = router.get("entrypoints").copied().unwrap_or("web");
-    let mut points = points.split(',').map(str::trim);
-    match points.find(|point| !ENTRY_POINTS.contains(&point.to_ascii_lowercase().as_str())) {
-        Some(invalid) => Err(format!(
-            "its entry point {invalid} is not known; expected one of {}",
-            ENTRY_POINTS.join(", ")
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Returns the port of the router's service, which defaults to the container's only service.
-fn port(
-    router: &BTreeMap<String, &str>,
-    services: &OptionsByName<'_>,
-    options: &mut Options,
-) -> Result<PortSelector, String> {
-    let named = router.get("service").map(|name| name.trim());
-    let service = match (named, services.len()) {
-        (Some(name), _) => {
-            let own = name.to_ascii_lowercase();
-            let own = own.strip_suffix("@docker").unwrap_or(&own);
-            let service = services.get(own);
-            Some(
-                service.ok_or_else(|| {
-                    format!("its service {name} is not defined on this container")
-                })?,
+        let own = self.settings.unread(&self.key("")).into_iter();
+        let own = own.filter(|(key, _)| !IGNORABLE.iter().any(|start| key.starts_with(start)));
+        let is_known = |key: &str| {
+            let parts: Vec<&str> = key.splitn(3, '.').collect();
+            matches!(
+                parts[..],
+                [
+                    "routers" | "services" | "middlewares" | "serverstransports",
+                    _,
+                    _
+                ]
             )
-        }
-        (None, 0) => None,
-        (None, 1) => services.values().next(),
-        (None, _) => {
-            return Err("the container has several services, and the router names none".to_owned());
-        }
-    };
-    let Some(service) = service else {
-        return Ok(PortSelector::Lowest);
-    };
-    let scheme = service.get("loadbalancer.server.scheme").copied();
-    options.https =
-        is_https(scheme).map_err(|reason| format!("the scheme of its service: {reason}"))?;
-    if service.contains_key("loadbalancer.server.url") {
-        return Err("its service uses loadbalancer.server.url, which is not supported".to_owned());
-    }
-    match service.get("loadbalancer.server.port") {
-        Some(text) => Ok(PortSelector::Number(number(text)?)),
-        None => Ok(PortSelector::Lowest),
-    }
-}
-
-/// Applies the named middlewares. Fails on one that may restrict access.
-fn apply(
-    names: &str,
-    known: &OptionsByName<'_>,
-    effects: &mut MiddlewareEffects,
-    found: &mut Claims,
-    depth: usize,
-) -> Result<(), String> {
-    if depth > CHAINS_MAX {
-        return Err("its middleware chains form a cycle".to_owned());
-    }
-    for name in names
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-    {
-        let own = name.to_ascii_lowercase();
-        let own = own.strip_suffix("@docker").unwrap_or(&own);
-        let Some(options) = known.get(own) else {
-            return Err(format!(
-                "its middleware {name} is not defined on this container and may restrict access"
-            ));
         };
-        for (option, value) in options {
-            let (kind, field) = option.split_once('.').unwrap_or((option, ""));
-            match (kind, field) {
-                ("stripprefix", "prefixes") => {
-                    let paths = value
-                        .split(',')
-                        .map(|path| path.trim().trim_end_matches('/'));
-                    effects.prefixes.extend(paths.map(str::to_owned));
-                }
-                ("stripprefix", _) => {}
-                ("basicauth", _) => basic_auth(own, options, &mut effects.options, found),
-                ("headers", "allowedhosts") => {
-                    return Err(format!(
-                        "its middleware {name} (headers.allowedhosts) is not supported"
-                    ));
-                }
-                ("headers", field) => {
-                    if let Err(reason) = header(field, value, options, &mut effects.options) {
-                        found.ignore(&format!("traefik.http.middlewares.{own}.{option}"), reason);
-                    }
-                }
-                // Every host with a certificate is redirected.
-                ("redirectscheme", "scheme") if value.trim() == "https" => {}
-                ("redirectscheme", "permanent") => {}
-                ("chain", "middlewares") => apply(value, known, effects, found, depth + 1)?,
-                (kind, _) if IGNORABLE.contains(&kind) => {
-                    let label = format!("traefik.http.middlewares.{own}.{kind}");
-                    found.ignore(&label, "is not applied");
-                }
-                (kind, _) => {
-                    return Err(format!("its middleware {name} ({kind}) is not supported"));
-                }
-            }
-        }
+        let sections = self.settings.below("http.").into_iter();
+        let sections = sections.filter(|(key, _)| !is_known(key));
+        let tls = self.settings.below("tls.options");
+        let (_, setting) = own.chain(sections).chain(tls).next()?;
+        Some(format!(
+            "{} is not supported and may restrict access",
+            setting.name
+        ))
     }
-    Ok(())
-}
 
-/// Applies the middleware `basicauth` with this name and these fields (Traefik documentation, "BasicAuth").
-fn basic_auth(
-    name: &str,
-    fields: &BTreeMap<String, &str>,
-    options: &mut Options,
-    found: &mut Claims,
-) {
-    let label = format!("traefik.http.middlewares.{name}.basicauth");
-    let mut auth = Auth::parse(fields.get("basicauth.users").copied().unwrap_or_default());
-    for (field, value) in fields {
-        match (field.trim_start_matches("basicauth."), boolean(value)) {
-            ("users", _) | ("removeheader", Some(false)) => {}
-            ("removeheader", Some(true)) => {
-                options
-                    .request_headers
-                    .insert("authorization".to_owned(), String::new());
-            }
-            ("realm", _) => found.ignore(&format!("{label}.realm"), "is not applied"),
-            (field, _) => auth = Err(format!("{field} is not supported")),
-        }
+    fn is_only_on(&self, points: [&str; 2]) -> bool {
+        self.peek("entrypoints").is_some_and(|list| {
+            list.split(',')
+                .all(|point| points.contains(&point.trim().to_ascii_lowercase().as_str()))
+        })
     }
-    let auth = auth.unwrap_or_else(|reason| found.closed(&label, reason));
-    if let Err(reason) = require(&mut options.auth, auth) {
-        found.closed(&label, reason);
-    }
-}
 
-/// Applies one field of the middleware `headers`; `all` are its fields (Traefik documentation, "Headers").
-fn header(
-    field: &str,
-    value: &str,
-    all: &BTreeMap<String, &str>,
-    options: &mut Options,
-) -> Result<(), String> {
-    let is_on = |field: &str| {
-        all.get(&format!("headers.{field}"))
-            .and_then(|text| boolean(text))
-            == Some(true)
-    };
-    let (name, value) = match field.split_once('.').unwrap_or((field, "")) {
-        ("customrequestheaders", name) => {
-            return add_header(&mut options.request_headers, name, value)
-                .map_err(|reason| reason.to_string());
+    /// Whether the router is for plain HTTP, and another one serves its rule over HTTPS.
+    fn has_https_twin(self) -> bool {
+        let is_twin =
+            |other: Self| other.peek("rule") == self.peek("rule") && other.is_only_on(TLS_POINTS);
+        self.is_only_on(PLAIN_POINTS) && self.siblings().any(is_twin)
+    }
+
+    /// Reports a router that Traefik would serve over TLS only.
+    fn report_tls(&self, found: &mut Claims) {
+        let has_tls = self
+            .take("tls")
+            .is_some_and(|value| !FALSE.contains(&value))
+            || !self.settings.below(&self.key("tls.")).is_empty();
+        if has_tls || self.is_only_on(TLS_POINTS) {
+            let option = if has_tls { "tls" } else { "entrypoints" };
+            found.ignore(&format!("{PREFIX}{}", self.key(option)), PLAIN_HTTP);
         }
-        ("customresponseheaders", name) => (name, value),
-        ("framedeny" | "contenttypenosniff" | "browserxssfilter", _) if !is_on(field) => {
-            return Ok(());
+    }
+
+    /// Once a router of the container has a priority, the others get Traefik's default: the length of their rule.
+    fn priority(self, rule: &str) -> Result<i64, String> {
+        match self.take("priority").unwrap_or("0") {
+            "0" if self
+                .siblings()
+                .any(|other| other.peek("priority").is_some()) =>
+            {
+                Ok(i64::try_from(rule.len()).unwrap_or(i64::MAX))
+            }
+            text => text
+                .parse()
+                .map_err(|_| format!("its priority {text:?} is not an integer")),
         }
-        ("framedeny", _) if all.contains_key("headers.customframeoptionsvalue") => return Ok(()),
-        ("framedeny", _) => ("x-frame-options", "DENY"),
-        ("customframeoptionsvalue", _) => ("x-frame-options", value),
-        ("contenttypenosniff", _) => ("x-content-type-options", "nosniff"),
-        ("browserxssfilter", _) => ("x-xss-protection", "1; mode=block"),
-        ("contentsecuritypolicy", _) => ("content-security-policy", value),
-        ("referrerpolicy", _) => ("referrer-policy", value),
-        ("permissionspolicy", _) => ("permissions-policy", value),
-        ("stsincludesubdomains" | "stspreload" | "forcestsheader", _) => return Ok(()),
-        ("stsseconds", _) => {
-            let part = |field, text| if is_on(field) { text } else { "" };
-            let extra = [
-                part("stsincludesubdomains", "; includeSubDomains"),
-                part("stspreload", "; preload"),
-            ];
-            (
-                "strict-transport-security",
-                &*format!("max-age={}{}", value.trim(), extra.concat()),
-            )
+    }
+
+    fn require_public(&self) -> Result<(), String> {
+        let mut points = self
+            .take("entrypoints")
+            .unwrap_or("web")
+            .split(',')
+            .map(str::trim);
+        let known = [
+            PLAIN_POINTS[0],
+            TLS_POINTS[0],
+            PLAIN_POINTS[1],
+            TLS_POINTS[1],
+        ];
+        match points.find(|point| !known.contains(&point.to_ascii_lowercase().as_str())) {
+            Some(invalid) => Err(format!(
+                "its entry point {invalid} is not known; expected one of {}",
+                known.join(", ")
+            )),
+            None => Ok(()),
         }
-        _ => return Err("is not applied".to_owned()),
-    };
-    add_header(&mut options.response_headers, name, value).map_err(|reason| reason.to_string())
+    }
+
+    /// Returns the port of the router's service and whether it speaks HTTPS. The default is the container's only service.
+    fn service(&self) -> Result<(PortSelector, bool), String> {
+        let services = self.settings.groups("http.services.");
+        let name = match (self.take("service"), services.first()) {
+            (Some(name), _) if services.contains(local_name(name).as_str()) => local_name(name),
+            (Some(name), _) => {
+                return Err(format!(
+                    "its service {name} is not defined on this container"
+                ));
+            }
+            (None, None) => return Ok((PortSelector::Lowest, false)),
+            (None, Some(only)) if services.len() == 1 => (*only).to_owned(),
+            (None, Some(_)) => {
+                return Err(
+                    "the container has several services, and the router names none".to_owned(),
+                );
+            }
+        };
+        let key = |option: &str| format!("http.services.{name}.loadbalancer.{option}");
+        let take = |option: &str| self.settings.take(&key(option));
+        // The proxies always pass the host.
+        if self
+            .settings
+            .peek(&key("passhostheader"))
+            .is_some_and(|value| TRUE.contains(&value))
+        {
+            take("passhostheader");
+        }
+        let https = is_https(take("server.scheme"))
+            .map_err(|reason| format!("the scheme of its service: {reason}"))?;
+        if take("server.url").is_some() {
+            return Err(
+                "its service uses loadbalancer.server.url, which is not supported".to_owned(),
+            );
+        }
+        let port = take("server.port").map(number).transpose()?;
+        Ok((
+            port.map_or(PortSelector::Lowest, PortSelector::Number),
+            https,
+        ))
+    }
 }
 
 /// Traefik strips the first matching prefix. Only stripping the route's own path is supported here.

@@ -110,6 +110,9 @@ pub struct Args {
     /// Register only containers with the label muster.enable=true
     #[arg(long)]
     pub opt_in: bool,
+    /// Read labels for Traefik only beside traefik.enable=true, like its exposedByDefault=false
+    #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub require_traefik_enable: bool,
     /// Register only containers that match this expression, such as
     /// 'compose.project == "shop" and labels.tier == "front"'
     #[arg(long, value_name = "EXPRESSION")]

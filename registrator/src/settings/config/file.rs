@@ -63,6 +63,7 @@ options! {
     "listen" => listen: Option<Text>,
     "explicit" => explicit: Option<bool>,
     "opt-in" => opt_in: Option<bool>,
+    "require-traefik-enable" => require_traefik_enable: Option<bool>,
     "filter" => filter: Option<Text>,
     "tags" => tags: Option<Text>,
     "service-prefix" => service_prefix: Option<Text>,

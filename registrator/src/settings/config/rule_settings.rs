@@ -30,11 +30,12 @@ const STRING_FLAGS: [Setting<Option<String>>; 16] = [
     ("use-ip-from-label", |a| &mut a.use_ip_from_label),
 ];
 
-const BOOL_FLAGS: [Setting<bool>; 4] = [
+const BOOL_FLAGS: [Setting<bool>; 5] = [
     ("allow-scripts", |a| &mut a.allow_scripts),
     ("explicit", |a| &mut a.explicit),
     ("internal", |a| &mut a.internal),
     ("opt-in", |a| &mut a.opt_in),
+    ("require-traefik-enable", |a| &mut a.require_traefik_enable),
 ];
 
 const LAYOUT: &str = "layout";

@@ -113,7 +113,13 @@ impl View for Routes {
             (
                 format!("{}{}", served.route, served.route.notes()),
                 served.service,
-                [instances, Cell::new(&serving, serving_tone)],
+                match served.route.closed_reason() {
+                    Some(reason) => [
+                        instances,
+                        Cell::new(&format!("rejects all requests: {reason}"), Tone::Bad),
+                    ],
+                    None => [instances, Cell::new(&serving, serving_tone)],
+                },
             )
         });
         let refused = table.rejected.iter().map(|refused| {
@@ -174,7 +180,7 @@ impl View for Routes {
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
                 "service": served.service, "counts": true, "auth": served.route.options.auth.is_some(),
-                "priority": served.route.options.priority, "front_ends": front_ends_json(front_ends(rows))});
+                "closed": served.route.closed_reason(), "priority": served.route.options.priority, "front_ends": front_ends_json(front_ends(rows))});
             value["instances"] = instances.collect();
             (served.route.to_string(), served.service, value)
         });

@@ -6,7 +6,7 @@ use confd_gotemplate::{Failure, List, Type, Value, print_value, quote};
 use regex::Regex;
 
 use super::super::frame::with_frame;
-use super::super::routes::{AuthSupport, TemplateRoute, routes};
+use super::super::routes::{AuthSupport, Selection, TemplateRoute, routes};
 use super::super::text::{self, TEXT_BYTES_MAX};
 use super::arguments::{Arguments, Function, function, no_frame_error, string, variadic};
 use super::functions::map;
@@ -137,7 +137,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let root = root.as_deref().unwrap_or("/services");
         let (kinds, folder) = (args.text_or_none(1)?, args.text_or_none(2)?);
         let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref()).map_err(Failure::new)?;
-        let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false, &auth));
+        let found =
+            with_frame(|frame| routes(&mut frame.reader, root, Selection::default(), &auth));
         let found = found.ok_or_else(no_frame_error)?;
         Ok(json::from_json(
             found.iter().map(TemplateRoute::to_json).collect(),

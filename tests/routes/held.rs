@@ -1,0 +1,176 @@
+//! A route whose owner has no instance, or that a setting closes, keeps its requests away from wider routes.
+
+use std::net::SocketAddr;
+
+use end_to_end::agents::Agent;
+use end_to_end::confdir::Confdir;
+use end_to_end::docker::{Engine, Spec};
+use end_to_end::store::{Maker, Store};
+use end_to_end::{http, port, wait, web};
+
+use super::{MUSTER, Scene, echo};
+
+/// Waits for a status, and fails if the wider route serves a request meanwhile.
+#[track_caller]
+fn becomes(proxy: SocketAddr, host: &str, path: &str, status: u16) {
+    wait::until(&format!("{status} for {host}{path}"), wait::LONG, || {
+        let response = http::get_from(proxy, host, path)?;
+        assert!(status == 200 || response.status != 200, "{response:?}");
+        (response.status == status)
+            .then_some(())
+            .ok_or(format!("{response:?}"))
+    });
+}
+
+fn a_restart_gives_503(proxy: &str) {
+    let scene = Scene::start(proxy);
+    let host = format!("held-{}.localhost", scene.proxy.port());
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let api = start(
+        Spec::web(&format!("api-{host}"))
+            .label("muster.route", &format!("{host}/api"))
+            .label("muster.route.strip", "true")
+            .label(
+                "muster.route.auth",
+                "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6",
+            ),
+    );
+    becomes(scene.proxy, &host, "/api/x", 401);
+    let site = start(Spec::web(&host).label("muster.route", &host));
+    scene.answers(&host, "/", &site, "/");
+    api.does(&["kill"]);
+    becomes(scene.proxy, &host, "/api/x", 503);
+    scene.answers(&host, "/apix", &site, "/apix");
+    scene.prints(
+        &["explain", &format!("{host}/api")],
+        1,
+        &["FAILED instances", "holds"],
+    );
+    api.does(&["start"]);
+    becomes(scene.proxy, &host, "/api/x", 401);
+
+    api.does(&["kill"]);
+    becomes(scene.proxy, &host, "/api/x", 503);
+    scene.prints(
+        &["ctl", "del", &format!("/muster/routes/services/{host}/api")],
+        0,
+        &[],
+    );
+    scene.answers(&host, "/api/x", &site, "/api/x");
+    scene.stop();
+}
+
+#[test]
+fn nginx_answers_503_while_the_only_instance_restarts() {
+    a_restart_gives_503("nginx");
+}
+
+#[test]
+fn haproxy_answers_503_while_the_only_instance_restarts() {
+    a_restart_gives_503("haproxy");
+}
+
+#[test]
+fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
+    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    echo::register(
+        &store.endpoint(),
+        "site",
+        echo::service("site"),
+        &["a.test/"],
+    );
+    let ctl = |line: &str| drop(store.client().run(&line.split(' ').collect::<Vec<_>>()));
+    for line in [
+        r#"put /muster/routes/services/a.test/api {"service":"api"}"#,
+        "role add confd",
+        "role grant-permission confd read /services --prefix",
+        "user add confd:secret",
+        "user grant-role confd confd",
+        "user add root:secret",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        ctl(line);
+    }
+    let proxy = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    let flags = [
+        "--user",
+        "confd:secret",
+        "--proxy",
+        "nginx",
+        "--proxy-listen",
+        &proxy.to_string(),
+    ];
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint())
+        .with(&flags)
+        .started();
+    becomes(proxy, "a.test", "/api", 200);
+    confd.process().wait_line(
+        "grant-permission ROLE read /muster/routes/ --prefix",
+        wait::LONG,
+    );
+    ctl("--user root:secret role grant-permission confd read /muster/routes/ --prefix");
+    wait::until("the held route", wait::LONG, || {
+        match http::get_from(proxy, "a.test", "/api")? {
+            response if response.status == 503 => Ok(()),
+            response => Err(response.body),
+        }
+    });
+    confd.stop();
+}
+
+#[test]
+fn client_certificates_of_another_proxy_close_the_route_with_a_reason() {
+    let scene = Scene::start_with("nginx", None, &["--require-traefik-enable".to_owned()]);
+    let host = |name: &str| format!("{name}-{}.localhost", scene.proxy.port());
+    let spec = |name: &str| Spec::web(&host(name));
+    let router = |name: &str| {
+        spec(name).label(
+            "traefik.http.routers.a.rule",
+            &format!("Host(`{}`)", host(name)),
+        )
+    };
+    let verify = "com.github.nginx-proxy.nginx-proxy.ssl_verify_client";
+    let caddy = spec("caddy")
+        .label("caddy", &host("caddy"))
+        .label("caddy.reverse_proxy", "{{upstreams 8080}}");
+    let unlisted = web::start_with(&Engine::of_machine(), &router("unlisted"));
+    for (name, spec, label, value) in [
+        (
+            "traefik",
+            router("traefik").label("traefik.enable", "true"),
+            "traefik.http.routers.a.tls.options",
+            "mtls@file",
+        ),
+        (
+            "caddy",
+            caddy,
+            "caddy.tls.client_auth.mode",
+            "require_and_verify",
+        ),
+        (
+            "np",
+            spec("np").env("VIRTUAL_HOST", &host("np")),
+            verify,
+            "on",
+        ),
+    ] {
+        let container = web::start_with(&Engine::of_machine(), &spec.label(label, value));
+        becomes(scene.proxy, &host(name), "/", 403);
+        let reason = label.trim_start_matches("caddy.");
+        scene.prints(&["routes", &host(name)], 0, &["(closed)", reason]);
+        scene.prints(&["explain", &host(name)], 1, &["FAILED auth", reason]);
+        scene.prints(
+            &["registrator", "lint", container.id()],
+            1,
+            &["closes the route", reason],
+        );
+    }
+    becomes(scene.proxy, &host("unlisted"), "/", 404);
+    scene.prints(
+        &["explain", unlisted.id()],
+        1,
+        &["--require-traefik-enable"],
+    );
+    scene.stop();
+}

@@ -1,0 +1,298 @@
+//! One table of requests through nginx and haproxy, with Traefik as the reference: which service gets a request, and with
+//! which host, path and forwarding headers.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use end_to_end::agents::Agent;
+use end_to_end::confdir::Confdir;
+use end_to_end::nginx::Nginx;
+use end_to_end::process::Process;
+use end_to_end::store::{Maker, Store};
+use end_to_end::{port, programs, wait};
+
+use super::echo::{self, LOGIN};
+use super::{MUSTER, Scene};
+
+const SERVICES: [(&str, &[&str]); 7] = [
+    ("site", &["site.test/", "plain.test/"]),
+    (
+        "admin",
+        &[
+            "site.test/admin password",
+            "site.test/metrics password exact",
+        ],
+    ),
+    ("inner", &["inner.test/ password"]),
+    ("public", &["inner.test/public", "only.test/public"]),
+    ("both", &["a.test/", "b.test/ password"]),
+    ("anyhost", &["_/open"]),
+    ("api", &["site.test/api strip"]),
+];
+/// A stock nginx, which normalises a path before it looks for the file.
+const FILES: &str =
+    "pid pid; events {} http { access_log off; client_body_temp_path .; proxy_temp_path .;
+    fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    server { listen 127.0.0.1:PORT; return 200 'files\\nGET $uri\\nhost: $host'; } }";
+
+/// Host, target and further headers | the result with muster | with Traefik. A result is a status, or the service with
+/// the host and path that it received; `=` repeats the one before.
+const TABLE: &str = r"
+    site.test /x                          | site site.test /x               | =
+    site.test /admin/x                    | 401                             | =
+    site.test /admin/x LOGIN              | admin site.test /admin/x        | =
+    site.test /admin//x LOGIN             | admin site.test /admin//x       | admin site.test /admin/x
+    site.test /admin/../x                 | 400                             | site site.test /x
+    site.test /admin/a%2F..%2F..%2Fx      | 400                             | 401
+    site.test /x/../admin                 | 400                             | 401
+    site.test /x/..;/admin                | 400                             | site site.test /x/..;/admin
+    site.test /x/%252e%252e/admin         | 400                             | site site.test /x/%252e%252e/admin
+    site.test /x\..\admin                 | 400                             | site site.test /x%5C..%5Cadmin
+    site.test /ADMIN                      | 400                             | site site.test /ADMIN
+    site.test /%61dmin                    | 400                             | 401
+    site.test //admin                     | 400                             | 401
+    site.test /;x/admin                   | 400                             | site site.test /;x/admin
+    site.test /metrics?x                  | 401                             | =
+    site.test /metrics/                   | 400                             | site site.test /metrics/
+    site.test /metrics;x                  | 400                             | site site.test /metrics;x
+    site.test /metrics/x                  | site site.test /metrics/x       | =
+    site.test /a//b                       | site site.test /a//b            | site site.test /a/b
+    site.test /a%2Fb%20c%252Fd            | site site.test /a%2Fb%20c%252Fd | =
+    site.test /a;b=c/d..e/.f?g=/../       | site site.test /a;b=c/d..e/.f?g=/../ | =
+    site.test /;jsessionid=1              | site site.test /;jsessionid=1   | =
+    site.test /api/x                      | api site.test /x                | =
+    plain.test /Public                    | site plain.test /Public         | =
+    inner.test /public/x                  | public inner.test /public/x     | =
+    inner.test /public/../secret          | 400                             | 401
+    inner.test /public/%2e%2e/secret      | 400                             | 401
+    inner.test /%70ublic/x                | 400                             | public inner.test /public/x
+    inner.test /Publications LOGIN        | inner inner.test /Publications  | =
+    only.test /public/../secret           | 400                             | 404
+    files.test /public/a                  | files files.test /public/a      | =
+    files.test /public/../secret          | 400                             | 401
+    files.test /public/%2e%2e/secret      | 400                             | 401
+    files.test /public%2F..%2Fsecret      | 400                             | files files.test /secret
+    b.test /open                          | 401                             | =
+    b.test. /open                         | 401                             | =
+    B.test.:80 /open                      | 401                             | =
+    A.test.:8080 /x                       | both a.test:8080 /x             | both A.test.:8080 /x
+    a.test http://a.test/x                | both a.test /x                  | =
+    other.test /open                      | anyhost other.test /open        | =
+    b.test,other.test /open               | 400                             | anyhost b.test,other.test /open
+    b.test%2e /open                       | 400                             | anyhost b.test%2e /open";
+
+/// Every header that a client may forge, and that names a sender, a scheme or a path.
+const FORGED: [&str; 15] = [
+    "X-Real-IP",
+    "X-Forwarded-For",
+    "X-Forwarded-Host",
+    "X-Forwarded-Port",
+    "X-Forwarded-Proto",
+    "X-Forwarded-Prefix",
+    "X-Forwarded-Server",
+    "X-Forwarded-Uri",
+    "X-Forwarded-Method",
+    "X-Forwarded-Tls-Client-Cert",
+    "X-Forwarded-Tls-Client-Cert-Info",
+    "Forwarded",
+    "X-Original-Url",
+    "X_Forwarded_For",
+    "Proxy",
+];
+/// Traefik removes only the first ones.
+const REMOVED_BY_TRAEFIK: usize = 11;
+
+/// Registers the services. The result keeps the real one running.
+fn register(store: &str, proxy: SocketAddr) -> (Nginx, tempfile::TempDir) {
+    for (name, routes) in SERVICES {
+        echo::register(store, name, echo::service(name), routes);
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    let files = Nginx::start(folder.path(), FILES, port::free());
+    echo::register(
+        store,
+        "files",
+        files.address().port(),
+        &["files.test/ password", "files.test/public"],
+    );
+    echo::wait_until_served(store, proxy);
+    (files, folder)
+}
+
+fn result(proxy: SocketAddr, request: &str) -> String {
+    let words: Vec<&str> = request.split(' ').collect();
+    let host = format!("Host: {}", words[0]);
+    let login = words.get(2).map(|_| LOGIN);
+    let headers: Vec<&str> = login.into_iter().chain([host.as_str()]).collect();
+    match echo::send(proxy, words[1], &headers) {
+        Ok(received) => format!(
+            "{} {} {}",
+            received.service,
+            received.header("host"),
+            received.target
+        ),
+        Err(status) => status.to_string(),
+    }
+}
+
+fn assert_table(proxy: SocketAddr, is_traefik: bool) {
+    let differences = TABLE.lines().skip(1).filter_map(|line| {
+        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+        let expected = if is_traefik && cells[2] != "=" {
+            cells[2]
+        } else {
+            cells[1]
+        };
+        let found = result(proxy, cells[0]);
+        (found != expected).then(|| format!("{}: {found}, not {expected}", cells[0]))
+    });
+    assert_eq!(differences.collect::<Vec<_>>(), [""; 0]);
+    if !is_traefik {
+        for padding in [
+            "/".repeat(7_000),
+            "%252f".repeat(1_400),
+            format!("x/%{}2e./", "25".repeat(3_400)),
+        ] {
+            assert_eq!(result(proxy, &format!("site.test /{padding}admin")), "400");
+        }
+    }
+    // A proxy either refuses a request line that names another host than the header, or uses it for both purposes.
+    let mixed = result(proxy, "b.test http://a.test/");
+    assert!(
+        ["400", "both a.test /"].contains(&mixed.as_str()),
+        "{mixed}"
+    );
+}
+
+/// The forwarding headers that the stripping route's service receives.
+fn forwarding_headers(proxy: SocketAddr, more: &[&str]) -> [String; 6] {
+    let received =
+        echo::send(proxy, "/api/x", &[&["Host: site.test:8080"], more].concat()).expect("served");
+    [
+        "real-ip",
+        "forwarded-for",
+        "forwarded-host",
+        "forwarded-port",
+        "forwarded-proto",
+        "forwarded-prefix",
+    ]
+    .map(|name| received.header(&format!("x-{name}")))
+}
+
+fn assert_own_headers(proxy: SocketAddr, forged: &[&str]) {
+    let forged: Vec<String> = forged
+        .iter()
+        .map(|name| format!("{name}: forged"))
+        .collect();
+    let forged: Vec<&str> = forged.iter().map(String::as_str).collect();
+    for more in [&[][..], &forged] {
+        let expected = [
+            "127.0.0.1",
+            "127.0.0.1",
+            "site.test:8080",
+            "8080",
+            "http",
+            "/api",
+        ];
+        assert_eq!(forwarding_headers(proxy, more), expected);
+        let received =
+            echo::send(proxy, "/", &[&["Host: site.test"], more].concat()).expect("served");
+        assert!(!format!("{received:?}").contains("forged"), "{received:?}");
+        assert_eq!(
+            ["x-forwarded-port", "x-forwarded-prefix"].map(|name| received.header(name)),
+            ["80", ""]
+        );
+    }
+}
+
+fn table_holds_for(proxy: &str) {
+    let mut scene = Scene::without_engine(proxy, &["--trusted-proxies", "192.0.2.0/24,::1"]);
+    let _files = register(&scene.store, scene.proxy);
+    assert_table(scene.proxy, false);
+    assert_own_headers(scene.proxy, &FORGED);
+    let tunnel = [
+        "Host: site.test",
+        "Upgrade: h2c",
+        "Connection: Upgrade, HTTP2-Settings",
+        "HTTP2-Settings: ",
+    ];
+    assert_eq!(
+        echo::send(scene.proxy, "/", &tunnel)
+            .expect("served")
+            .header("upgrade"),
+        ""
+    );
+    scene.process.wait_line("/admin/../x", wait::LONG);
+    let logged = scene
+        .process
+        .lines()
+        .into_iter()
+        .filter(|line| line.contains("/admin"));
+    assert_eq!(logged.count(), 1, "{}", scene.process.tail());
+    scene.stop();
+}
+
+#[test]
+fn nginx_and_services_agree_on_host_path_and_sender() {
+    table_holds_for("nginx");
+}
+
+#[test]
+fn haproxy_and_services_agree_on_host_path_and_sender() {
+    table_holds_for("haproxy");
+}
+
+#[test]
+fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
+    let sent = [
+        "X-Real-IP: 192.0.2.7",
+        "X-Forwarded-For: 192.0.2.7",
+        "X-Forwarded-Host: shop.test",
+        "X-Forwarded-Port: 443",
+        "X-Forwarded-Proto: https",
+        "X-Forwarded-Prefix: /v1",
+    ];
+    for proxy in ["nginx", "haproxy"] {
+        for flags in [&[][..], &["--trusted-proxies", "10.0.0.0/8, 127.0.0.1"]] {
+            let scene = Scene::without_engine(proxy, flags);
+            let _files = register(&scene.store, scene.proxy);
+            if flags.is_empty() {
+                assert_own_headers(scene.proxy, &FORGED);
+            } else {
+                let expected = [
+                    "192.0.2.7",
+                    "192.0.2.7, 127.0.0.1",
+                    "shop.test",
+                    "443",
+                    "https",
+                    "/v1/api",
+                ];
+                assert_eq!(forwarding_headers(scene.proxy, &sent), expected, "{proxy}");
+                assert_own_headers(scene.proxy, &["Proxy", "X_Forwarded_For"]);
+            }
+            scene.stop();
+        }
+    }
+}
+
+#[test]
+#[ignore = "run by `make peers`"]
+fn traefik_gives_the_reference_results() {
+    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    let template = include_str!("../../templates/traefik/traefik.yaml.tera");
+    confdir.write("out/dynamic.yaml", "");
+    confdir.add("dynamic.yaml", "/services", template, "vars: {routes: []}");
+    let _confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
+    let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    let mut command = Command::new(programs::peer("traefik/bin/traefik"));
+    command.arg("--global.checknewversion=false");
+    command.arg(format!("--entrypoints.web.address={address}"));
+    command.arg(format!(
+        "--providers.file.filename={}",
+        confdir.output("dynamic.yaml").display()
+    ));
+    let _traefik = Process::spawn("traefik", &mut command);
+    let _files = register(&store.endpoint(), address);
+    assert_table(address, true);
+    assert_own_headers(address, &FORGED[..REMOVED_BY_TRAEFIK]);
+}
