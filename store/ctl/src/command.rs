@@ -13,7 +13,6 @@ mod lease;
 mod lock;
 mod member;
 mod mirror;
-mod recipes;
 mod role;
 mod snapshot;
 mod tokenize;
@@ -35,6 +34,7 @@ use crate::connect::DEADLINE_EXCEEDED;
 use crate::failure::Failure;
 use crate::flags::{self, Globals};
 use crate::format::Printer;
+use crate::recipes;
 
 /// A command with its flags.
 #[derive(Debug, Subcommand)]

@@ -16,16 +16,18 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::bytes;
-use super::lock::{HeldKey, expired_error, grace, run_while_held, show, wait_lost};
+use super::lock::show;
 use crate::child::{self, Job};
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
-use crate::recipe::link::{Link, Retry, backoff};
-use crate::recipe::waiter::Waiter;
-use crate::recipe::{TOKEN, ops, print_line, validate_ttl};
-use crate::session::Session;
+use crate::recipes::holding::{HeldKey, expired_error, grace, run_while_held, wait_lost};
+use crate::recipes::link::{Link, Retry, backoff};
+use crate::recipes::ops;
+use crate::recipes::process::{TOKEN, print_line, validate_ttl};
+use crate::recipes::session::Session;
+use crate::recipes::waiter::Waiter;
 
 /// `elect NAME [PROPOSAL [-- COMMAND]]`
 #[derive(Debug, Args)]

@@ -7,7 +7,6 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use store_client::mirror::KeyRange;
 use store_proto::etcdserverpb::RangeResponse;
@@ -17,10 +16,13 @@ use crate::child::{self, Job};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::waiter::Waiter;
-use crate::recipe::{TOKEN, as_json, client_id, follow, ops, print_line, validate_ttl};
-use crate::session::Session;
+use crate::recipes::holding::{
+    HeldKey, acquire_key, acquire_queued, expired_error, run_while_held, wait_lost, with_lease,
+};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
+use crate::recipes::session::Session;
 
 /// `lock NAME [COMMAND …]`
 #[derive(Debug, Args)]
@@ -118,130 +120,6 @@ impl Lock {
     }
 }
 
-/// An acquired key: a lock, a leadership or a claim.
-#[derive(Debug)]
-pub(super) struct HeldKey {
-    pub(super) key: Bytes,
-    /// Create revision of the key.
-    pub(super) token: i64,
-    /// Store revision at which the key was known to be held.
-    pub(super) revision: i64,
-}
-
-/// Runs `work` with a new lease and revokes the lease afterwards. `work` also receives the grace period.
-pub(super) async fn with_lease(
-    ttl_seconds: i64,
-    configured: Option<Duration>,
-    globals: &Globals,
-    work: impl AsyncFnOnce(&Link, &mut Session, Duration) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let link = Link::open(globals).await?;
-    let grace = grace(configured, ttl_seconds);
-    let mut session = Session::open(&link, ttl_seconds, grace).await?;
-    let done = work(&link, &mut session, grace).await;
-    session.close().await;
-    done
-}
-
-/// Returns the child's grace period, by default a third of the TTL.
-pub(super) fn grace(configured: Option<Duration>, ttl_seconds: i64) -> Duration {
-    configured.unwrap_or_else(|| Duration::from_secs(ttl_seconds.unsigned_abs()) / 3)
-}
-
-/// Waits until the lease is lost or the key is deleted.
-pub(super) async fn wait_lost(session: &mut Session, link: &Link, held: &HeldKey) {
-    // If the store rejects the watch, rely on the lease alone.
-    let deleted = async {
-        if follow::wait_deleted(link, &held.key, held.token)
-            .await
-            .is_err()
-        {
-            std::future::pending::<()>().await;
-        }
-    };
-    // Both are safe to cancel: they only wait.
-    tokio::select! {
-        () = session.lost() => {}
-        () = deleted => {}
-    }
-}
-
-/// Runs a command while the key is held.
-pub(super) async fn run_while_held(
-    session: &mut Session,
-    link: &Link,
-    held: &HeldKey,
-    job: Job<'_>,
-) -> Result<(), Failure> {
-    let mut is_lost = false;
-    let on_loss = async {
-        wait_lost(session, link, held).await;
-        is_lost = true;
-    };
-    let done = job.run(on_loss).await;
-    if is_lost { Err(expired_error()) } else { done }
-}
-
-/// Joins the wait queue and returns once this client is first.
-async fn acquire_queued(
-    link: &Link,
-    name: &[u8],
-    lease: i64,
-    no_wait: bool,
-) -> Result<HeldKey, Failure> {
-    let waiter = Waiter::enqueue(link, name, Bytes::new(), lease).await?;
-    let revision = if no_wait {
-        match waiter.is_first(link).await? {
-            Ok(revision) => revision,
-            Err(holder) => return Err(held_error(&String::from_utf8_lossy(&holder))),
-        }
-    } else {
-        waiter.wait(link).await?
-    };
-    Ok(HeldKey {
-        key: waiter.key,
-        token: waiter.token,
-        revision,
-    })
-}
-
-/// Acquires `key` by creating it if it does not exist.
-pub(super) async fn acquire_key(
-    link: &Link,
-    key: impl AsRef<[u8]>,
-    lease: i64,
-    no_wait: bool,
-) -> Result<HeldKey, Failure> {
-    let key = key.as_ref();
-    loop {
-        let request = ops::txn(
-            [ops::absent(key)],
-            [ops::put(key, client_id(), lease), ops::get_key(key)],
-            [ops::get_key(key), ops::get_key(key)],
-        );
-        let response = link.txn(Retry::Endless, request).await?;
-        let Some(found) = ops::key_of(&response, 1) else {
-            return Err(expired_error());
-        };
-        // Compare leases: a retried transaction finds the key that its first attempt created.
-        if found.lease == lease {
-            return Ok(HeldKey {
-                key: Bytes::copy_from_slice(key),
-                token: found.create_revision,
-                revision: ops::revision_of(&response),
-            });
-        }
-        if no_wait {
-            return Err(held_error(&String::from_utf8_lossy(&found.value)));
-        }
-        follow::wait_absent(link, key).await?;
-    }
-}
-
-fn held_error(by: &str) -> Failure {
-    Failure::error(format!("already held by {by}")).hint("omit --try to wait for it")
-}
-
 /// Prints a key as `get` does.
 pub(super) async fn show(key: &[u8], link: &Link, printer: &Printer) -> Result<(), Failure> {
     let request = ops::read(&KeyRange::key(key));
@@ -250,8 +128,4 @@ pub(super) async fn show(key: &[u8], link: &Link, printer: &Printer) -> Result<(
         return Err(Failure::error("lock lost on init"));
     }
     printer.print(&CommandOutput::Range(range, RangeStyle::default()))
-}
-
-pub(super) fn expired_error() -> Failure {
-    Failure::error("session expired")
 }

@@ -21,7 +21,7 @@ use crate::command::with_timeout;
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::recipe::instances::warn_if_invalid;
+use crate::recipes::instances::warn_if_invalid;
 
 /// 2,000 pairs in a page: a few MB of records.
 const PAGE_KEYS: i64 = 2_000;

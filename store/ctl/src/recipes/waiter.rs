@@ -1,7 +1,7 @@
 //! The wait queue of locks and elections, compatible with etcd's clients. Each waiter creates a key under the prefix,
 //! named after its lease. The waiter with the oldest key holds the lock or leads.
 
-use crate::coordination::position::{Position, position};
+use crate::recipes::rules::position::{Position, position};
 use bytes::Bytes;
 use store_client::mirror::KeyRange;
 

@@ -3,22 +3,23 @@
 
 use std::time::Duration;
 
-use crate::coordination::barrier::{Admission, admission};
-use crate::coordination::name::Name;
+use crate::recipes::rules::barrier::{Admission, admission};
+use crate::recipes::rules::name::Name;
 use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::child::{self, Job};
-use crate::command::lock::{
-    HeldKey, acquire_key, expired_error, run_while_held, wait_lost, with_lease,
-};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipe::follow::{self, Follow};
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{TOKEN, as_json, client_id, ops, print_line, validate_ttl};
-use crate::session::Session;
+use crate::recipes::follow::{self, Follow};
+use crate::recipes::holding::{
+    HeldKey, acquire_key, expired_error, run_while_held, wait_lost, with_lease,
+};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
+use crate::recipes::session::Session;
 
 /// Barrier subcommands.
 #[derive(Debug, Subcommand)]

@@ -3,21 +3,22 @@
 
 use std::time::Duration;
 
-use crate::coordination::membership::{MembershipEvent, membership_events};
-use crate::coordination::name::Name;
+use crate::recipes::rules::membership::{MembershipEvent, membership_events};
+use crate::recipes::rules::name::Name;
 use clap::{Args, Subcommand, ValueEnum};
 use store_client::mirror::{Change, Event, KeyRange};
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, acquire_key, run_while_held, wait_lost, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{TOKEN, as_json, ops, print_line, validate_ttl};
-use crate::session::Session;
+use crate::recipes::follow::Follow;
+use crate::recipes::holding::{HeldKey, acquire_key, run_while_held, wait_lost, with_lease};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
+use crate::recipes::session::Session;
 
 /// Group membership subcommands.
 #[derive(Debug, Subcommand)]

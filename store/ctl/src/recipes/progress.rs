@@ -1,25 +1,26 @@
 //! `progress`: tracks the progress and liveness of tasks. One worker at a time holds a task, under its lease.
-//! The key layout and the stages are in `crate::coordination::progress`.
+//! The key layout and the stages are in `crate::recipes::rules::progress`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::coordination::name::Name;
-use crate::coordination::progress::{Report, ReportedState, Stage, stage};
+use crate::recipes::rules::name::Name;
+use crate::recipes::rules::progress::{Report, ReportedState, Stage, stage};
 use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 use tokio::sync::mpsc;
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, acquire_key, expired_error, run_while_held, with_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{TOKEN, as_json, client_id, ops, print_line, validate_ttl};
-use crate::session::Session;
+use crate::recipes::follow::Follow;
+use crate::recipes::holding::{HeldKey, acquire_key, expired_error, run_while_held, with_lease};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
+use crate::recipes::session::Session;
 
 /// Task progress subcommands.
 #[derive(Debug, Subcommand)]

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::recipe::link::{Link, Retry, backoff};
+use crate::recipes::link::{Link, Retry, backoff};
 
 #[derive(Debug)]
 pub(crate) struct Session {

@@ -3,8 +3,8 @@
 
 mod register;
 
-use crate::coordination::strategy;
-use crate::coordination::table::eligible;
+use crate::recipes::rules::strategy;
+use crate::recipes::rules::table::eligible;
 use clap::{Args, Subcommand};
 use registrator_catalog::record::Record;
 use store_client::mirror::{Change, ChangeKind, Event};
@@ -15,10 +15,10 @@ use crate::child::Job;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipe::follow::Follow;
-use crate::recipe::instances::{Registry, host_port, no_instance_error};
-use crate::recipe::link::Link;
-use crate::recipe::{as_json, print_line};
+use crate::recipes::follow::Follow;
+use crate::recipes::instances::{Registry, host_port, no_instance_error};
+use crate::recipes::link::Link;
+use crate::recipes::process::{as_json, print_line};
 
 /// Service subcommands.
 #[derive(Debug, Subcommand)]

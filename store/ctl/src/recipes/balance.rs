@@ -1,9 +1,9 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
-//! The selection algorithms are in `crate::coordination::choice`.
+//! The selection algorithms are in `crate::recipes::rules::strategy`.
 
-use crate::coordination::name::Name;
-use crate::coordination::strategy;
-use crate::coordination::table::eligible;
+use crate::recipes::rules::name::Name;
+use crate::recipes::rules::strategy;
+use crate::recipes::rules::table::eligible;
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
 
@@ -11,9 +11,10 @@ use super::service::{PrefixArgs, print_record};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipe::instances::{Registry, host_port, no_instance_error};
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{as_json, ops, print_line};
+use crate::recipes::instances::{Registry, host_port, no_instance_error};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{as_json, print_line};
 
 /// Load balancing subcommands.
 #[derive(Debug, Subcommand)]
@@ -107,8 +108,9 @@ impl Table {
 
 impl Pick {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let invalid =
-            |error: crate::coordination::name::NameError| Failure::bad_arguments(error.to_string());
+        let invalid = |error: crate::recipes::rules::name::NameError| {
+            Failure::bad_arguments(error.to_string())
+        };
         let name: Name = self.name.replace('/', "-").parse().map_err(invalid)?;
         let key = format!("{}/{name}", self.turns.trim_end_matches('/'));
         let link = Link::open(globals).await?;

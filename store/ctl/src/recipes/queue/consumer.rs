@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::coordination::condition::Condition;
-use crate::coordination::queue::{self, Queue as Keys};
+use crate::recipes::rules::condition::Condition;
+use crate::recipes::rules::queue::{self, Queue as Keys};
 use bytes::Bytes;
 use store_client::mirror::{Event, KeyRange, Snapshot};
 use store_proto::error::EtcdError;
@@ -13,13 +13,14 @@ use store_proto::mvccpb::KeyValue;
 
 use super::{ConsumerArgs, QueueArgs, key_suffix};
 use crate::child::{self, Job};
-use crate::command::lock::{HeldKey, grace, run_while_held};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{TOKEN, client_id, ops, validate_ttl};
-use crate::session::Session;
+use crate::recipes::follow::Follow;
+use crate::recipes::holding::{HeldKey, grace, run_while_held};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{TOKEN, client_id, validate_ttl};
+use crate::recipes::session::Session;
 
 /// 1,000: more than a queue has consumers, so the first page contains a free item.
 const ITEMS_READ: i64 = 1_000;

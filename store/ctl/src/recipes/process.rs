@@ -1,12 +1,5 @@
-//! Building blocks of the recipes: retries across leader changes and restarts (`link.rs`), request builders (`ops.rs`),
-//! watching a range (`follow.rs`), and the wait queue of locks and elections (`waiter.rs`). The decision logic is in
-//! `store-recipes`.
-
-pub(crate) mod follow;
-pub(crate) mod instances;
-pub(crate) mod link;
-pub(crate) mod ops;
-pub(crate) mod waiter;
+//! What a recipe's process prints and passes to its command, and how it names itself in the store.
+//! `holding.rs` runs the command.
 
 use crate::failure::Failure;
 use crate::format::{Format, Printer};

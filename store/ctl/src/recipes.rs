@@ -1,14 +1,23 @@
 //! The recipe commands, which etcdctl does not have. `docs/recipes.md` describes their key layout.
-//! Their shared building blocks are in `crate::recipe`.
+//! `rules/` decides without contacting a store.
 
 mod balance;
 mod barrier;
+pub(crate) mod follow;
+pub(crate) mod holding;
 mod hooks;
+pub(crate) mod instances;
+pub(crate) mod link;
 mod monitor;
+pub(crate) mod ops;
+pub(crate) mod process;
 mod progress;
 mod publish;
 mod queue;
+mod rules;
 mod service;
+pub(crate) mod session;
+pub(crate) mod waiter;
 
 use clap::Subcommand;
 
@@ -44,7 +53,7 @@ pub enum Recipe {
 }
 
 impl Recipe {
-    pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
+    pub(crate) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
             Self::Service(service) => service.run(globals, printer).await,
             Self::Balance(balance) => balance.run(globals, printer).await,

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::coordination::name::{Name, NameError};
+use crate::recipes::rules::name::{Name, NameError};
 
 /// The condition that must be met before any item is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,10 +22,11 @@ use crate::child::{self, Job};
 use crate::connect::Target;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::recipe::instances::{Registry, host_port};
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{follow, host, ops, print_line, validate_ttl};
-use crate::session::Session;
+use crate::recipes::instances::{Registry, host_port};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::process::{host, print_line, validate_ttl};
+use crate::recipes::session::Session;
+use crate::recipes::{follow, ops};
 
 /// 50 ms: detects the open port quickly without flooding the service's log.
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -12,9 +12,10 @@ use crate::child::Job;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{as_json, ops, print_line};
+use crate::recipes::follow::Follow;
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{as_json, print_line};
 
 /// `publish KEY [VALUE]`
 #[derive(Debug, Args)]
@@ -78,7 +79,7 @@ impl Publish {
 /// Returns the given value, or reads it from stdin.
 pub(super) fn value(arg: Option<std::ffi::OsString>) -> Result<Bytes, Failure> {
     match arg {
-        Some(value) => Ok(crate::command::bytes(&value)),
+        Some(value) => Ok(value.into_encoded_bytes().into()),
         None => {
             let mut value = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut value);

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::coordination::name::Name;
+use crate::recipes::rules::name::Name;
 
 /// 20 digits fit any 64-bit number, so zero-padded keys sort numerically.
 const DIGITS: usize = 20;

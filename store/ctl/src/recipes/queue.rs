@@ -7,9 +7,9 @@ mod consumer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::coordination::condition::{Condition, ConditionError};
-use crate::coordination::name::Name;
-use crate::coordination::queue::{self, Queue as Keys};
+use crate::recipes::rules::condition::{Condition, ConditionError};
+use crate::recipes::rules::name::Name;
+use crate::recipes::rules::queue::{self, Queue as Keys};
 use clap::{Args, Subcommand};
 use store_client::mirror::KeyRange;
 use store_proto::mvccpb::KeyValue;
@@ -18,8 +18,9 @@ use self::consumer::Consumer;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipe::link::{Link, Retry};
-use crate::recipe::{as_json, ops, print_line};
+use crate::recipes::link::{Link, Retry};
+use crate::recipes::ops;
+use crate::recipes::process::{as_json, print_line};
 
 /// Queue subcommands.
 #[derive(Debug, Subcommand)]
