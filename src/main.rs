@@ -240,9 +240,9 @@ fn run(
             logging.start("info");
             Ok(runtime()?.block_on(store_proxy::grpc_proxy(proxy.words)))
         }
-        Command::Doctor(doctor) => Ok(runtime()?.block_on(store_ctl::doctor::run(doctor.words))),
+        Command::Doctor(doctor) => Ok(runtime()?.block_on(cli::doctor::run(doctor.words))),
         Command::Upgrade(upgrade) => {
-            Ok(runtime()?.block_on(store_ctl::upgrade::run(upgrade.words, BUILD)))
+            Ok(runtime()?.block_on(cli::upgrade::run(upgrade.words, BUILD)))
         }
         Command::Health(health) => health.run(),
         Command::Pause => pause::run(),
@@ -250,18 +250,12 @@ fn run(
         Command::Man(man) => man.run(),
         Command::Reference(reference) => reference.run(),
         Command::Services(services) => {
-            Ok(runtime()?.block_on(store_ctl::overview::services(services.words)))
+            Ok(runtime()?.block_on(cli::overview::services(services.words)))
         }
-        Command::Routes(routes) => {
-            Ok(runtime()?.block_on(store_ctl::overview::routes(routes.words)))
-        }
-        Command::Agents(agents) => {
-            Ok(runtime()?.block_on(store_ctl::overview::agents(agents.words)))
-        }
-        Command::Status(status) => {
-            Ok(runtime()?.block_on(store_ctl::overview::status(status.words)))
-        }
-        Command::Ui(ui) => Ok(runtime()?.block_on(store_ctl::ui::run(ui.words))),
+        Command::Routes(routes) => Ok(runtime()?.block_on(cli::overview::routes(routes.words))),
+        Command::Agents(agents) => Ok(runtime()?.block_on(cli::overview::agents(agents.words))),
+        Command::Status(status) => Ok(runtime()?.block_on(cli::overview::status(status.words))),
+        Command::Ui(ui) => Ok(runtime()?.block_on(cli::ui::run(ui.words))),
         Command::Utl(utl) => Ok(store_utl::run(utl.words)),
         Command::Version => {
             println!("muster {}", env!("CARGO_PKG_VERSION"));

@@ -40,7 +40,7 @@ const UNLIMITED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A connection to one of several members. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Connection(Arc<Shared>);
+pub struct Connection(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {

@@ -6,8 +6,6 @@ use std::ffi::{OsStr, OsString};
 use clap::builder::Resettable;
 use clap::{Command, Parser};
 
-use crate::command;
-
 /// Treats empty environment variables as unset. Compose files produce them with `${X:-}`.
 #[must_use]
 pub fn without_empty_variables(program: Command) -> Command {
@@ -19,7 +17,25 @@ pub fn without_empty_variables(program: Command) -> Command {
 }
 
 /// Parses the arguments after the program name. A request for help is also returned as an error.
-pub(crate) fn read<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
+pub fn read<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
     let program = without_empty_variables(P::command());
-    syntax::flags::read(args, program, &command::extra_commands())
+    syntax::flags::read(args, program, &extra_commands())
+}
+
+/// Commands that current etcdctl lacks. An abbreviation never resolves to one of these if it matches an etcdctl
+/// command.
+pub(crate) fn extra_commands() -> Vec<&'static str> {
+    let recipes = [
+        "service",
+        "balance",
+        "queue",
+        "publish",
+        "subscribe",
+        "monitor",
+        "progress",
+        "barrier",
+    ];
+    // etcdctl's command families have no `help` subcommand.
+    let more = ["status", "restore", "help"];
+    recipes.into_iter().chain(more).collect()
 }

@@ -21,16 +21,13 @@ mod user;
 mod watch;
 
 use std::ffi::{OsStr, OsString};
-use std::future::Future;
 use std::os::unix::ffi::OsStrExt as _;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Subcommand;
 use store_proto::release;
-use tonic::{Response, Status};
 
-use crate::connect::DEADLINE_EXCEEDED;
+use crate::connect::with_timeout;
 use crate::failure::Failure;
 use crate::flags::{self, Globals};
 use crate::format::Printer;
@@ -140,40 +137,6 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             Ok(())
         }
     }
-}
-
-/// Added to the command timeout, so that the connection, which knows the cause, times out first. The outer timeout
-/// catches a stream that is open but silent.
-const GRACE: Duration = Duration::from_millis(500);
-
-/// Awaits a call within the command timeout.
-pub(crate) async fn with_timeout<T>(
-    globals: &Globals,
-    call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<T, Failure> {
-    // Safe to cancel: nothing waits for a stream that is not open yet.
-    match tokio::time::timeout(globals.command_timeout + GRACE, call).await {
-        Ok(response) => Ok(response?.into_inner()),
-        Err(_) => Err(Failure::error(DEADLINE_EXCEEDED)),
-    }
-}
-
-/// Commands that current etcdctl lacks. An abbreviation never resolves to one of these if it matches an etcdctl
-/// command.
-pub(crate) fn extra_commands() -> Vec<&'static str> {
-    let recipes = [
-        "service",
-        "balance",
-        "queue",
-        "publish",
-        "subscribe",
-        "monitor",
-        "progress",
-        "barrier",
-    ];
-    // etcdctl's command families have no `help` subcommand.
-    let more = ["status", "restore", "help"];
-    recipes.into_iter().chain(more).collect()
 }
 
 /// Returns the raw bytes of a key, value or range end argument.

@@ -5,6 +5,7 @@ mod first_read;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use diagnostics::root_cause;
 use hyper_util::rt::TokioIo;
@@ -13,9 +14,10 @@ use store_transport::dial::{self, Destination};
 use store_transport::tls::rustls::ClientConfig;
 use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Response, Status};
 
 use self::first_read::FirstRead;
-pub(crate) use crate::channel::Connection;
+pub use crate::channel::Connection;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::secure;
@@ -23,23 +25,36 @@ use crate::secure;
 /// The timeout message of etcd's clients.
 pub(crate) const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 /// Range responses often exceed tonic's default of 4 MiB. The store's own limits bound them.
-pub(crate) const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
+pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
+
+/// Added to the command timeout, so that the connection, which knows the cause, times out first. The outer timeout
+/// catches a stream that is open but silent.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// Awaits a call within the command timeout.
+pub async fn with_timeout<T>(
+    globals: &Globals,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Failure> {
+    // Safe to cancel: nothing waits for a stream that is not open yet.
+    match tokio::time::timeout(globals.command_timeout + GRACE, call).await {
+        Ok(response) => Ok(response?.into_inner()),
+        Err(_) => Err(Failure::error(DEADLINE_EXCEEDED)),
+    }
+}
 
 /// Connects to the configured endpoints. See [`Connection::open`].
-pub(crate) async fn connect(globals: &Globals) -> Result<Connection, Failure> {
+pub async fn connect(globals: &Globals) -> Result<Connection, Failure> {
     to_endpoints(&globals.endpoints, globals).await
 }
 
 /// Like [`connect`], for the given endpoints.
-pub(crate) async fn to_endpoints(
-    endpoints: &[String],
-    globals: &Globals,
-) -> Result<Connection, Failure> {
+pub async fn to_endpoints(endpoints: &[String], globals: &Globals) -> Result<Connection, Failure> {
     Connection::open(endpoints, globals).await
 }
 
 /// Opens a raw stream to one endpoint within the dial timeout. `skip_verify` accepts any server certificate.
-pub(crate) async fn stream(
+pub async fn stream(
     endpoint: &str,
     globals: &Globals,
     skip_verify: bool,

@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::channel::Outcome;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     message: Option<String>,
     hint: Option<String>,
     status: u8,
@@ -34,12 +34,12 @@ impl Failure {
         }
     }
 
-    pub(crate) fn error(line: impl Into<String>) -> Self {
+    pub fn error(line: impl Into<String>) -> Self {
         Self::new(line, Exit::Error)
     }
 
     /// A failure whose messages have already been printed.
-    pub(crate) fn already_reported() -> Self {
+    pub fn already_reported() -> Self {
         Self {
             message: None,
             hint: None,
@@ -49,57 +49,57 @@ impl Failure {
         }
     }
 
-    pub(crate) const fn with_exit(mut self, exit: Exit) -> Self {
+    pub const fn with_exit(mut self, exit: Exit) -> Self {
         self.status = exit.status();
         self
     }
 
-    pub(crate) fn bad_connection(line: impl Into<String>) -> Self {
+    pub fn bad_connection(line: impl Into<String>) -> Self {
         Self::new(line, Exit::BadConnection)
     }
 
     /// Invalid input on stdin.
-    pub(crate) fn invalid_input(line: impl Into<String>) -> Self {
+    pub fn invalid_input(line: impl Into<String>) -> Self {
         Self::new(line, Exit::InvalidInput)
     }
 
     /// An unsupported format or flag value.
-    pub(crate) fn bad_feature(line: impl Into<String>) -> Self {
+    pub fn bad_feature(line: impl Into<String>) -> Self {
         Self::new(line, Exit::BadFeature)
     }
 
     /// A watch or transfer ended early.
-    pub(crate) fn interrupted(line: impl Into<String>) -> Self {
+    pub fn interrupted(line: impl Into<String>) -> Self {
         Self::new(line, Exit::Interrupted)
     }
 
-    pub(crate) fn io(line: impl Into<String>) -> Self {
+    pub fn io(line: impl Into<String>) -> Self {
         Self::new(line, Exit::Io)
     }
 
-    pub(crate) fn bad_arguments(line: impl Into<String>) -> Self {
+    pub fn bad_arguments(line: impl Into<String>) -> Self {
         Self::new(line, Exit::BadArguments)
     }
 
-    pub(crate) fn transient(line: impl Into<String>) -> Self {
+    pub fn transient(line: impl Into<String>) -> Self {
         Self::error(line).into_transient()
     }
 
-    pub(crate) fn into_transient(mut self) -> Self {
+    pub fn into_transient(mut self) -> Self {
         self.is_transient = true;
         self
     }
 
-    pub(crate) const fn is_transient(&self) -> bool {
+    pub const fn is_transient(&self) -> bool {
         self.is_transient
     }
 
-    pub(crate) fn is(&self, error: EtcdError) -> bool {
+    pub fn is(&self, error: EtcdError) -> bool {
         self.cause == Some(error)
     }
 
     /// The failure of a child process, with the child's exit status.
-    pub(crate) fn from_child(line: impl Into<String>, status: u8) -> Self {
+    pub fn from_child(line: impl Into<String>, status: u8) -> Self {
         Self {
             status,
             ..Self::error(line)
@@ -107,13 +107,13 @@ impl Failure {
     }
 
     /// Wraps the message as `what (message)`.
-    pub(crate) fn context(mut self, operation: &str) -> Self {
+    pub fn context(mut self, operation: &str) -> Self {
         self.message = self.message.map(|line| format!("{operation} ({line})"));
         self
     }
 
     /// Sets the hint. Appends advice if the hint is a known TLS error.
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         let hint = hint.into();
         self.hint = Some(match tls_advice(&hint) {
             Some(more) => format!("{hint}: {more}"),
@@ -123,7 +123,7 @@ impl Failure {
     }
 
     /// The message and hint on one line.
-    pub(crate) fn one_line(&self) -> String {
+    pub fn one_line(&self) -> String {
         match &self.hint {
             Some(hint) => format!("{self} ({hint})"),
             None => self.to_string(),
@@ -131,7 +131,7 @@ impl Failure {
     }
 
     /// Prints the failure and returns its exit status.
-    pub(crate) fn report(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         if let Some(line) = &self.message {
             eprintln!("Error: {line}");
         }

@@ -26,13 +26,13 @@ pub struct Globals {
         default_value = "127.0.0.1:2379",
         value_parser = trimmed
     )]
-    pub(crate) endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     /// Timeout for connecting; 0s = limited only by the command timeout
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", value_parser = syntax::duration::limit, default_value = "2s")]
     pub(crate) dial_timeout: Duration,
     /// Timeout for short-running commands
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", value_parser = duration, default_value = "5s")]
-    pub(crate) command_timeout: Duration,
+    pub command_timeout: Duration,
     /// Interval of keepalive pings on an idle connection; 0s = never
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", value_parser = syntax::duration::limit, default_value = "2s")]
     pub(crate) keepalive_time: Duration,
@@ -47,7 +47,7 @@ pub struct Globals {
         env = "ETCDCTL_WRITE_OUT",
         default_value = "simple"
     )]
-    pub(crate) write_out: String,
+    pub write_out: String,
     /// Print byte strings as hex
     #[arg(long, global = true, env = "ETCDCTL_HEX", value_name = "BOOL", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
@@ -82,17 +82,17 @@ pub struct Globals {
         value_name = "TOKEN",
         hide_env_values = true
     )]
-    pub(crate) auth_jwt_token: Option<String>,
+    pub auth_jwt_token: Option<String>,
     /// Accepted for compatibility; has no effect
     #[arg(long, global = true, env = "ETCDCTL_DEBUG", value_name = "BOOL", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     debug: bool,
     /// Certificate authorities to trust (PEM) [default: the system's]
     #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
-    pub(crate) cacert: Option<PathBuf>,
+    pub cacert: Option<PathBuf>,
     /// Client certificate (PEM)
     #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
-    pub(crate) cert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
     /// Private key for --cert (PEM)
     #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
@@ -180,7 +180,7 @@ impl Globals {
     }
 
     /// Returns the user name and password, if a user is set. Fails if the password is missing.
-    pub(crate) fn credentials(&self) -> Result<Option<(&str, &str)>, Failure> {
+    pub fn credentials(&self) -> Result<Option<(&str, &str)>, Failure> {
         match (&self.user, &self.password) {
             (None, _) => Ok(None),
             (Some(user), Some(password)) => Ok(Some((user, password))),
@@ -192,7 +192,7 @@ impl Globals {
     }
 
     /// Prompts for a missing password if stdin is a terminal.
-    pub(crate) fn ask_password(&mut self) -> Result<(), Failure> {
+    pub fn ask_password(&mut self) -> Result<(), Failure> {
         if self.credentials().is_err() && prompt::is_interactive() {
             self.password = Some(prompt::read_hidden("Password: ")?);
         }
@@ -200,7 +200,7 @@ impl Globals {
     }
 
     /// Rejects inconsistent flags.
-    pub(crate) fn validate(&self) -> Result<(), Failure> {
+    pub fn validate(&self) -> Result<(), Failure> {
         match (&self.cert, &self.key) {
             (Some(_), None) => Err(Failure::bad_arguments("--cert is given without --key")),
             (None, Some(_)) => Err(Failure::bad_arguments("--key is given without --cert")),
@@ -209,7 +209,7 @@ impl Globals {
     }
 
     /// Returns a copy with the endpoints resolved from SRV records, if `--discovery-srv` is set.
-    pub(crate) async fn resolve_endpoints(&self) -> Result<Self, Failure> {
+    pub async fn resolve_endpoints(&self) -> Result<Self, Failure> {
         let mut located = self.clone();
         let Some(domain) = self.discovery_srv.as_ref().filter(|name| !name.is_empty()) else {
             return Ok(located);

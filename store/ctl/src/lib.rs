@@ -1,27 +1,23 @@
 //! The command line client. Flags, environment, output and exit statuses match etcdctl 3.7. `flags.rs` holds the global
 //! flags, `connect.rs` opens connections, `command/` has one file per command family and `format/` one per output
-//! format. `doctor/` and `upgrade.rs` check a cluster, `overview/` implements `muster services`, `routes`, `agents` and
-//! `status`, and `ui/` serves the web page. The crate uses only the wire protocol, never server internals; commands
+//! format. The crate uses only the wire protocol, never server internals; commands
 //! that work on files are in `store-utl`.
 
 mod channel;
 mod child;
-mod cmdline;
+pub mod cmdline;
 mod command;
-mod connect;
-pub mod doctor;
-mod failure;
-mod flags;
+pub mod connect;
+pub mod failure;
+pub mod flags;
 mod format;
 mod login;
-pub mod overview;
+pub mod members;
 mod prompt;
 mod recipes;
 mod secure;
-pub mod ui;
-pub mod upgrade;
 mod v2;
-mod web;
+pub mod web;
 
 use std::process::ExitCode;
 
@@ -31,6 +27,8 @@ pub use crate::cmdline::without_empty_variables;
 pub use crate::command::Command;
 pub use crate::flags::Globals;
 pub use crate::v2::clap_command as declared_v2;
+
+pub use crate::recipes::instances::warn_if_invalid;
 
 use crate::failure::Failure;
 

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// Sends a request whose URI is only a path. Returns before the response body is read.
-pub(crate) async fn send(
+pub async fn send(
     endpoint: &str,
     mut request: Request<Full<Bytes>>,
     globals: &Globals,

@@ -151,7 +151,7 @@ fn the_beginning_of_a_command_is_as_good_as_in_etcdctl() {
         let read = syntax::flags::normalize(
             line.iter().map(OsString::from),
             &Cli::command(),
-            &super::extra_commands(),
+            &cmdline::extra_commands(),
         );
         let spelled = read.unwrap_or_else(|error| panic!("{line:?}: {error}"));
         let path = spelled

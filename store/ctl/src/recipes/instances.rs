@@ -72,7 +72,7 @@ impl Registry {
 }
 
 /// Reports a value that is meant as a native record but that readers skip.
-pub(crate) fn warn_if_invalid(key: &[u8], value: &[u8]) {
+pub fn warn_if_invalid(key: &[u8], value: &[u8]) {
     if let Err(error) = Record::from_json(value)
         && serde_json::from_slice(value)
             .is_ok_and(|json: serde_json::Value| json.get("address").is_some())

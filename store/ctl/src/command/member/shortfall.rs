@@ -8,8 +8,7 @@ use super::super::with_timeout;
 use super::client;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::overview::status::Member;
-use crate::overview::survey;
+use crate::members::{Member, members};
 
 /// The requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +42,7 @@ pub(super) async fn with_quorum_hint<T>(
     let Ok(list) = listed.await else {
         return Err(failure);
     };
-    let (members, _) = survey::members(list.members, globals).await;
+    let (members, _) = members(list.members, globals).await;
     Err(failure.hint(hint(&members, change)))
 }
 
@@ -94,7 +93,7 @@ fn hint(members: &[Member], change: Change) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::overview::status::MemberStatus;
+    use crate::members::MemberStatus;
 
     fn member(id: u64, name: &str, learner: bool, answers: bool) -> Member {
         Member {

@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use http::header::{DATE, HOST};
 use http_body_util::{BodyExt as _, Full, Limited};
 
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 
 /// 8 MiB: many times a page of metrics.
 const BODY_BYTES_MAX: usize = 8 << 20;

@@ -8,8 +8,8 @@ use store_transport::Stream;
 use store_transport::tls::certificate::Certificate;
 
 use super::finding::Finding;
-use crate::connect;
-use crate::flags::Globals;
+use store_ctl::connect;
+use store_ctl::flags::Globals;
 
 const CHECK: &str = "certificate";
 

@@ -1,8 +1,6 @@
 //! Collects the data for `muster status`: members and their status, alarms, leases and the compacted revision. If a
 //! query fails, its error is shown in place of the value.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -13,18 +11,18 @@ use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseTimeToLiveRequest, Member as Listed,
-    MemberListRequest, RangeRequest, StatusResponse, WatchCreateRequest, WatchRequest,
+    AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseTimeToLiveRequest, MemberListRequest,
+    RangeRequest, WatchCreateRequest, WatchRequest,
 };
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 
-use super::status::{ClusterStatus, Lease, Leases, Member, MemberStatus};
-use crate::command::with_timeout;
-use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
-use crate::doctor::members::find_endpoint;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use super::status::{ClusterStatus, Lease, Leases};
+use store_ctl::connect::with_timeout;
+use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect};
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::members::{MEMBER_TIMEOUT, members};
 
 /// 1,000 leases at one request each take about a second. That is a tenth of a large cluster's leases; the output then
 /// states how many were checked.
@@ -33,8 +31,6 @@ const LEASES_MAX: usize = 1_000;
 const CONCURRENT_REQUESTS: usize = 16;
 /// An unused key, read only to find out how far back the history goes.
 const PROBE_KEY: Bytes = Bytes::from_static(b"\0muster status");
-/// 2 s: an unresponsive member must not delay the output for longer.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects the cluster status. Fails only if the member list is unavailable.
 pub(super) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, Failure> {
@@ -76,52 +72,6 @@ pub(super) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
                 .map_err(|failure| failure.to_string()),
         },
     })
-}
-
-/// Queries the status of all members concurrently.
-pub(crate) async fn members(
-    list: Vec<Listed>,
-    globals: &Globals,
-) -> (Vec<Member>, Vec<StatusResponse>) {
-    let mut tasks = JoinSet::new();
-    for member in list {
-        let mut globals = globals.clone();
-        globals.command_timeout = globals.command_timeout.min(MEMBER_TIMEOUT);
-        tasks.spawn(async move {
-            let reported = member_status(&member, &globals).await;
-            (member, reported)
-        });
-    }
-    let mut members = Vec::new();
-    let mut statuses = Vec::new();
-    for (member, reported) in tasks.join_all().await {
-        if let Ok(status) = &reported {
-            statuses.push(status.clone());
-        }
-        members.push(Member {
-            id: member.id,
-            name: member.name,
-            endpoint: member.client_ur_ls.join(","),
-            learner: member.is_learner,
-            reported: reported.map(|status| MemberStatus {
-                version: status.version,
-                size: u64::try_from(status.db_size).unwrap_or(0),
-                quota: u64::try_from(status.db_size_quota).unwrap_or(0),
-                applied: status.raft_applied_index,
-                errors: status.errors,
-            }),
-        });
-    }
-    members.sort_by(|a, b| {
-        (a.name.is_empty(), &a.name, a.id).cmp(&(b.name.is_empty(), &b.name, b.id))
-    });
-    (members, statuses)
-}
-
-async fn member_status(member: &Listed, globals: &Globals) -> Result<StatusResponse, String> {
-    let reached = find_endpoint(&member.client_ur_ls, member.id, globals).await;
-    let (_, status) = reached.map_err(|failure| failure.one_line())?;
-    Ok(status)
 }
 
 async fn alarms(connection: &Connection, globals: &Globals) -> Result<Vec<(String, u64)>, Failure> {

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
 
-use crate::cmdline;
 use crate::doctor::finding::Finding;
 use crate::doctor::members::{self, MemberProbe};
 use crate::doctor::{self, page};
-use crate::flags::Globals;
+use store_ctl::cmdline;
+use store_ctl::flags::Globals;
 
 /// This program's version, the default target.
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");

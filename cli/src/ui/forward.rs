@@ -12,9 +12,9 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
-use crate::flags::Globals;
-use crate::web;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::web;
 
 /// The API paths that the page uses.
 const ALLOWED_PATHS: [&str; 11] = [

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::table::{Cell, Style};
 use super::view::{Change, Rows, View};
-use crate::failure::Failure;
+use store_ctl::failure::Failure;
 
 /// Fallback if the terminal does not report its height.
 const LINES: usize = 24;

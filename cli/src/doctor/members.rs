@@ -10,10 +10,10 @@ use store_proto::etcdserverpb::{Member, RangeRequest, StatusRequest, StatusRespo
 
 use super::finding::{Finding, bytes};
 use super::page::{self, Page};
-use crate::command::with_timeout;
-use crate::connect::to_endpoints;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use store_ctl::connect::to_endpoints;
+use store_ctl::connect::with_timeout;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 
 const CHECK: &str = "member";
 

@@ -27,11 +27,11 @@ pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};
 use self::members::MemberProbe;
 use self::prefixes::Prefixes;
-use crate::cmdline;
-use crate::command::with_timeout;
-use crate::connect::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use store_ctl::cmdline;
+use store_ctl::connect::connect;
+use store_ctl::connect::with_timeout;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 
 /// Exit status for warnings without errors.
 const EXIT_WARNING: u8 = 1;
@@ -299,7 +299,7 @@ async fn largest(args: &Args) -> Vec<Finding> {
 async fn read(args: &Args) -> Result<(Prefixes, u64), Failure> {
     let globals = &args.globals;
     let mut client = KvClient::new(connect(globals).await?)
-        .max_decoding_message_size(crate::connect::RESPONSE_BYTES_MAX);
+        .max_decoding_message_size(store_ctl::connect::RESPONSE_BYTES_MAX);
     let mut prefixes = Prefixes::new();
     let mut request = RangeRequest {
         key: bytes::Bytes::from_static(b"\0"),

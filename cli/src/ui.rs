@@ -23,10 +23,10 @@ use tokio::net::TcpListener;
 
 use self::forward::Members;
 use self::gate::Gate;
-use crate::cmdline;
-use crate::connect::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use store_ctl::cmdline;
+use store_ctl::connect::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 
 /// Pause after a failed accept, so that closing connections can free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

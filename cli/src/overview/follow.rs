@@ -17,11 +17,11 @@ use tonic::{Request, Streaming};
 
 use super::screen::Screen;
 use super::view::{Change, Listed, Rows, View, apply, replace};
-use crate::command::with_timeout;
-use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
-use crate::failure::Failure;
-use crate::flags::Globals;
-use crate::recipes::instances::warn_if_invalid;
+use store_ctl::connect::with_timeout;
+use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect};
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::warn_if_invalid;
 
 /// 2,000 pairs in a page: a few MB of records.
 const PAGE_KEYS: i64 = 2_000;

@@ -3,13 +3,13 @@
 
 use http::header::{HOST, ORIGIN};
 use http_body_util::Full;
+use store_ctl::connect::with_timeout;
+use store_ctl::connect::{self, to_endpoints};
+use store_ctl::flags::Globals;
 use store_proto::etcdserverpb::AuthStatusRequest;
 use store_proto::etcdserverpb::auth_client::AuthClient;
 
 use super::finding::Finding;
-use crate::command::with_timeout;
-use crate::connect::{self, to_endpoints};
-use crate::flags::Globals;
 
 const CHECK: &str = "browsers";
 /// A name that cannot exist (RFC 6761 6.4).

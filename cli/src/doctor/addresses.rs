@@ -8,8 +8,8 @@ use store_proto::etcdserverpb::Member;
 use store_transport::port_owner;
 
 use super::finding::Finding;
-use crate::connect;
-use crate::flags::Globals;
+use store_ctl::connect;
+use store_ctl::flags::Globals;
 
 const CHECK: &str = "address";
 

@@ -7,8 +7,8 @@ mod follow;
 mod routes;
 mod screen;
 mod services;
-pub(crate) mod status;
-pub(crate) mod survey;
+mod status;
+mod survey;
 mod table;
 mod view;
 
@@ -24,9 +24,9 @@ use self::routes::Routes;
 use self::screen::{Screen, write};
 use self::services::Services;
 use self::view::View;
-use crate::cmdline;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use store_ctl::cmdline;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 
 /// Members, alarms and leases cannot be watched, so they are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use store_ctl::members::{Member, MemberStatus};
+
 use super::table::{Cell, Style, Tone, format_seconds, render_table};
 use crate::doctor::bytes;
 
@@ -27,27 +29,6 @@ pub(super) struct ClusterStatus {
     pub(super) leases: Result<Leases, String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Member {
-    pub(crate) id: u64,
-    /// Empty if the member has never started.
-    pub(crate) name: String,
-    pub(crate) endpoint: String,
-    pub(crate) learner: bool,
-    pub(crate) reported: Result<MemberStatus, String>,
-}
-
-/// The displayed fields of a member's status response.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemberStatus {
-    pub(crate) version: String,
-    pub(crate) size: u64,
-    /// 0 if not reported (etcd before 3.6).
-    pub(crate) quota: u64,
-    pub(crate) applied: u64,
-    pub(crate) errors: Vec<String>,
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Leases {
     pub(super) count: usize,
@@ -68,22 +49,20 @@ pub(super) struct Lease {
     pub(super) key: String,
 }
 
-impl Member {
-    fn display_name(&self) -> String {
-        match self.name.as_str() {
-            "" => format!("{:x}", self.id),
-            name => name.to_owned(),
-        }
+fn display_name(member: &Member) -> String {
+    match member.name.as_str() {
+        "" => format!("{:x}", member.id),
+        name => name.to_owned(),
     }
+}
 
-    fn role(&self, leader: u64) -> (&'static str, Tone) {
-        match (&self.reported, self.learner) {
-            (Err(_), _) if self.name.is_empty() => ("unstarted", Tone::Warn),
-            (Err(_), _) => ("away", Tone::Bad),
-            (Ok(_), _) if self.id == leader => ("leader", Tone::Good),
-            (Ok(_), true) => ("learner", Tone::Plain),
-            (Ok(_), false) => ("follower", Tone::Plain),
-        }
+fn role(member: &Member, leader: u64) -> (&'static str, Tone) {
+    match (&member.reported, member.learner) {
+        (Err(_), _) if member.name.is_empty() => ("unstarted", Tone::Warn),
+        (Err(_), _) => ("away", Tone::Bad),
+        (Ok(_), _) if member.id == leader => ("leader", Tone::Good),
+        (Ok(_), true) => ("learner", Tone::Plain),
+        (Ok(_), false) => ("follower", Tone::Plain),
     }
 }
 
@@ -103,7 +82,7 @@ impl ClusterStatus {
 
     fn name(&self, id: u64) -> String {
         let member = self.members.iter().find(|member| member.id == id);
-        member.map_or_else(|| format!("{id:x}"), Member::display_name)
+        member.map_or_else(|| format!("{id:x}"), display_name)
     }
 
     fn fullest(&self) -> Option<&MemberStatus> {
@@ -221,9 +200,9 @@ impl ClusterStatus {
             .members
             .iter()
             .map(|member| {
-                let (role, tone) = member.role(self.leader);
+                let (role, tone) = role(member, self.leader);
                 let mut row = vec![
-                    member.display_name().into(),
+                    display_name(member).into(),
                     format!("{:x}", member.id).into(),
                     Cell::new(role, tone),
                 ];
@@ -263,7 +242,7 @@ impl ClusterStatus {
                     "id": format!("{:x}", member.id),
                     "name": member.name,
                     "endpoint": member.endpoint,
-                    "role": member.role(self.leader).0,
+                    "role": role(member, self.leader).0,
                 });
                 let more = match &member.reported {
                     Ok(reported) => json!({
@@ -318,12 +297,12 @@ impl ClusterStatus {
     pub(super) fn facts(&self) -> BTreeMap<String, String> {
         let mut facts = BTreeMap::new();
         for member in &self.members {
-            let role = member.role(self.leader).0;
+            let role = role(member, self.leader).0;
             let summary = match &member.reported {
                 Ok(reported) => format!("{role} {}", reported.version),
                 Err(_) => role.to_owned(),
             };
-            facts.insert(format!("member {}", member.display_name()), summary);
+            facts.insert(format!("member {}", display_name(member)), summary);
         }
         let alarms = self.alarms_text().unwrap_or_default();
         if !alarms.is_empty() {

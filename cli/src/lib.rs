@@ -1,0 +1,7 @@
+//! muster's own commands. `doctor/` and `upgrade.rs` check a cluster, `overview/` implements `muster services`,
+//! `routes`, `agents` and `status`, and `ui/` serves the web page.
+
+pub mod doctor;
+pub mod overview;
+pub mod ui;
+pub mod upgrade;
