@@ -23,6 +23,16 @@ pub struct Options {
     pub tls: Option<Tls>,
     /// How long one member may take to accept a connection and to answer its first read.
     pub connect_timeout: Duration,
+    /// Time between HTTP/2 pings while a request is open.
+    pub ping_interval: Duration,
+    /// How long a ping may go unanswered.
+    pub ping_timeout: Duration,
+    /// How long a [`crate::link::Link`] retries one request.
+    pub request_timeout: Duration,
+    /// An externally issued token, which a [`crate::link::Link`] sends instead of logging in.
+    pub token: Option<String>,
+    /// Whether a [`crate::link::Link`] accepts any server certificate.
+    pub trust_all: bool,
 }
 
 /// TLS material in PEM form, already read from disk.
@@ -77,14 +87,14 @@ impl std::fmt::Debug for Tls {
 }
 
 impl std::fmt::Debug for Options {
-    /// Never prints the password.
+    /// Never prints the password or the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Options")
             .field("endpoints", &self.endpoints)
             .field("user", &self.user.as_ref().map(|(name, _)| name))
             .field("tls", &self.tls)
             .field("connect_timeout", &self.connect_timeout)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -97,6 +107,11 @@ impl Options {
             user: None,
             tls: None,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
+            ping_interval: PING_INTERVAL,
+            ping_timeout: PING_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
+            token: None,
+            trust_all: false,
         }
     }
 }
@@ -104,6 +119,8 @@ impl Options {
 /// 2 s: a member on the same continent responds in milliseconds, and a longer timeout only delays failover.
 pub const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
+/// 5 s, as in etcdctl: long enough for a leader election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// 10 s: etcd closes connections that ping more often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// 5 s: with the interval above a silent peer is noticed within 15 s, below the default lease.
@@ -176,8 +193,8 @@ impl Connector {
             let options = Some(self.client_options(endpoint));
             let mut client = if endpoint.is_file() {
                 let channel = Channel::from_shared(endpoint.to_string())?
-                    .keep_alive_timeout(PING_TIMEOUT)
-                    .http2_keep_alive_interval(PING_INTERVAL);
+                    .keep_alive_timeout(self.options.ping_timeout)
+                    .http2_keep_alive_interval(self.options.ping_interval);
                 Client::from_channel(
                     etcd_client::Channel::Tonic(channel.connect().await?),
                     options,
@@ -222,7 +239,7 @@ impl Connector {
         // No pings while idle: etcd counts them as abuse. Agents always hold a stream open.
         let mut options = ConnectOptions::new()
             .with_connect_timeout(self.options.connect_timeout)
-            .with_keep_alive(PING_INTERVAL, PING_TIMEOUT)
+            .with_keep_alive(self.options.ping_interval, self.options.ping_timeout)
             .with_keep_alive_while_idle(false)
             // A member without a leader must fail requests instead of serving stale data forever.
             .with_require_leader(true)

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use store_transport::dial::{BadUrl, Destination, Target};
+
 /// Address of one store member, as `scheme://host:port` or `unix:///path`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
@@ -11,6 +13,8 @@ pub struct Endpoint {
     authority: String,
     /// `authority` is the path of a socket file.
     file: bool,
+    /// The text that messages show, if it is not the URL: etcdctl shows an endpoint as it was written.
+    written: Option<String>,
 }
 
 /// Default of `--endpoints` for every agent.
@@ -44,6 +48,7 @@ impl Endpoint {
                     tls: false,
                     authority: path.to_owned(),
                     file: true,
+                    written: None,
                 });
             }
             Some(_) => return refuse("the scheme is neither http, https nor unix"),
@@ -83,6 +88,22 @@ impl Endpoint {
             tls,
             authority: format!("{host}:{port}"),
             file: false,
+            written: None,
+        })
+    }
+
+    /// Parses etcdctl's forms: the port is required, `unixs` is allowed, and `tls_default` applies without a scheme.
+    pub fn parse_etcdctl(text: &str, tls_default: bool) -> Result<Self, BadUrl> {
+        let target = Target::parse(text)?;
+        let (file, authority) = match target.destination {
+            Destination::File(path) => (true, path.display().to_string()),
+            Destination::Host(..) => (false, target.authority),
+        };
+        Ok(Self {
+            tls: target.secure.unwrap_or(tls_default),
+            authority,
+            file,
+            written: Some(text.to_owned()),
         })
     }
 
@@ -122,6 +143,9 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(text) = &self.written {
+            return f.write_str(text);
+        }
         let scheme = match (self.file, self.tls) {
             (true, _) => "unix",
             (false, true) => "https",

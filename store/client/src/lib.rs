@@ -5,9 +5,16 @@
 pub mod access;
 pub mod announce;
 pub mod backoff;
+pub mod channel;
 pub mod connect;
+pub mod dial;
 pub mod endpoint;
+pub mod error;
 pub mod failure;
 pub mod lease;
+pub mod link;
+mod login;
 pub mod mirror;
+pub mod ops;
 pub mod retry;
+pub mod session;

@@ -3,14 +3,10 @@
 
 use std::process::ExitCode;
 
-use store_client::connect::clock_hint;
-use store_client::failure::TlsProblem;
-use store_client::retry::FailureKind;
+use store_client::error::{Error, Kind, with_tls_advice};
 use store_proto::error::EtcdError;
 use store_utl::Exit;
 use tonic::Status;
-
-use crate::channel::Outcome;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
@@ -114,11 +110,7 @@ impl Failure {
 
     /// Sets the hint. Appends advice if the hint is a known TLS error.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        let hint = hint.into();
-        self.hint = Some(match tls_advice(&hint) {
-            Some(more) => format!("{hint}: {more}"),
-            None => hint,
-        });
+        self.hint = Some(with_tls_advice(hint.into()));
         self
     }
 
@@ -142,19 +134,6 @@ impl Failure {
     }
 }
 
-/// Returns advice for TLS errors with a known fix.
-fn tls_advice(reason: &str) -> Option<&'static str> {
-    match TlsProblem::of(reason)? {
-        TlsProblem::UnknownIssuer => {
-            Some("pass the CA that signed the store's certificate with --cacert")
-        }
-        TlsProblem::CertificateRequired => {
-            Some("the store requires a client certificate: set --cert and --key")
-        }
-        TlsProblem::Validity => clock_hint(reason),
-    }
-}
-
 impl From<store_utl::Failure> for Failure {
     fn from(failure: store_utl::Failure) -> Self {
         Self {
@@ -167,34 +146,25 @@ impl From<store_utl::Failure> for Failure {
     }
 }
 
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let exit = match error.kind {
+            Kind::Failed | Kind::Transient => Exit::Error,
+            Kind::Settings => Exit::BadArguments,
+            Kind::Login => Exit::BadConnection,
+        };
+        Self {
+            hint: error.hint,
+            is_transient: error.kind == Kind::Transient,
+            cause: error.cause,
+            ..Self::new(error.message, exit)
+        }
+    }
+}
+
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
-        let mut failure = Self::error(status.message());
-        failure.cause = EtcdError::of(status.message());
-        failure.is_transient = FailureKind::from_status(&status).may_resume();
-        match Outcome::from_status(&status) {
-            Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
-            Some(Outcome::Unknown(reason)) => {
-                let unknown_outcome =
-                    "the request may or may not have been applied: check before retrying";
-                return failure.hint(match reason == status.message() {
-                    true => unknown_outcome.to_owned(),
-                    false => format!("{reason}: {unknown_outcome}"),
-                });
-            }
-            None => {}
-        }
-        // Only transport errors have a source. Their own message is vague, so use the root cause.
-        match diagnostics::causes(&status).last().map(ToString::to_string) {
-            Some(cause) if tls_advice(&cause).is_some() => failure.hint(cause),
-            Some(cause) => failure.hint(format!(
-                "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"
-            )),
-            None if failure.is(EtcdError::UserEmpty) => {
-                failure.hint("authentication is enabled: log in with --user NAME")
-            }
-            None => failure,
-        }
+        Error::from(status).into()
     }
 }
 

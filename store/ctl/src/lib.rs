@@ -3,7 +3,6 @@
 //! format. The crate uses only the wire protocol, never server internals; commands
 //! that work on files are in `store-utl`.
 
-mod channel;
 mod child;
 pub mod cmdline;
 mod command;
@@ -11,11 +10,9 @@ pub mod connect;
 pub mod failure;
 pub mod flags;
 mod format;
-mod login;
 pub mod members;
 mod prompt;
 mod recipes;
-mod secure;
 mod v2;
 pub mod web;
 
@@ -25,12 +22,10 @@ use clap::Parser;
 
 pub use crate::cmdline::without_empty_variables;
 pub use crate::command::Command;
-pub use crate::flags::Globals;
-pub use crate::v2::clap_command as declared_v2;
-
-pub use crate::recipes::instances::warn_if_invalid;
-
 use crate::failure::Failure;
+pub use crate::flags::Globals;
+pub use crate::recipes::instances::warn_if_invalid;
+pub use crate::v2::clap_command as declared_v2;
 
 /// The command line after the program's name.
 #[derive(Debug, Parser)]

@@ -7,16 +7,13 @@ pub(crate) mod follow;
 pub(crate) mod holding;
 mod hooks;
 pub(crate) mod instances;
-pub(crate) mod link;
 mod monitor;
-pub(crate) mod ops;
 pub(crate) mod process;
 mod progress;
 mod publish;
 mod queue;
 mod rules;
 mod service;
-pub(crate) mod session;
 pub(crate) mod waiter;
 
 use clap::Subcommand;

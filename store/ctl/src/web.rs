@@ -7,7 +7,7 @@ use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Request, Response};
 
-use crate::connect::Target;
+use crate::connect::target;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
@@ -17,13 +17,16 @@ pub async fn send(
     mut request: Request<Full<Bytes>>,
     globals: &Globals,
 ) -> Result<Response<Incoming>, Failure> {
-    let target = Target::parse(endpoint, globals)?;
+    let (target, options) = target(endpoint, globals)?;
     let failed = |cause: &dyn std::fmt::Display| Failure::error(format!("{endpoint}: {cause}"));
     let host = target.authority().parse();
     request
         .headers_mut()
         .insert(HOST, host.map_err(|cause| failed(&cause))?);
-    let stream = target.open(globals).await.map_err(|cause| failed(&cause))?;
+    let stream = target
+        .open(&options)
+        .await
+        .map_err(|cause| failed(&cause))?;
     http_client::send_once(stream, request)
         .await
         .map_err(|cause| failed(&cause))

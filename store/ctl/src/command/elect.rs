@@ -6,8 +6,12 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
 use clap::Args;
+use store_client::channel::backoff;
+use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
+use store_client::ops;
 use store_client::retry::FailureKind;
+use store_client::session::Session;
 use store_proto::etcdserverpb::RangeResponse;
 use store_proto::v3electionpb::LeaderRequest;
 use store_proto::v3electionpb::election_client::ElectionClient;
@@ -18,15 +22,13 @@ use tonic::Status;
 use super::bytes;
 use super::lock::show;
 use crate::child::{self, Job};
+use crate::connect;
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
 use crate::recipes::holding::{HeldKey, expired_error, grace, run_while_held, wait_lost};
-use crate::recipes::link::{Link, Retry, backoff};
-use crate::recipes::ops;
 use crate::recipes::process::{TOKEN, print_line, validate_ttl};
-use crate::recipes::session::Session;
 use crate::recipes::waiter::Waiter;
 
 /// `elect NAME [PROPOSAL [-- COMMAND]]`
@@ -74,7 +76,7 @@ impl Elect {
             )),
             (true, None) => listen(name, connect(globals).await?, printer).await,
             (false, Some(proposal)) => {
-                let link = Link::open(globals).await?;
+                let link = connect::link(globals).await?;
                 let grace = grace(self.grace, self.ttl);
                 let mut session = Session::open(&link, self.ttl, grace).await?;
                 let result = lead(
@@ -144,7 +146,7 @@ async fn lead(
 
 /// Deletes the current leader's key.
 async fn resign(name: &[u8], globals: &Globals) -> Result<(), Failure> {
-    let link = Link::open(globals).await?;
+    let link = connect::link(globals).await?;
     let range = KeyRange::prefix(&[name, b"/"].concat());
     let line = link.range(Retry::Short, ops::read(&range)).await?;
     let Some(leader) = line.kvs.iter().min_by_key(|kv| kv.create_revision) else {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use store_client::channel::backoff;
 use store_client::retry::FailureKind;
 use store_proto::etcdserverpb::lease_client::LeaseClient;
 use store_proto::etcdserverpb::{
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::{bad_number, lease_id, with_timeout};
-use crate::channel::backoff;
 use crate::connect::{Connection, DEADLINE_EXCEEDED, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;

@@ -8,7 +8,10 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
 use clap::Args;
+use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
+use store_client::ops;
+use store_client::session::Session;
 use store_proto::etcdserverpb::RangeResponse;
 use syntax::flags::integer;
 
@@ -19,10 +22,7 @@ use crate::format::{CommandOutput, Printer, RangeStyle};
 use crate::recipes::holding::{
     HeldKey, acquire_key, acquire_queued, expired_error, run_while_held, wait_lost, with_lease,
 };
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
-use crate::recipes::session::Session;
 
 /// `lock NAME [COMMAND …]`
 #[derive(Debug, Args)]

@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use clap::{ArgAction, Args};
+use store_client::channel::backoff;
 use store_client::retry::FailureKind;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -22,7 +23,6 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 
 use super::kv;
-use crate::channel::backoff;
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};

@@ -1,20 +1,21 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
 //! The selection algorithms are in `crate::recipes::rules::strategy`.
 
-use crate::recipes::rules::name::Name;
-use crate::recipes::rules::strategy;
-use crate::recipes::rules::table::eligible;
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
+use store_client::link::{Link, Retry};
+use store_client::ops;
 
 use super::service::{PrefixArgs, print_record};
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipes::instances::{Registry, host_port, no_instance_error};
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{as_json, print_line};
+use crate::recipes::rules::name::Name;
+use crate::recipes::rules::strategy;
+use crate::recipes::rules::table::eligible;
 
 /// Load balancing subcommands.
 #[derive(Debug, Subcommand)]
@@ -81,7 +82,7 @@ async fn table(name: &str, at: &PrefixArgs, link: &Link) -> Result<Vec<Record>, 
 
 impl Table {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let eligible = table(&self.name, &self.prefix_args, &link).await?;
         let sum: f64 = eligible.iter().map(|record| f64::from(record.weight)).sum();
         let share = |record: &Record| f64::from(record.weight) / sum;
@@ -113,7 +114,7 @@ impl Pick {
         };
         let name: Name = self.name.replace('/', "-").parse().map_err(invalid)?;
         let key = format!("{}/{name}", self.turns.trim_end_matches('/'));
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let eligible = table(&self.name, &self.prefix_args, &link).await?;
         let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         for _ in 0..self.count {

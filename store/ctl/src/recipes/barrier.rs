@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
-use crate::recipes::rules::barrier::{Admission, admission};
-use crate::recipes::rules::name::Name;
 use clap::{Args, Subcommand};
+use store_client::link::{Link, Retry};
 use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_client::ops;
+use store_client::session::Session;
 
 use crate::child::{self, Job};
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
@@ -16,10 +18,9 @@ use crate::recipes::follow::{self, Follow};
 use crate::recipes::holding::{
     HeldKey, acquire_key, expired_error, run_while_held, wait_lost, with_lease,
 };
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
-use crate::recipes::session::Session;
+use crate::recipes::rules::barrier::{Admission, admission};
+use crate::recipes::rules::name::Name;
 
 /// Barrier subcommands.
 #[derive(Debug, Subcommand)]
@@ -104,7 +105,7 @@ impl BarrierArgs {
 }
 
 async fn set(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
-    let (link, key) = (Link::open(globals).await?, target.key());
+    let (link, key) = (connect::link(globals).await?, target.key());
     let put = [ops::put(&key, client_id(), 0)];
     let request = ops::txn([ops::absent(&key)], put, [ops::get_key(&key)]);
     let response = link.txn(Retry::Short, request).await?;
@@ -119,13 +120,13 @@ async fn set(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
 }
 
 async fn release(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
-    let link = Link::open(globals).await?;
+    let link = connect::link(globals).await?;
     let request = ops::txn([], [ops::delete(target.key())], []);
-    link.txn(Retry::Short, request).await.map(|_| ())
+    Ok(link.txn(Retry::Short, request).await.map(drop)?)
 }
 
 async fn wait(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
-    let (link, key) = (Link::open(globals).await?, target.key());
+    let (link, key) = (connect::link(globals).await?, target.key());
     // Safe to cancel: it only waits.
     tokio::select! {
         deleted = follow::wait_absent(&link, key.as_bytes()) => deleted,
@@ -288,7 +289,7 @@ impl Enter {
             if snapshot.is_empty() {
                 // Keep the key if a new round has started.
                 let request = ops::txn([ops::empty(&range)], [ops::delete(&ready)], []);
-                return link.txn(Retry::Endless, request).await.map(|_| ());
+                return Ok(link.txn(Retry::Endless, request).await.map(drop)?);
             }
         }
     }

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use store_client::channel::backoff;
+use store_client::link::Link;
 use store_client::mirror::{Effect, Event, Header, Input, KeyEvent, KeyRange, KeyState, Mirror};
+use store_client::ops::read;
 use store_client::retry::FailureKind;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
@@ -22,8 +25,6 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use super::link::{Link, backoff};
-use super::ops::read;
 use crate::connect::{Connection, RESPONSE_BYTES_MAX};
 use crate::failure::Failure;
 
@@ -289,7 +290,7 @@ impl Runner {
     }
 
     fn request_timeout(&self) -> Duration {
-        self.link.globals().command_timeout
+        self.link.options().request_timeout
     }
 }
 

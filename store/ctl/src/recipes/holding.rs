@@ -4,13 +4,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use store_client::link::{Link, Retry};
+use store_client::ops;
+use store_client::session::Session;
 
-use super::link::{Link, Retry};
+use super::follow;
 use super::process::client_id;
-use super::session::Session;
 use super::waiter::Waiter;
-use super::{follow, ops};
 use crate::child::Job;
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
@@ -31,7 +33,7 @@ pub(crate) async fn with_lease(
     globals: &Globals,
     work: impl AsyncFnOnce(&Link, &mut Session, Duration) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let link = Link::open(globals).await?;
+    let link = connect::link(globals).await?;
     let grace = grace(configured, ttl_seconds);
     let mut session = Session::open(&link, ttl_seconds, grace).await?;
     let done = work(&link, &mut session, grace).await;

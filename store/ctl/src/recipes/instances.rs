@@ -3,10 +3,10 @@
 
 use registrator_catalog::layout::{Kind, Layout};
 use registrator_catalog::record::Record;
+use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
+use store_client::ops;
 
-use super::link::{Link, Retry};
-use super::ops;
 use crate::failure::Failure;
 
 #[derive(Clone, Debug)]

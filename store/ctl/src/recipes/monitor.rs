@@ -3,22 +3,23 @@
 
 use std::time::Duration;
 
-use crate::recipes::rules::membership::{MembershipEvent, membership_events};
-use crate::recipes::rules::name::Name;
 use clap::{Args, Subcommand, ValueEnum};
+use store_client::link::{Link, Retry};
 use store_client::mirror::{Change, Event, KeyRange};
+use store_client::ops;
+use store_client::session::Session;
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
 use crate::recipes::follow::Follow;
 use crate::recipes::holding::{HeldKey, acquire_key, run_while_held, wait_lost, with_lease};
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
-use crate::recipes::session::Session;
+use crate::recipes::rules::membership::{MembershipEvent, membership_events};
+use crate::recipes::rules::name::Name;
 
 /// Group membership subcommands.
 #[derive(Debug, Subcommand)]
@@ -152,7 +153,7 @@ impl Join {
 
 async fn list(target: &GroupArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
     let root = target.root();
-    let link = Link::open(globals).await?;
+    let link = connect::link(globals).await?;
     let request = ops::read(&KeyRange::prefix(root.as_bytes()));
     let range = link.range(Retry::Short, request).await?;
     let mut rows = Vec::new();
@@ -177,7 +178,7 @@ async fn list(target: &GroupArgs, globals: &Globals, json: bool) -> Result<(), F
 impl Watch {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let root = self.target.root();
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let mut follow = Follow::new(&link, KeyRange::prefix(root.as_bytes()));
         let hooks = Hooks::default();
         let followed = async {

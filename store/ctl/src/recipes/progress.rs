@@ -4,23 +4,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::recipes::rules::name::Name;
-use crate::recipes::rules::progress::{Report, ReportedState, Stage, stage};
 use clap::{Args, Subcommand};
+use store_client::link::{Link, Retry};
 use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_client::ops;
+use store_client::session::Session;
 use tokio::sync::mpsc;
 
 use super::hooks::Hooks;
 use crate::child::{self, Job};
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
 use crate::recipes::follow::Follow;
 use crate::recipes::holding::{HeldKey, acquire_key, expired_error, run_while_held, with_lease};
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
-use crate::recipes::session::Session;
+use crate::recipes::rules::name::Name;
+use crate::recipes::rules::progress::{Report, ReportedState, Stage, stage};
 
 /// Task progress subcommands.
 #[derive(Debug, Subcommand)]
@@ -180,11 +181,13 @@ impl Run {
         };
         self.prefix_args.put(&self.task, &report, link).await?;
         let (sender, mut lines) = mpsc::unbounded_channel();
+        let endpoints = link.options().endpoints.iter();
+        let endpoints: Vec<String> = endpoints.map(ToString::to_string).collect();
         let job = Job {
             args: &self.command,
             variables: vec![
                 ("MUSTER_TASK", self.task.to_string()),
-                ("ETCDCTL_ENDPOINTS", link.globals().endpoints.join(",")),
+                ("ETCDCTL_ENDPOINTS", endpoints.join(",")),
                 (TOKEN, held.token.to_string()),
             ],
             lines: Some(sender),
@@ -242,7 +245,7 @@ impl Run {
 
 impl ReportArgs {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let report = Report {
             state: ReportedState::Running,
             progress: self.text,
@@ -302,7 +305,7 @@ fn print(task: &str, task_status: &TaskStatus, json: bool) -> Result<(), Failure
 impl Show {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let root = self.prefix_args.root();
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let request = ops::read(&self.prefix_args.range(self.task.as_ref()));
         let found = link.range(Retry::Short, request).await?;
         let entry = |kv: store_proto::mvccpb::KeyValue| {
@@ -325,7 +328,7 @@ impl Show {
 impl Watch {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let root = self.prefix_args.root();
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let mut follow = Follow::new(&link, self.prefix_args.range(self.task.as_ref()));
         let mut before = Snapshot::default();
         let hooks = Hooks::default();

@@ -5,16 +5,17 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 use clap::Args;
+use store_client::link::Retry;
 use store_client::mirror::{Change, ChangeKind, Event, KeyRange};
+use store_client::ops;
 
 use super::hooks::Hooks;
 use crate::child::Job;
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipes::follow::Follow;
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{as_json, print_line};
 
 /// `publish KEY [VALUE]`
@@ -46,7 +47,7 @@ impl Publish {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         let json = as_json(printer)?;
         let value = value(self.value)?;
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let conditions: Vec<ops::Comparison> = self
             .after
             .map(|revision| ops::modified_at(&self.key, revision))
@@ -97,7 +98,7 @@ impl Subscribe {
         } else {
             KeyRange::key(self.key.as_bytes())
         };
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let mut follow = Follow::new(&link, range);
         let hooks = Hooks::default();
         let followed = async {

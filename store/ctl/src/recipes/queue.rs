@@ -7,20 +7,21 @@ mod consumer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::recipes::rules::condition::{Condition, ConditionError};
-use crate::recipes::rules::name::Name;
-use crate::recipes::rules::queue::{self, Queue as Keys};
 use clap::{Args, Subcommand};
+use store_client::link::Retry;
 use store_client::mirror::KeyRange;
+use store_client::ops;
 use store_proto::mvccpb::KeyValue;
 
 use self::consumer::Consumer;
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{as_json, print_line};
+use crate::recipes::rules::condition::{Condition, ConditionError};
+use crate::recipes::rules::name::Name;
+use crate::recipes::rules::queue::{self, Queue as Keys};
 
 /// Queue subcommands.
 #[derive(Debug, Subcommand)]
@@ -136,7 +137,7 @@ impl Push {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         let value = super::publish::value(self.value)?;
         let keys = self.target.keys();
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         // The item's number is the next revision. If an item with that number or higher exists, another client has
         // pushed in between, and we retry.
         let probe = ops::txn([], [ops::get_key(keys.condition())], []);
@@ -188,7 +189,7 @@ impl Work {
 
 async fn list(target: &QueueArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
     let keys = target.keys();
-    let link = Link::open(globals).await?;
+    let link = connect::link(globals).await?;
     let request = ops::txn(
         [],
         [
@@ -239,7 +240,7 @@ impl SetCondition {
         let keys = self.target.keys();
         let (condition, started) = (keys.condition(), keys.started());
         let Some(text) = self.condition else {
-            let link = Link::open(globals).await?;
+            let link = connect::link(globals).await?;
             let reads = [ops::get_key(&condition), ops::get_key(&started)];
             let response = link.txn(Retry::Short, ops::txn([], reads, [])).await?;
             let Some(found) = ops::key_of(&response, 0) else {
@@ -259,7 +260,7 @@ impl SetCondition {
                 .map_err(|error: ConditionError| Failure::bad_arguments(error.to_string()))?;
             ops::put(&condition, requested.to_string(), 0)
         };
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let request = ops::txn([], [set, ops::delete(&started)], []);
         link.txn(Retry::Short, request).await?;
         Ok(())
@@ -268,7 +269,7 @@ impl SetCondition {
 
 async fn start(target: &QueueArgs, globals: &Globals) -> Result<(), Failure> {
     let started = target.keys().started();
-    let link = Link::open(globals).await?;
+    let link = connect::link(globals).await?;
     let put = [ops::put(&started, "told", 0)];
     let request = ops::txn([ops::absent(&started)], put, []);
     link.txn(Retry::Short, request).await?;

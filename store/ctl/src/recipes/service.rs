@@ -3,8 +3,6 @@
 
 mod register;
 
-use crate::recipes::rules::strategy;
-use crate::recipes::rules::table::eligible;
 use clap::{Args, Subcommand};
 use registrator_catalog::record::Record;
 use store_client::mirror::{Change, ChangeKind, Event};
@@ -12,13 +10,15 @@ use store_client::mirror::{Change, ChangeKind, Event};
 use self::register::Register;
 use super::hooks::Hooks;
 use crate::child::Job;
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipes::follow::Follow;
 use crate::recipes::instances::{Registry, host_port, no_instance_error};
-use crate::recipes::link::Link;
 use crate::recipes::process::{as_json, print_line};
+use crate::recipes::rules::strategy;
+use crate::recipes::rules::table::eligible;
 
 /// Service subcommands.
 #[derive(Debug, Subcommand)]
@@ -83,7 +83,7 @@ impl Service {
 impl List {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let registry = Registry::new(&self.prefix_args.prefix);
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let records = registry.read(&link, self.name.as_deref()).await?;
         if json {
             let records: Vec<String> = records.iter().map(Record::to_json).collect();
@@ -98,7 +98,7 @@ impl List {
 impl Watch {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let registry = Registry::new(&self.prefix_args.prefix);
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let mut follow = Follow::new(&link, registry.range(self.name.as_deref()));
         let hooks = Hooks::default();
         let followed = async {
@@ -159,7 +159,7 @@ impl Watch {
 impl Resolve {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let registry = Registry::new(&self.prefix_args.prefix);
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let eligible = eligible(registry.read(&link, Some(&self.name)).await?);
         let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         let chosen = strategy::weighted(rand::random(), &weights);

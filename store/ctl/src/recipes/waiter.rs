@@ -1,14 +1,14 @@
 //! The wait queue of locks and elections, compatible with etcd's clients. Each waiter creates a key under the prefix,
 //! named after its lease. The waiter with the oldest key holds the lock or leads.
 
-use crate::recipes::rules::position::{Position, position};
 use bytes::Bytes;
+use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
+use store_client::ops;
 
 use super::follow;
-use super::link::{Link, Retry};
-use super::ops;
 use crate::failure::Failure;
+use crate::recipes::rules::position::{Position, position};
 
 #[derive(Debug)]
 pub(crate) struct Waiter {

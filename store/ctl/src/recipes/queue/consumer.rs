@@ -4,23 +4,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::recipes::rules::condition::Condition;
-use crate::recipes::rules::queue::{self, Queue as Keys};
 use bytes::Bytes;
+use store_client::link::{Link, Retry};
 use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_client::ops;
+use store_client::session::Session;
 use store_proto::error::EtcdError;
 use store_proto::mvccpb::KeyValue;
 
 use super::{ConsumerArgs, QueueArgs, key_suffix};
 use crate::child::{self, Job};
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::recipes::follow::Follow;
 use crate::recipes::holding::{HeldKey, grace, run_while_held};
-use crate::recipes::link::{Link, Retry};
-use crate::recipes::ops;
 use crate::recipes::process::{TOKEN, client_id, validate_ttl};
-use crate::recipes::session::Session;
+use crate::recipes::rules::condition::Condition;
+use crate::recipes::rules::queue::{self, Queue as Keys};
 
 /// 1,000: more than a queue has consumers, so the first page contains a free item.
 const ITEMS_READ: i64 = 1_000;
@@ -54,7 +55,7 @@ impl Consumer {
         globals: &Globals,
     ) -> Result<Self, Failure> {
         validate_ttl(consumer_args.ttl)?;
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         let grace = grace(consumer_args.grace, consumer_args.ttl);
         Ok(Self {
             keys: target.keys(),
@@ -196,7 +197,7 @@ impl Consumer {
         ];
         let put = [ops::put(&started, condition.value.clone(), 0)];
         let request = ops::txn(conditions, put, []);
-        self.link.txn(Retry::Endless, request).await.map(|_| ())
+        Ok(self.link.txn(Retry::Endless, request).await.map(drop)?)
     }
 
     /// Takes a free item. Returns `None` if another consumer took it first.

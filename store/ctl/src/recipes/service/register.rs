@@ -13,20 +13,21 @@ use registrator_catalog::record::{
 };
 use registrator_catalog::route::Route;
 use registrator_catalog::timestamp;
+use store_client::link::{Link, Retry};
+use store_client::ops;
+use store_client::session::Session;
 use store_transport::dial::Destination as Dial;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
 
 use super::PrefixArgs;
 use crate::child::{self, Job};
-use crate::connect::Target;
+use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
+use crate::recipes::follow;
 use crate::recipes::instances::{Registry, host_port};
-use crate::recipes::link::{Link, Retry};
 use crate::recipes::process::{host, print_line, validate_ttl};
-use crate::recipes::session::Session;
-use crate::recipes::{follow, ops};
 
 /// 50 ms: detects the open port quickly without flooding the service's log.
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -82,7 +83,7 @@ impl Register {
         validate_ttl(self.ttl)?;
         let record = self.record(globals).await?;
         let (key, value) = Registry::new(&self.prefix_args.prefix).entry(&record)?;
-        let link = Link::open(globals).await?;
+        let link = connect::link(globals).await?;
         // Grant the lease first, so that a service that cannot be registered is not started.
         let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
         let announcement = if json {
@@ -208,7 +209,7 @@ async fn keep_registered(
             None => match Session::open(link, ttl_seconds, Duration::ZERO).await {
                 Ok(opened) => session.insert(opened),
                 Err(failure) => {
-                    warn_retry(&failure);
+                    warn_retry(failure);
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -231,8 +232,8 @@ async fn keep_registered(
                 continue;
             }
         };
-        let created = match &put {
-            Ok(response) => ops::key_of(response, 1).map_or(0, |kv| kv.create_revision),
+        let created = match put {
+            Ok(response) => ops::key_of(&response, 1).map_or(0, |kv| kv.create_revision),
             Err(failure) => {
                 warn_retry(failure);
                 sleep(RETRY_DELAY).await;
@@ -259,7 +260,8 @@ async fn keep_registered(
     }
 }
 
-fn warn_retry(failure: &Failure) {
+fn warn_retry(error: store_client::error::Error) {
+    let failure = Failure::from(error);
     eprintln!("register: {}; trying again", failure.one_line());
 }
 
@@ -277,7 +279,7 @@ async fn wait_for_port(mut at: SocketAddr) {
 async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
     let unknown = |reason: String| Failure::error(reason).hint("set --address");
     let endpoint = globals.endpoints.first().map_or("", String::as_str);
-    let Dial::Host(name, port) = Target::parse(endpoint, globals)?.destination().clone() else {
+    let Dial::Host(name, port) = connect::target(endpoint, globals)?.0.destination().clone() else {
         return Err(unknown(
             "cannot determine this machine's address: the endpoint is a Unix socket".into(),
         ));

@@ -9,9 +9,8 @@ use store_proto::etcdserverpb::auth_client::AuthClient;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
 use crate::channel::Connection;
-use crate::connect::DEADLINE_EXCEEDED;
-use crate::failure::Failure;
-use crate::flags::Globals;
+use crate::connect::Options;
+use crate::error::{DEADLINE_EXCEEDED, Error, Kind};
 
 /// The login method, which is called without a token.
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -36,20 +35,22 @@ impl std::fmt::Debug for Login {
 }
 
 impl Login {
-    /// Reads the credentials from the flags. Fails if the password is missing or the token is not a valid header value.
-    pub(crate) fn from_globals(globals: &Globals) -> Result<Option<Self>, Failure> {
-        if let Some(token) = &globals.auth_jwt_token {
+    /// `None` without credentials. Fails if the token is not a valid header value.
+    pub(crate) fn new(options: &Options) -> Result<Option<Self>, Error> {
+        if let Some(token) = &options.token {
             let token = HeaderValue::try_from(token).map_err(|_| {
-                Failure::bad_arguments("--auth-jwt-token contains invalid characters")
+                Error::new(
+                    Kind::Settings,
+                    "--auth-jwt-token contains invalid characters",
+                )
             })?;
             return Ok(Some(Self {
                 user: None,
                 token: Mutex::new(Some(token)),
             }));
         }
-        let user = globals.credentials()?;
-        Ok(user.map(|(name, password)| Self {
-            user: Some((name.to_owned(), password.to_owned())),
+        Ok(options.user.clone().map(|user| Self {
+            user: Some(user),
             token: Mutex::default(),
         }))
     }
@@ -75,7 +76,7 @@ impl Login {
     }
 
     /// Logs in and stores the new token.
-    pub(crate) async fn renew(&self, connection: &Connection) -> Result<(), Failure> {
+    pub(crate) async fn renew(&self, connection: &Connection) -> Result<(), Error> {
         let Some((name, password)) = self.user.clone() else {
             return Ok(());
         };
@@ -87,14 +88,14 @@ impl Login {
             Ok(response) => Some(response.into_inner().token),
             Err(status) if EtcdError::AuthNotEnabled.matches(status.message()) => None,
             Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
-                return Err(Failure::bad_connection(DEADLINE_EXCEEDED)
+                return Err(Error::new(Kind::Login, DEADLINE_EXCEEDED)
                     .hint("no member responded to the login request"));
             }
-            Err(status) => return Err(Failure::bad_connection(status.message())),
+            Err(status) => return Err(Error::new(Kind::Login, status.message())),
         };
         let token = token.map(HeaderValue::try_from).transpose();
         let token = token.map_err(|cause| {
-            Failure::error(format!("the store returned an invalid token: {cause}"))
+            Error::failed(format!("the store returned an invalid token: {cause}"))
         })?;
         *self.token() = token;
         Ok(())

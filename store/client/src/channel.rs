@@ -1,8 +1,7 @@
 //! A connection with failover. A failed request is retried with backoff, on the next member if necessary, until the
-//! command timeout expires. `store_client::retry` decides what may be retried. A write that may have been applied is
-//! never retried; [`Outcome`] reports that case. `login.rs` adds the credentials.
+//! request timeout expires. `retry.rs` decides what may be retried. A write that may have been applied is
+//! never retried; its error reports that case. `login.rs` adds the credentials.
 
-use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,8 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use diagnostics::root_cause;
 use http_body_util::{BodyExt as _, Full};
-use store_client::backoff::Backoff;
-use store_client::retry::{Effect, FailureKind};
 use store_transport::tls::for_http2;
 use store_transport::tls::rustls::ClientConfig;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,12 +19,15 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::Service;
 
-use crate::connect::{DEADLINE_EXCEEDED, Target};
-use crate::failure::Failure;
-use crate::flags::Globals;
+use crate::backoff::Backoff;
+use crate::connect::Options;
+use crate::dial::{Target, tls_config};
+use crate::error::{DEADLINE_EXCEEDED, Error, Outcome};
 use crate::login::{AUTHENTICATE, Login};
-use crate::secure;
+use crate::retry::{Effect, FailureKind};
 
+/// Range responses often exceed tonic's default of 4 MiB. The store's own limits bound them.
+pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// 50 ms to 1 s: a leader change or a member restart takes a few seconds, and the backoff should add little to that.
 const RETRY_FLOOR: Duration = Duration::from_millis(50);
 const RETRY_CEILING: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ struct Shared {
     /// Each endpoint as the user wrote it, and parsed. Never empty.
     members: Vec<(String, Target)>,
     tls: Option<Arc<ClientConfig>>,
-    globals: Globals,
+    options: Options,
     current: Mutex<Current>,
     login: Option<Login>,
 }
@@ -61,57 +61,47 @@ struct Current {
     number: usize,
 }
 
-/// The effect of a request that got no response. Attached as the source of the returned status.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Outcome {
-    /// The request was not applied, or it was a read.
-    #[error("{0}")]
-    NotApplied(String),
-    /// A write that may or may not have been applied.
-    #[error("{0}")]
-    Unknown(String),
-}
-
-pub(crate) fn backoff() -> Backoff {
+#[must_use]
+pub fn backoff() -> Backoff {
     Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand::random())
 }
 
 impl Connection {
-    /// Connects to the first endpoint that is reachable within the command timeout, and logs in.
+    /// Connects to the first endpoint that is reachable within the request timeout, and logs in.
     ///
     /// # Errors
     /// `context deadline exceeded` with the last cause as a hint, or the store's authentication error.
-    pub(crate) async fn open(endpoints: &[String], globals: &Globals) -> Result<Self, Failure> {
+    pub async fn open(options: &Options) -> Result<Self, Error> {
         let mut members = Vec::new();
-        for name in endpoints {
-            members.push((name.clone(), Target::parse(name, globals)?));
+        for endpoint in &options.endpoints {
+            members.push((endpoint.to_string(), Target::new(endpoint, options)?));
         }
         let tls = if members.iter().any(|(_, target)| target.secure) {
-            Some(for_http2(secure::config(globals)?.as_ref()))
+            Some(for_http2(tls_config(options)?.as_ref()))
         } else {
             None
         };
-        let deadline = Instant::now() + globals.command_timeout;
+        let deadline = Instant::now() + options.request_timeout;
         let mut failure = LastFailure::new("no endpoint given".to_owned());
         let mut backoff = backoff();
         let current = loop {
             if let Some(current) =
-                connect_any(&members, &tls, globals, 0, deadline, &mut failure).await
+                connect_any(&members, &tls, options, 0, deadline, &mut failure).await
             {
                 break current;
             }
             let pause = backoff.delay();
             if members.is_empty() || Instant::now() + pause >= deadline {
-                return Err(Failure::error(DEADLINE_EXCEEDED).hint(failure.reason));
+                return Err(Error::failed(DEADLINE_EXCEEDED).hint(failure.reason));
             }
             sleep(pause).await;
         };
         let connection = Self(Arc::new(Shared {
             members,
             tls,
-            globals: globals.clone(),
+            options: options.clone(),
             current: Mutex::new(current),
-            login: Login::from_globals(globals)?,
+            login: Login::new(options)?,
         }));
         if let Some(login) = &connection.0.login {
             login.renew(&connection).await?;
@@ -119,8 +109,12 @@ impl Connection {
         Ok(connection)
     }
 
+    pub(crate) fn options(&self) -> &Options {
+        &self.0.options
+    }
+
     /// Generation of the current connection, for [`Connection::replace`].
-    pub(crate) fn number(&self) -> usize {
+    pub fn number(&self) -> usize {
         self.current().number
     }
 
@@ -134,8 +128,8 @@ impl Connection {
 
     /// Fails over to another member, unless connection `number` was already replaced. Keeps the current connection if
     /// no other member is reachable.
-    pub(crate) async fn replace(&self, number: usize) {
-        let deadline = Instant::now() + self.0.globals.command_timeout;
+    pub async fn replace(&self, number: usize) {
+        let deadline = Instant::now() + self.0.options.request_timeout;
         self.fail_over(number, deadline, &mut LastFailure::new(String::new()))
             .await;
     }
@@ -148,11 +142,11 @@ impl Connection {
         let Shared {
             members,
             tls,
-            globals,
+            options,
             ..
         } = &*self.0;
         // Safe to cancel: the old connection stays until the new one is established.
-        let next = connect_any(members, tls, globals, current.member + 1, deadline, failure).await;
+        let next = connect_any(members, tls, options, current.member + 1, deadline, failure).await;
         if let Some(next) = next {
             let mut current = self
                 .0
@@ -169,7 +163,7 @@ impl Connection {
     }
 
     /// Logs in again if credentials are configured.
-    pub(crate) async fn log_in(&self) -> Result<(), Failure> {
+    pub async fn log_in(&self) -> Result<(), Error> {
         match &self.0.login {
             Some(login) => login.renew(self).await,
             None => Ok(()),
@@ -193,11 +187,11 @@ impl Connection {
         let login = self.0.login.as_ref().filter(|_| path != AUTHENTICATE);
         let limit = match path.ends_with(SNAPSHOT) {
             true => UNLIMITED,
-            false => self.0.globals.command_timeout,
+            false => self.0.options.request_timeout,
         };
         let deadline = Instant::now() + limit;
-        // Retries stop at the command timeout, even for a method whose response may take longer.
-        let last_try = Instant::now() + self.0.globals.command_timeout;
+        // Retries stop at the request timeout, even for a method whose response may take longer.
+        let last_try = Instant::now() + self.0.options.request_timeout;
         let mut backoff = backoff();
         let mut failure = LastFailure::new("the member does not answer".to_owned());
         loop {
@@ -319,7 +313,7 @@ impl LastFailure {
 async fn connect_any(
     members: &[(String, Target)],
     tls: &Option<Arc<ClientConfig>>,
-    globals: &Globals,
+    options: &Options,
     first: usize,
     deadline: Instant,
     failure: &mut LastFailure,
@@ -328,7 +322,7 @@ async fn connect_any(
         let member = (first + offset) % members.len();
         let (name, target) = &members[member];
         // Safe to cancel: the pending connection is dropped.
-        match timeout_at(deadline, target.connect(globals, tls.clone())).await {
+        match timeout_at(deadline, target.connect(options, tls.clone())).await {
             Ok(Ok(channel)) => {
                 return Some(Current {
                     channel,
@@ -344,13 +338,6 @@ async fn connect_any(
         failure.member = Some(member);
     }
     None
-}
-
-impl Outcome {
-    /// Extracts the outcome from the status of a failed call, if it has one.
-    pub(crate) fn from_status(status: &Status) -> Option<&Self> {
-        status.source()?.downcast_ref()
-    }
 }
 
 impl Service<Request<Body>> for Connection {

@@ -1,71 +1,71 @@
 //! Retries idempotent requests, even when the outcome of an attempt is unknown. The underlying connection
 //! (`channel.rs`) never retries a write in that case.
 
-use std::future::Future;
-use std::sync::Arc;
-
-use store_client::retry::FailureKind;
+use etcd_client::{Channel, Client, ConnectOptions};
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
+use tower::util::BoxCloneSyncService;
 
-pub(crate) use crate::channel::backoff;
-use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
-use crate::failure::Failure;
-use crate::flags::Globals;
+use crate::channel::{Connection, RESPONSE_BYTES_MAX, backoff};
+use crate::connect::Options;
+use crate::error::Error;
+use crate::retry::FailureKind;
 
 /// How long a request is retried.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Retry {
+pub enum Retry {
     /// No retries, for requests that are not idempotent.
     Once,
-    /// Until the command timeout.
+    /// Until the request timeout.
     Short,
     /// Until the caller cancels.
     Endless,
 }
 
-/// The connection of a recipe. Clones share it.
-#[derive(Clone, Debug)]
-pub(crate) struct Link {
-    globals: Arc<Globals>,
+/// A connection that outlives the loss of a member. Clones share it.
+#[derive(Clone)]
+pub struct Link {
     connection: Connection,
+    client: Client,
 }
 
 impl Link {
-    pub(crate) async fn open(globals: &Globals) -> Result<Self, Failure> {
-        Ok(Self {
-            globals: Arc::new(globals.clone()),
-            connection: connect(globals).await?,
-        })
+    pub async fn new(connection: Connection) -> Result<Self, Error> {
+        let channel = Channel::Custom(BoxCloneSyncService::new(connection.clone()));
+        // A partitioned member must fail a watch instead of staying silent. The connection adds the credentials.
+        let options = ConnectOptions::new().with_require_leader(true);
+        let client = Client::from_channel(channel, Some(options)).await?;
+        Ok(Self { connection, client })
     }
 
-    pub(crate) fn globals(&self) -> &Globals {
-        &self.globals
+    /// `etcd-client`'s interface to this connection.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    pub fn options(&self) -> &Options {
+        self.connection.options()
     }
 
     /// Returns the connection and its generation.
-    pub(crate) fn connection(&self) -> (Connection, usize) {
+    pub fn connection(&self) -> (Connection, usize) {
         (self.connection.clone(), self.connection.number())
     }
 
     /// See [`Connection::replace`].
-    pub(crate) async fn replace(&self, number: usize) {
+    pub async fn replace(&self, number: usize) {
         self.connection.replace(number).await;
     }
 
     /// Sends a request, failing over between members until one responds or the retry limit is reached.
-    pub(crate) async fn call<T, F>(
-        &self,
-        retry: Retry,
-        call: impl Fn(Connection) -> F,
-    ) -> Result<T, Failure>
+    pub async fn call<T, F>(&self, retry: Retry, call: impl Fn(Connection) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let started = Instant::now();
-        let limit = self.globals.command_timeout;
+        let limit = self.options().request_timeout;
         let mut backoff = backoff();
         loop {
             let (connection, number) = self.connection();
@@ -86,11 +86,7 @@ impl Link {
         }
     }
 
-    pub(crate) async fn range(
-        &self,
-        retry: Retry,
-        request: RangeRequest,
-    ) -> Result<RangeResponse, Failure> {
+    pub async fn range(&self, retry: Retry, request: RangeRequest) -> Result<RangeResponse, Error> {
         self.call(retry, |connection| {
             let request = request.clone();
             async move { kv(connection).range(request).await }
@@ -99,11 +95,7 @@ impl Link {
     }
 
     /// Allow retries only if the transaction's comparisons make a second attempt harmless.
-    pub(crate) async fn txn(
-        &self,
-        retry: Retry,
-        request: TxnRequest,
-    ) -> Result<TxnResponse, Failure> {
+    pub async fn txn(&self, retry: Retry, request: TxnRequest) -> Result<TxnResponse, Error> {
         self.call(retry, |connection| {
             let request = request.clone();
             async move { kv(connection).txn(request).await }

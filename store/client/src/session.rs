@@ -9,12 +9,11 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use crate::connect::Connection;
-use crate::failure::Failure;
-use crate::recipes::link::{Link, Retry, backoff};
+use crate::channel::{Connection, backoff};
+use crate::error::Error;
+use crate::link::{Link, Retry};
 
-#[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     link: Link,
     lease: i64,
     /// The renewal task. It finishes only when the lease is lost.
@@ -24,11 +23,7 @@ pub(crate) struct Session {
 impl Session {
     /// Grants a lease and starts renewing it. The lease counts as lost `grace` (at most half the TTL) before it can
     /// expire, which leaves the caller time to react.
-    pub(crate) async fn open(
-        link: &Link,
-        ttl_seconds: i64,
-        grace: Duration,
-    ) -> Result<Self, Failure> {
+    pub async fn open(link: &Link, ttl_seconds: i64, grace: Duration) -> Result<Self, Error> {
         let sent_at = Instant::now();
         let request = LeaseGrantRequest {
             ttl: ttl_seconds,
@@ -53,12 +48,12 @@ impl Session {
         })
     }
 
-    pub(crate) const fn lease(&self) -> i64 {
+    pub const fn lease(&self) -> i64 {
         self.lease
     }
 
     /// Waits until the lease is lost or about to expire. Safe to cancel.
-    pub(crate) async fn lost(&mut self) {
+    pub async fn lost(&mut self) {
         // A finished task must not be awaited again.
         if !self.keep_alive_task.is_finished() {
             // A panic of the task also means that the lease is lost.
@@ -67,7 +62,7 @@ impl Session {
     }
 
     /// Revokes the lease, which deletes its keys. Does nothing if the lease was lost.
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         if self.keep_alive_task.is_finished() {
             // The lease has expired, or will before the store is reachable again.
             return;
@@ -76,7 +71,7 @@ impl Session {
         let (connection, _) = self.link.connection();
         let request = LeaseRevokeRequest { id: self.lease };
         // If this fails, the lease expires after its TTL.
-        let limit = self.link.globals().command_timeout;
+        let limit = self.link.options().request_timeout;
         let _ = timeout(limit, LeaseClient::new(connection).lease_revoke(request)).await;
     }
 }

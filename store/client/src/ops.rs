@@ -2,7 +2,6 @@
 //! `link.rs` sends the requests.
 
 use bytes::Bytes;
-use store_client::mirror::KeyRange;
 use store_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::response_op::Response;
@@ -12,16 +11,18 @@ use store_proto::etcdserverpb::{
 };
 use store_proto::mvccpb::KeyValue;
 
-pub(crate) type Comparison = Compare;
-pub(crate) type Operation = RequestOp;
+use crate::mirror::KeyRange;
+
+pub type Comparison = Compare;
+pub type Operation = RequestOp;
 
 /// The key does not exist.
-pub(crate) fn absent(key: impl AsRef<[u8]>) -> Comparison {
+pub fn absent(key: impl AsRef<[u8]>) -> Comparison {
     created_at(key, 0)
 }
 
 /// The key was created at that revision and not deleted since.
-pub(crate) fn created_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
+pub fn created_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
     compare(
         &KeyRange::key(key.as_ref()),
         CompareTarget::Create,
@@ -30,7 +31,7 @@ pub(crate) fn created_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
 }
 
 /// The key was last changed at `revision`; 0 means that it does not exist.
-pub(crate) fn modified_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
+pub fn modified_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
     compare(
         &KeyRange::key(key.as_ref()),
         CompareTarget::Mod,
@@ -39,7 +40,7 @@ pub(crate) fn modified_at(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
 }
 
 /// There is no key in the range.
-pub(crate) fn empty(range: &KeyRange) -> Comparison {
+pub fn empty(range: &KeyRange) -> Comparison {
     compare(range, CompareTarget::Create, TargetUnion::CreateRevision(0))
 }
 
@@ -55,7 +56,7 @@ fn compare(range: &KeyRange, target: CompareTarget, operand: TargetUnion) -> Com
 }
 
 /// A `lease` of 0 means no lease.
-pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) -> Operation {
+pub fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) -> Operation {
     operation(Request::RequestPut(PutRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
         value: value.into(),
@@ -64,19 +65,19 @@ pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) ->
     }))
 }
 
-pub(crate) fn delete(key: impl AsRef<[u8]>) -> Operation {
+pub fn delete(key: impl AsRef<[u8]>) -> Operation {
     operation(Request::RequestDeleteRange(DeleteRangeRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
         ..DeleteRangeRequest::default()
     }))
 }
 
-pub(crate) fn get(range: &KeyRange) -> Operation {
+pub fn get(range: &KeyRange) -> Operation {
     operation(Request::RequestRange(read(range)))
 }
 
 /// Reads up to `limit` keys without their values; 0 means no limit.
-pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Operation {
+pub fn get_keys(range: &KeyRange, limit: i64) -> Operation {
     operation(Request::RequestRange(RangeRequest {
         keys_only: true,
         limit,
@@ -84,7 +85,7 @@ pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Operation {
     }))
 }
 
-pub(crate) fn get_key(key: impl AsRef<[u8]>) -> Operation {
+pub fn get_key(key: impl AsRef<[u8]>) -> Operation {
     get(&KeyRange::key(key.as_ref()))
 }
 
@@ -94,7 +95,7 @@ const fn operation(request: Request) -> Operation {
     }
 }
 
-pub(crate) fn read(range: &KeyRange) -> RangeRequest {
+pub fn read(range: &KeyRange) -> RangeRequest {
     let (key, range_end) = range.to_wire();
     RangeRequest {
         key: key.into(),
@@ -103,7 +104,7 @@ pub(crate) fn read(range: &KeyRange) -> RangeRequest {
     }
 }
 
-pub(crate) fn txn(
+pub fn txn(
     conditions: impl Into<Vec<Comparison>>,
     then: impl Into<Vec<Operation>>,
     otherwise: impl Into<Vec<Operation>>,
@@ -116,7 +117,7 @@ pub(crate) fn txn(
 }
 
 /// The response to operation `at`, if that was a read.
-pub(crate) fn range_of(response: &TxnResponse, at: usize) -> Option<&RangeResponse> {
+pub fn range_of(response: &TxnResponse, at: usize) -> Option<&RangeResponse> {
     match response.responses.get(at)?.response.as_ref()? {
         Response::ResponseRange(range) => Some(range),
         _ => None,
@@ -124,15 +125,15 @@ pub(crate) fn range_of(response: &TxnResponse, at: usize) -> Option<&RangeRespon
 }
 
 /// The keys read by operation `at`.
-pub(crate) fn kvs_of(response: &TxnResponse, at: usize) -> &[KeyValue] {
+pub fn kvs_of(response: &TxnResponse, at: usize) -> &[KeyValue] {
     range_of(response, at).map_or(&[], |range| &range.kvs)
 }
 
 /// The first key read by operation `at`.
-pub(crate) fn key_of(response: &TxnResponse, at: usize) -> Option<&KeyValue> {
+pub fn key_of(response: &TxnResponse, at: usize) -> Option<&KeyValue> {
     range_of(response, at)?.kvs.first()
 }
 
-pub(crate) fn revision_of(response: &TxnResponse) -> i64 {
+pub fn revision_of(response: &TxnResponse) -> i64 {
     response.header.unwrap_or_default().revision
 }

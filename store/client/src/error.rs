@@ -1,0 +1,135 @@
+//! The error of a request over a [`crate::link::Link`]: a message in etcdctl's words, and a hint.
+//! The caller chooses the exit status from its [`Kind`].
+
+use store_proto::error::EtcdError;
+use tonic::Status;
+
+use crate::connect::clock_hint;
+use crate::failure::TlsProblem;
+use crate::retry::FailureKind;
+
+/// The timeout message of etcd's clients.
+pub const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    pub message: String,
+    pub hint: Option<String>,
+    pub kind: Kind,
+    /// The store's error, if it is a known one.
+    pub cause: Option<EtcdError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Failed,
+    /// A retry may succeed.
+    Transient,
+    /// The options are invalid.
+    Settings,
+    /// The store refused the login or did not answer it.
+    Login,
+}
+
+/// The effect of a request that got no response. Attached as the source of the returned status.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Outcome {
+    /// The request was not applied, or it was a read.
+    #[error("{0}")]
+    NotApplied(String),
+    /// A write that may or may not have been applied.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl Error {
+    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self {
+            cause: EtcdError::of(&message),
+            message,
+            hint: None,
+            kind,
+        }
+    }
+
+    pub(crate) fn failed(message: impl Into<String>) -> Self {
+        Self::new(Kind::Failed, message)
+    }
+
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(with_tls_advice(hint.into()));
+        self
+    }
+
+    #[must_use]
+    pub fn is(&self, error: EtcdError) -> bool {
+        self.cause == Some(error)
+    }
+}
+
+impl From<etcd_client::Error> for Error {
+    fn from(error: etcd_client::Error) -> Self {
+        match error {
+            etcd_client::Error::GRpcStatus(status) => status.into(),
+            other => Self::new(Kind::Transient, other.to_string()),
+        }
+    }
+}
+
+impl From<Status> for Error {
+    fn from(status: Status) -> Self {
+        let mut failure = Self::failed(status.message());
+        if FailureKind::from_status(&status).may_resume() {
+            failure.kind = Kind::Transient;
+        }
+        match std::error::Error::source(&status).and_then(|source| source.downcast_ref::<Outcome>())
+        {
+            Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
+            Some(Outcome::Unknown(reason)) => {
+                let unknown_outcome =
+                    "the request may or may not have been applied: check before retrying";
+                return failure.hint(match reason == status.message() {
+                    true => unknown_outcome.to_owned(),
+                    false => format!("{reason}: {unknown_outcome}"),
+                });
+            }
+            None => {}
+        }
+        // Only transport errors have a source. Their own message is vague, so use the root cause.
+        match diagnostics::causes(&status).last().map(ToString::to_string) {
+            Some(cause) if tls_advice(&cause).is_some() => failure.hint(cause),
+            Some(cause) => failure.hint(format!(
+                "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"
+            )),
+            None if failure.is(EtcdError::UserEmpty) => {
+                failure.hint("authentication is enabled: log in with --user NAME")
+            }
+            None => failure,
+        }
+    }
+}
+
+/// Appends advice if `hint` is a known TLS error.
+#[must_use]
+pub fn with_tls_advice(hint: String) -> String {
+    match tls_advice(&hint) {
+        Some(advice) => format!("{hint}: {advice}"),
+        None => hint,
+    }
+}
+
+/// Returns advice for TLS errors with a known fix.
+fn tls_advice(reason: &str) -> Option<&'static str> {
+    match TlsProblem::of(reason)? {
+        TlsProblem::UnknownIssuer => {
+            Some("pass the CA that signed the store's certificate with --cacert")
+        }
+        TlsProblem::CertificateRequired => {
+            Some("the store requires a client certificate: set --cert and --key")
+        }
+        TlsProblem::Validity => clock_hint(reason),
+    }
+}
