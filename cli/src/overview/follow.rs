@@ -1,30 +1,20 @@
-//! Drives a [`View`]: lists its keys at one revision, watches from the next, and prints the result. After a broken
-//! watch it lists again and reports the differences as changes.
+//! Drives a [`View`]: follows its keys and prints the result. After a broken watch it lists again and reports the
+//! differences as changes.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
-use store_proto::etcdserverpb::kv_client::KvClient;
-use store_proto::etcdserverpb::watch_client::WatchClient;
-use store_proto::etcdserverpb::watch_request::RequestUnion;
-use store_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
-use store_proto::mvccpb::event::EventType;
-use store_proto::range::prefix_end;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::metadata::MetadataValue;
-use tonic::{Request, Streaming};
+use store_client::link::{Link, Retry};
+use store_client::mirror::{Follow, KeyRange};
+use store_client::ops;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::{connect, warn_if_invalid};
+use store_proto::etcdserverpb::RangeRequest;
 
 use super::screen::Screen;
 use super::view::{Change, Listed, Rows, View, apply, replace};
-use store_ctl::connect::with_timeout;
-use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect};
-use store_ctl::failure::Failure;
-use store_ctl::flags::Globals;
-use store_ctl::warn_if_invalid;
 
-/// 2,000 pairs in a page: a few MB of records.
-const PAGE_KEYS: i64 = 2_000;
 /// 1 s between reconnects: short, because a user is watching.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// 1 s: ages are shown in seconds.
@@ -38,9 +28,7 @@ pub(super) async fn once<V: View>(
     globals: &Globals,
     mut screen: Screen,
 ) -> Result<(), Failure> {
-    let connection = connect(globals).await?;
-    let prefixes = readable_prefixes(view, &connection, globals).await;
-    let (listed, _) = list(prefixes, &connection, globals).await?;
+    let (listed, _) = list(view, globals).await?;
     let mut rows = Rows::new();
     replace(view, &mut rows, &listed);
     for (key, (value, _)) in listed.iter().filter(|(key, _)| !rows.contains_key(*key)) {
@@ -61,7 +49,8 @@ pub(super) async fn live<V: View>(
     let mut rows = Rows::new();
     let mut seen = false;
     loop {
-        match session(view, globals, &mut rows, &mut screen, &mut seen).await {
+        let Err(end) = session(view, globals, &mut rows, &mut screen, &mut seen).await;
+        match end {
             SessionEnd::Printing(failure) => return Err(failure),
             SessionEnd::Store(failure) if !seen => return Err(failure),
             SessionEnd::Store(failure) => screen.store_error(view, &rows, &failure.one_line())?,
@@ -76,59 +65,31 @@ enum SessionEnd {
     Printing(Failure),
 }
 
-impl From<Failure> for SessionEnd {
-    fn from(failure: Failure) -> Self {
-        Self::Store(failure)
-    }
-}
-
 async fn session<V: View>(
     view: &V,
     globals: &Globals,
     rows: &mut Rows<V::Row>,
     screen: &mut Screen,
     seen: &mut bool,
-) -> SessionEnd {
-    match follow(view, globals, rows, screen, seen).await {
-        Ok(never) => never,
-        Err(end) => end,
-    }
-}
-
-async fn follow<V: View>(
-    view: &V,
-    globals: &Globals,
-    rows: &mut Rows<V::Row>,
-    screen: &mut Screen,
-    seen: &mut bool,
-) -> Result<SessionEnd, SessionEnd> {
-    let connection = connect(globals).await?;
-    let prefixes = readable_prefixes(view, &connection, globals).await;
-    let (listed, revision) = list(prefixes.clone(), &connection, globals).await?;
+) -> Result<Infallible, SessionEnd> {
+    let (listed, mut follow) = list(view, globals).await.map_err(SessionEnd::Store)?;
     let changes = replace(view, rows, &listed);
     drop(listed);
     *seen = true;
     screen
         .print_changes(view, rows, &changes)
         .map_err(SessionEnd::Printing)?;
-    let (_requests, mut responses) = watch(prefixes, connection, revision + 1).await?;
     let mut changes: Vec<Change<V::Row>> = Vec::new();
     let mut redraw_timer = tokio::time::interval(REDRAW_INTERVAL);
     loop {
         let has_changes = !changes.is_empty();
         tokio::select! {
-            // Safe to cancel: a partial message stays in the stream.
-            response = responses.message() => {
-                let response = response.map_err(|status| SessionEnd::Store(status.into()))?;
-                let Some(response) = response.filter(|response| !response.canceled) else {
-                    let end = Failure::interrupted("watch is canceled by the server");
-                    return Ok(SessionEnd::Store(end));
-                };
-                for event in &response.events {
-                    let Some(pair) = &event.kv else { continue };
-                    let value = (event.r#type() == EventType::Put)
-                        .then_some((pair.value.as_ref(), pair.create_revision));
-                    changes.extend(apply(view, rows, &pair.key, value));
+            // Safe to cancel: the event stays in the queue.
+            event = follow.next() => {
+                let event = event.map_err(|error| SessionEnd::Store(error.into()))?;
+                for change in event.changes() {
+                    let value = change.after.as_ref().map(|state| (&state.value[..], state.create_revision));
+                    changes.extend(apply(view, rows, &change.key, value));
                 }
             }
             // Both only wait.
@@ -141,99 +102,35 @@ async fn follow<V: View>(
     }
 }
 
-/// The view's prefixes, without the optional ones that this user may not read.
-async fn readable_prefixes<V: View>(
-    view: &V,
-    connection: &Connection,
-    globals: &Globals,
-) -> Vec<String> {
-    let mut prefixes = view.prefixes();
+/// Connects, and returns the view's keys at one revision and their changes after it.
+async fn list<V: View>(view: &V, globals: &Globals) -> Result<(Listed, Follow), Failure> {
+    let link = connect::link(globals).await?;
+    let ranges = readable_ranges(view, &link).await;
+    let mut follow = Follow::until_error(link.client(), ranges, globals.command_timeout);
+    let first = follow.next().await?;
+    let pairs = first.snapshot().iter();
+    let pairs =
+        pairs.map(|(key, state)| (key.to_vec(), (state.value.to_vec(), state.create_revision)));
+    Ok((pairs.collect(), follow))
+}
+
+/// The view's ranges, without the optional ones that this user may not read.
+async fn readable_ranges<V: View>(view: &V, link: &Link) -> Vec<KeyRange> {
+    let range = |prefix: &String| KeyRange::prefix(prefix.as_bytes());
+    let mut ranges: Vec<KeyRange> = view.prefixes().iter().map(range).collect();
     for prefix in view.optional_prefixes() {
         let request = RangeRequest {
-            range_end: prefix_end(prefix.as_bytes()),
-            key: Bytes::from(prefix.clone()),
             count_only: true,
-            ..RangeRequest::default()
+            ..ops::read(&range(&prefix))
         };
-        match with_timeout(globals, KvClient::new(connection.clone()).range(request)).await {
-            Ok(_) => prefixes.push(prefix),
+        match link
+            .range(Retry::Once, request)
+            .await
+            .map_err(Failure::from)
+        {
+            Ok(_) => ranges.push(range(&prefix)),
             Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
         }
     }
-    prefixes
-}
-
-/// All pairs below the prefixes at one revision, and that revision.
-async fn list(
-    prefixes: Vec<String>,
-    connection: &Connection,
-    globals: &Globals,
-) -> Result<(Listed, i64), Failure> {
-    let mut client =
-        KvClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    let mut listed = Listed::new();
-    let mut revision = 0;
-    for prefix in prefixes {
-        let mut request = RangeRequest {
-            range_end: prefix_end(prefix.as_bytes()),
-            key: Bytes::from(prefix),
-            limit: PAGE_KEYS,
-            revision,
-            ..RangeRequest::default()
-        };
-        loop {
-            let page = with_timeout(globals, client.range(request.clone())).await?;
-            if revision == 0 {
-                revision = page.header.map_or(0, |header| header.revision);
-                request.revision = revision;
-            }
-            let more = page.more;
-            let last = page.kvs.last().map(|pair| pair.key.clone());
-            let pairs = page.kvs.into_iter();
-            let pairs = pairs.map(|pair| {
-                let value = (pair.value.to_vec(), pair.create_revision);
-                (pair.key.to_vec(), value)
-            });
-            listed.extend(pairs);
-            let Some(last) = last.filter(|_| more) else {
-                break;
-            };
-            request.key = [last.as_ref(), b"\0"].concat().into();
-        }
-    }
-    Ok((listed, revision))
-}
-
-/// Opens one stream with a watch per prefix. The caller must keep the returned sender alive.
-async fn watch(
-    prefixes: Vec<String>,
-    connection: Connection,
-    start_revision: i64,
-) -> Result<
-    (
-        mpsc::UnboundedSender<WatchRequest>,
-        Streaming<WatchResponse>,
-    ),
-    Failure,
-> {
-    let (requests, receiver) = mpsc::unbounded_channel();
-    for prefix in prefixes {
-        let request = WatchCreateRequest {
-            range_end: prefix_end(prefix.as_bytes()),
-            key: Bytes::from(prefix),
-            start_revision,
-            ..WatchCreateRequest::default()
-        };
-        // Cannot fail: we still hold the receiver.
-        let _ = requests.send(WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(request)),
-        });
-    }
-    let mut request = Request::new(UnboundedReceiverStream::new(receiver));
-    // Require a leader, so that a partitioned member fails the watch instead of staying silent.
-    request
-        .metadata_mut()
-        .insert("hasleader", MetadataValue::from_static("true"));
-    let mut client = WatchClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    Ok((requests, client.watch(request).await?.into_inner()))
+    ranges
 }

@@ -114,6 +114,15 @@ impl Lease {
         Ok((found.ttl() > 0).then(|| found.keys().to_vec()))
     }
 
+    /// Renews the lease once.
+    pub async fn renew(self, client: &Client) -> Result<(), LeaseError> {
+        // Opening the stream sends one renewal and waits for its response.
+        let mut leases = client.lease_client();
+        with_timeout("renew lease", leases.keep_alive(self.id))
+            .await
+            .map(drop)
+    }
+
     /// Keeps the lease alive and returns why that stopped. Sends three keep-alives per TTL, so one may be lost. Calls
     /// `on_renewal` with the remaining TTL after each response.
     ///

@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
+use store_proto::etcdserverpb::LeaseGrantRequest;
 use store_proto::etcdserverpb::lease_client::LeaseClient;
-use store_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::Status;
 
-use crate::channel::{Connection, backoff};
+use crate::channel::backoff;
 use crate::error::Error;
+use crate::failure::Class;
+use crate::lease::Lease;
 use crate::link::{Link, Retry};
 
 pub struct Session {
     link: Link,
-    lease: i64,
+    lease: Lease,
     /// The renewal task. It finishes only when the lease is lost.
     keep_alive_task: JoinHandle<()>,
 }
@@ -33,23 +34,21 @@ impl Session {
         let granting = link.call(Retry::Short, |connection| async move {
             LeaseClient::new(connection).lease_grant(request).await
         });
-        let lease = granting.await?;
-        let ttl = Duration::from_secs(lease.ttl.unsigned_abs());
+        let granted = granting.await?;
+        let lease = Lease {
+            id: granted.id,
+            ttl: Duration::from_secs(granted.ttl.unsigned_abs()),
+        };
+        let renewing = keep_alive(link.clone(), lease, sent_at, grace.min(lease.ttl / 2));
         Ok(Self {
-            keep_alive_task: tokio::spawn(keep_alive(
-                link.clone(),
-                lease.id,
-                sent_at,
-                ttl,
-                grace.min(ttl / 2),
-            )),
+            keep_alive_task: tokio::spawn(renewing),
             link: link.clone(),
-            lease: lease.id,
+            lease,
         })
     }
 
     pub const fn lease(&self) -> i64 {
-        self.lease
+        self.lease.id
     }
 
     /// Waits until the lease is lost or about to expire. Safe to cancel.
@@ -68,11 +67,9 @@ impl Session {
             return;
         }
         self.keep_alive_task.abort();
-        let (connection, _) = self.link.connection();
-        let request = LeaseRevokeRequest { id: self.lease };
         // If this fails, the lease expires after its TTL.
         let limit = self.link.options().request_timeout;
-        let _ = timeout(limit, LeaseClient::new(connection).lease_revoke(request)).await;
+        let _ = timeout(limit, self.lease.revoke(self.link.client())).await;
     }
 }
 
@@ -80,21 +77,22 @@ impl Session {
 ///
 /// We count the TTL from sending a renewal and the store counts it from receiving it. Our deadline is therefore the
 /// earlier one, provided that both clocks run at the same rate.
-async fn keep_alive(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Duration) {
+async fn keep_alive(link: Link, lease: Lease, granted: Instant, grace: Duration) {
+    let ttl = lease.ttl;
     let mut renewed = granted;
     let mut backoff = backoff();
     loop {
         // With a long grace period, renew earlier to leave time for a retry.
         sleep(((ttl - grace) / 2).min(ttl / 3)).await;
         loop {
-            let (connection, number) = link.connection();
+            let (_, number) = link.connection();
             let (sent_at, end) = (Instant::now(), renewed + ttl - grace);
             // A member without a leader may never respond, so leave time to try another.
             let limit = end.min(sent_at + ttl / 3);
             // Safe to cancel: a renewal that was sent does no harm.
-            match timeout_at(limit, renew(connection, id)).await {
-                Ok(Ok(0)) => return,
-                Ok(Ok(_)) => {
+            match timeout_at(limit, lease.renew(link.client())).await {
+                Ok(Err(error)) if error.class() == Class::LeaseGone => return,
+                Ok(Ok(())) => {
                     renewed = sent_at;
                     backoff.reset();
                     break;
@@ -111,15 +109,4 @@ async fn keep_alive(link: Link, id: i64, granted: Instant, ttl: Duration, grace:
             }
         }
     }
-}
-
-/// Renews once. Returns the new TTL in seconds, or 0 if the lease does not exist.
-async fn renew(connection: Connection, id: i64) -> Result<i64, Status> {
-    let request = tokio_stream::once(LeaseKeepAliveRequest { id });
-    let mut client = LeaseClient::new(connection);
-    let mut responses = client.lease_keep_alive(request).await?.into_inner();
-    let response = responses.message().await?;
-    response
-        .map(|response| response.ttl)
-        .ok_or_else(|| Status::unavailable("the stream ended without a response"))
 }

@@ -3,7 +3,6 @@
 
 mod balance;
 mod barrier;
-pub(crate) mod follow;
 pub(crate) mod holding;
 mod hooks;
 pub(crate) mod instances;

@@ -1,4 +1,4 @@
-//! The mirror's outputs: effects that `feed.rs` performs, and events for the consumer.
+//! The mirror's outputs: effects that `driver.rs` performs, and events for the consumer.
 //! The inputs are in `input.rs`.
 
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::ranges::KeyRange;
 use super::snapshot::{KeyState, Snapshot};
 
-/// An action that the feed must perform.
+/// An action that the driver must perform.
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// Read a page of a range.
@@ -82,6 +82,18 @@ pub enum Event {
         /// Net differences from the previous snapshot, in key order.
         changes: Vec<Change>,
     },
+}
+
+impl Event {
+    pub fn snapshot(&self) -> &Snapshot {
+        let (Self::Listed { snapshot, .. } | Self::Advanced { snapshot, .. }) = self;
+        snapshot
+    }
+
+    pub fn changes(&self) -> &[Change] {
+        let (Self::Listed { changes, .. } | Self::Advanced { changes, .. }) = self;
+        changes
+    }
 }
 
 /// The net difference of one key between two snapshots.

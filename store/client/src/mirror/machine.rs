@@ -1,6 +1,6 @@
 //! The mirror's state machine: decides the next request and which revisions the consumer may see.
 //!
-//! It has no sockets and no clock; `feed.rs` performs the effects. One stream carries one watcher per range. Ranges are
+//! It has no sockets and no clock; `driver.rs` performs the effects. One stream carries one watcher per range. Ranges are
 //! disjoint (see `ranges.rs`), so the events of a key are ordered, while events of different ranges interleave.
 //!
 //! When is revision R complete?

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use store_client::link::{Link, Retry};
-use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
 
@@ -14,7 +14,6 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::follow::{self, Follow};
 use crate::recipes::holding::{
     HeldKey, acquire_key, expired_error, run_while_held, wait_lost, with_lease,
 };
@@ -129,7 +128,7 @@ async fn wait(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     let (link, key) = (connect::link(globals).await?, target.key());
     // Safe to cancel: it only waits.
     tokio::select! {
-        deleted = follow::wait_absent(&link, key.as_bytes()) => deleted,
+        deleted = Follow::wait_absent(&link, key.as_bytes()) => Ok(deleted?),
         () = child::interrupted() => Err(Failure::error("context canceled")),
     }
 }

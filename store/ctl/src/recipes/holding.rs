@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use store_client::link::{Link, Retry};
+use store_client::mirror::Follow;
 use store_client::ops;
 use store_client::session::Session;
 
-use super::follow;
 use super::process::client_id;
 use super::waiter::Waiter;
 use crate::child::Job;
@@ -50,7 +50,7 @@ pub(crate) fn grace(configured: Option<Duration>, ttl_seconds: i64) -> Duration 
 pub(crate) async fn wait_lost(session: &mut Session, link: &Link, held: &HeldKey) {
     // If the store rejects the watch, rely on the lease alone.
     let deleted = async {
-        if follow::wait_deleted(link, &held.key, held.token)
+        if Follow::wait_deleted(link, &held.key, held.token)
             .await
             .is_err()
         {
@@ -132,7 +132,7 @@ pub(crate) async fn acquire_key(
         if no_wait {
             return Err(held_error(&String::from_utf8_lossy(&found.value)));
         }
-        follow::wait_absent(link, key).await?;
+        Follow::wait_absent(link, key).await?;
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use store_client::link::{Link, Retry};
-use store_client::mirror::{Change, Event, KeyRange};
+use store_client::mirror::{Change, Event, Follow, KeyRange};
 use store_client::ops;
 use store_client::session::Session;
 
@@ -15,7 +15,6 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::follow::Follow;
 use crate::recipes::holding::{HeldKey, acquire_key, run_while_held, wait_lost, with_lease};
 use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
 use crate::recipes::rules::membership::{MembershipEvent, membership_events};

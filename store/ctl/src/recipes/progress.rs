@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use store_client::link::{Link, Retry};
-use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
 use tokio::sync::mpsc;
@@ -17,7 +17,6 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::follow::Follow;
 use crate::recipes::holding::{HeldKey, acquire_key, expired_error, run_while_held, with_lease};
 use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::name::Name;

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use bytes::Bytes;
 use clap::Args;
 use store_client::link::Retry;
-use store_client::mirror::{Change, ChangeKind, Event, KeyRange};
+use store_client::mirror::{Change, ChangeKind, Event, Follow, KeyRange};
 use store_client::ops;
 
 use super::hooks::Hooks;
@@ -15,7 +15,6 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipes::follow::Follow;
 use crate::recipes::process::{as_json, print_line};
 
 /// `publish KEY [VALUE]`

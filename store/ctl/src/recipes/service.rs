@@ -5,7 +5,7 @@ mod register;
 
 use clap::{Args, Subcommand};
 use registrator_catalog::record::Record;
-use store_client::mirror::{Change, ChangeKind, Event};
+use store_client::mirror::{Change, ChangeKind, Event, Follow};
 
 use self::register::Register;
 use super::hooks::Hooks;
@@ -14,7 +14,6 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipes::follow::Follow;
 use crate::recipes::instances::{Registry, host_port, no_instance_error};
 use crate::recipes::process::{as_json, print_line};
 use crate::recipes::rules::strategy;

@@ -3,10 +3,9 @@
 
 use bytes::Bytes;
 use store_client::link::{Link, Retry};
-use store_client::mirror::KeyRange;
+use store_client::mirror::{Follow, KeyRange};
 use store_client::ops;
 
-use super::follow;
 use crate::failure::Failure;
 use crate::recipes::rules::position::{Position, position};
 
@@ -75,7 +74,7 @@ impl Waiter {
         loop {
             match self.predecessor(link).await? {
                 (None, revision) => return Ok(revision),
-                (Some(ahead), _) => follow::wait_absent(link, &ahead.previous).await?,
+                (Some(ahead), _) => Follow::wait_absent(link, &ahead.previous).await?,
             }
         }
     }

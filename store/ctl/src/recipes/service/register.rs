@@ -14,6 +14,7 @@ use registrator_catalog::record::{
 use registrator_catalog::route::Route;
 use registrator_catalog::timestamp;
 use store_client::link::{Link, Retry};
+use store_client::mirror::Follow;
 use store_client::ops;
 use store_client::session::Session;
 use store_transport::dial::Destination as Dial;
@@ -25,7 +26,6 @@ use crate::child::{self, Job};
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::recipes::follow;
 use crate::recipes::instances::{Registry, host_port};
 use crate::recipes::process::{host, print_line, validate_ttl};
 
@@ -251,7 +251,7 @@ async fn keep_registered(
         tokio::select! {
             // Both are safe to cancel: they only wait.
             () = active.lost() => *session = None,
-            deleted = follow::wait_deleted(link, key.as_bytes(), created) => if deleted.is_err() {
+            deleted = Follow::wait_deleted(link, key.as_bytes(), created) => if deleted.is_err() {
                 active.lost().await;
                 *session = None;
             },
