@@ -30,6 +30,8 @@ pub enum Kind {
     Settings,
     /// The store refused the login or did not answer it.
     Login,
+    /// Another client holds the lock, and the caller does not wait.
+    Held,
 }
 
 /// The effect of a request that got no response. Attached as the source of the returned status.

@@ -1,6 +1,11 @@
-//! The agents' layer on top of the `etcd-client` crate: endpoints and connections, backoff, error classification,
-//! leases that survive a restart, status keys, and a live copy of key ranges ([`mirror`]). Keys and values are opaque
-//! here; the registrator's catalog and confd's templates interpret them.
+//! The client of the store, on top of the `etcd-client` crate. Keys and values are opaque here.
+//!
+//! | to | use |
+//! |---|---|
+//! | connect | [`connect::Connector`] for an agent, which starts over after a lost member; [`link::Link`] for a caller whose requests must outlive it. Both take [`connect::Options`] |
+//! | follow keys | [`mirror::Feed`], [`mirror::Follow`] |
+//! | hold a lease | [`lease::Lease`] survives a restart; [`session::Session`] reports its loss before it expires |
+//! | lock, elect | [`lock`], [`elect`] |
 
 pub mod access;
 pub mod announce;
@@ -8,11 +13,13 @@ pub mod backoff;
 pub mod channel;
 pub mod connect;
 pub mod dial;
+pub mod elect;
 pub mod endpoint;
 pub mod error;
 pub mod failure;
 pub mod lease;
 pub mod link;
+pub mod lock;
 mod login;
 pub mod mirror;
 pub mod ops;

@@ -149,12 +149,14 @@ impl From<store_utl::Failure> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let exit = match error.kind {
-            Kind::Failed | Kind::Transient => Exit::Error,
+            Kind::Failed | Kind::Transient | Kind::Held => Exit::Error,
             Kind::Settings => Exit::BadArguments,
             Kind::Login => Exit::BadConnection,
         };
         Self {
-            hint: error.hint,
+            hint: error.hint.or_else(|| {
+                (error.kind == Kind::Held).then(|| "omit --try to wait for it".to_owned())
+            }),
             is_transient: error.kind == Kind::Transient,
             cause: error.cause,
             ..Self::new(error.message, exit)

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser};
+use store_client::channel::RESPONSE_BYTES_MAX;
 use store_discovery::srv::{Domain, Role, SrvEndpoint};
 use syntax::duration::ParseDurationError;
 pub(crate) use syntax::flags::boolean as go_bool;
 
-use crate::connect::RESPONSE_BYTES_MAX;
+use crate::cmdline;
 use crate::failure::Failure;
-use crate::{cmdline, prompt};
+use crate::prompt;
 
 /// Global flags. A flag takes precedence over its environment variable.
 #[derive(Clone, Debug, Args)]

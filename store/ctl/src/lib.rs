@@ -1,7 +1,8 @@
 //! The command line client. Flags, environment, output and exit statuses match etcdctl 3.7. `flags.rs` holds the global
-//! flags, `connect.rs` opens connections, `command/` has one file per command family and `format/` one per output
-//! format. The crate uses only the wire protocol, never server internals; commands
-//! that work on files are in `store-utl`.
+//! flags, `command/` has one file per command family, `format/` one per output format, and `recipes/` the commands that
+//! etcdctl lacks. The crate uses only the wire protocol; commands that work on files are in `store-utl`.
+//!
+//! Each module imports only from those before it: `failure`, `prompt`, `cmdline`, `flags`, `connect`, `web`, `members`, `format`, `child`, `recipes`, `command`, `v2`.
 
 mod child;
 pub mod cmdline;

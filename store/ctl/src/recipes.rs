@@ -13,7 +13,6 @@ mod publish;
 mod queue;
 mod rules;
 mod service;
-pub(crate) mod waiter;
 
 use clap::Subcommand;
 

@@ -16,14 +16,15 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-
 use store_utl::Exit;
 
 use self::client::Client;
 use self::output::Output;
+use crate::child;
+use crate::cmdline;
 use crate::failure::Failure;
 use crate::flags::{duration, go_bool};
-use crate::{child, cmdline, prompt};
+use crate::prompt;
 
 /// The current client port and that of etcd 0.4.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";

@@ -64,8 +64,13 @@ fn pure_rooms_are_pure() {
 fn imports_inside_large_crates_point_one_way() {
     let tree = Tree::read();
     let sources = Source::all(&tree);
-    let faults = ["confd/src/", "registrator/src/", "store/server/src/"]
-        .map(|folder| layers::faults(folder, tree.text(&format!("{folder}lib.rs")), &sources));
+    let faults = [
+        "confd/src/",
+        "registrator/src/",
+        "store/ctl/src/",
+        "store/server/src/",
+    ]
+    .map(|folder| layers::faults(folder, tree.text(&format!("{folder}lib.rs")), &sources));
     expect_none(&faults.concat());
 }
 

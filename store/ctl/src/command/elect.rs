@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use clap::Args;
 use store_client::channel::backoff;
-use store_client::link::{Link, Retry};
-use store_client::mirror::KeyRange;
-use store_client::ops;
+use store_client::elect;
+use store_client::link::Link;
+use store_client::lock::wait_lost;
 use store_client::retry::FailureKind;
 use store_client::session::Session;
 use store_proto::etcdserverpb::RangeResponse;
@@ -22,14 +22,12 @@ use tonic::Status;
 use super::bytes;
 use super::lock::show;
 use crate::child::{self, Job};
-use crate::connect;
-use crate::connect::{Connection, connect};
+use crate::connect::{self, Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
-use crate::recipes::holding::{HeldKey, expired_error, grace, run_while_held, wait_lost};
+use crate::recipes::holding::{expired_error, run_while_held, with_lease};
 use crate::recipes::process::{TOKEN, print_line, validate_ttl};
-use crate::recipes::waiter::Waiter;
 
 /// `elect NAME [PROPOSAL [-- COMMAND]]`
 #[derive(Debug, Args)]
@@ -76,21 +74,24 @@ impl Elect {
             )),
             (true, None) => listen(name, connect(globals).await?, printer).await,
             (false, Some(proposal)) => {
-                let link = connect::link(globals).await?;
-                let grace = grace(self.grace, self.ttl);
-                let mut session = Session::open(&link, self.ttl, grace).await?;
-                let result = lead(
-                    name,
-                    (proposal, &self.command),
-                    &link,
-                    &mut session,
-                    grace,
-                    printer,
-                )
-                .await;
                 // Revoking the lease deletes the candidate's key, which resigns.
-                session.close().await;
-                result
+                with_lease(
+                    self.ttl,
+                    self.grace,
+                    globals,
+                    async |link, session, grace| {
+                        lead(
+                            name,
+                            (proposal, &self.command),
+                            link,
+                            session,
+                            grace,
+                            printer,
+                        )
+                        .await
+                    },
+                )
+                .await
             }
         }
     }
@@ -104,16 +105,7 @@ async fn lead(
     grace: Duration,
     printer: &Printer,
 ) -> Result<(), Failure> {
-    let (lease, value) = (session.lease(), bytes(proposal));
-    let campaign = async {
-        let waiter = Waiter::enqueue(link, name, value, lease).await?;
-        let revision = waiter.wait(link).await?;
-        Ok::<_, Failure>(HeldKey {
-            key: waiter.key,
-            token: waiter.token,
-            revision,
-        })
-    };
+    let campaign = elect::campaign(link, name, bytes(proposal), session.lease());
     // One listener for all steps: a signal that arrives between two listeners is lost.
     let mut interrupted = std::pin::pin!(child::interrupted());
     // Each is safe to cancel: the candidate's key is attached to the lease, which is revoked next.
@@ -147,20 +139,11 @@ async fn lead(
 /// Deletes the current leader's key.
 async fn resign(name: &[u8], globals: &Globals) -> Result<(), Failure> {
     let link = connect::link(globals).await?;
-    let range = KeyRange::prefix(&[name, b"/"].concat());
-    let line = link.range(Retry::Short, ops::read(&range)).await?;
-    let Some(leader) = line.kvs.iter().min_by_key(|kv| kv.create_revision) else {
+    let Some(proposal) = elect::depose(&link, name).await? else {
         let name = String::from_utf8_lossy(name);
         return Err(Failure::error(format!("election {name} has no leader")));
     };
-    // The comparison makes a retry harmless: it cannot remove the next leader.
-    let request = ops::txn(
-        [ops::created_at(&leader.key, leader.create_revision)],
-        [ops::delete(&leader.key)],
-        [],
-    );
-    link.txn(Retry::Short, request).await?;
-    print_line(String::from_utf8_lossy(&leader.value))
+    print_line(String::from_utf8_lossy(&proposal))
 }
 
 /// Why an observe stream ended.

@@ -7,8 +7,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
 use store_client::link::{Link, Retry};
+use store_client::lock::{HeldKey, acquire_key, acquire_queued, wait_lost};
 use store_client::mirror::KeyRange;
 use store_client::ops;
 use store_client::session::Session;
@@ -19,10 +21,8 @@ use crate::child::{self, Job};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
-use crate::recipes::holding::{
-    HeldKey, acquire_key, acquire_queued, expired_error, run_while_held, wait_lost, with_lease,
-};
-use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
+use crate::recipes::holding::{expired_error, run_while_held, with_lease};
+use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 
 /// `lock NAME [COMMAND …]`
 #[derive(Debug, Args)]
@@ -77,9 +77,9 @@ impl Lock {
         let lease = session.lease();
         let acquire = async {
             if self.exclusive {
-                acquire_key(link, name, lease, self.at_once).await
+                acquire_key(link, name, client_id(), lease, self.at_once).await
             } else {
-                acquire_queued(link, name, lease, self.at_once).await
+                acquire_queued(link, name, Bytes::new(), lease, self.at_once).await
             }
         };
         // One listener for all steps: a signal that arrives between two listeners is lost.

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 
 use clap::CommandFactory as _;
 
-use crate::{Cli, cmdline};
+use crate::Cli;
+use crate::cmdline;
 
 /// Flags that stand anywhere.
 const GLOBAL: &str = "--endpoints=a:1,b:2 --debug --write-out=json -w=json --hex --dial-timeout=2s --command-timeout=5s \

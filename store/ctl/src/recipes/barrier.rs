@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use store_client::link::{Link, Retry};
+use store_client::lock::{HeldKey, acquire_key, wait_lost};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
@@ -14,9 +15,7 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::holding::{
-    HeldKey, acquire_key, expired_error, run_while_held, wait_lost, with_lease,
-};
+use crate::recipes::holding::{expired_error, run_while_held, with_lease};
 use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::barrier::{Admission, admission};
 use crate::recipes::rules::name::Name;
@@ -152,7 +151,7 @@ impl Hold {
         grace: Duration,
     ) -> Result<(), Failure> {
         let (key, lease) = (self.target.key(), session.lease());
-        let held = acquire_key(link, &key, lease, true).await;
+        let held = acquire_key(link, &key, client_id(), lease, true).await;
         let held = held.map_err(|error| error.hint("wait for it, or release it"))?;
         print_line(format_args!("{key}\n{}", held.token))?;
         if self.command.is_empty() {
@@ -203,7 +202,7 @@ impl Enter {
         let lease = session.lease();
         let own = format!("{}{lease:x}", self.participants());
         let enter = async {
-            let held = acquire_key(link, &own, lease, true).await?;
+            let held = acquire_key(link, &own, client_id(), lease, true).await?;
             self.wait_all_entered(link, &held).await?;
             Ok::<_, Failure>(held)
         };

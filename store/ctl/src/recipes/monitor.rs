@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use store_client::link::{Link, Retry};
+use store_client::lock::{HeldKey, acquire_key, wait_lost};
 use store_client::mirror::{Change, Event, Follow, KeyRange};
 use store_client::ops;
 use store_client::session::Session;
@@ -15,8 +16,8 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::holding::{HeldKey, acquire_key, run_while_held, wait_lost, with_lease};
-use crate::recipes::process::{TOKEN, as_json, print_line, validate_ttl};
+use crate::recipes::holding::{run_while_held, with_lease};
+use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::membership::{MembershipEvent, membership_events};
 use crate::recipes::rules::name::Name;
 
@@ -125,7 +126,7 @@ impl Join {
         let mut interrupted = std::pin::pin!(child::interrupted());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: HeldKey = tokio::select! {
-            held = acquire_key(link, &key, lease, self.at_once) => held?,
+            held = acquire_key(link, &key, client_id(), lease, self.at_once) => held?,
             () = session.lost() => return Err(lost_error()),
             () = &mut interrupted => return Err(Failure::error("context canceled")),
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use store_client::link::{Link, Retry};
+use store_client::lock::{HeldKey, acquire_key};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
@@ -17,7 +18,7 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipes::holding::{HeldKey, acquire_key, expired_error, run_while_held, with_lease};
+use crate::recipes::holding::{expired_error, run_while_held, with_lease};
 use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::name::Name;
 use crate::recipes::rules::progress::{Report, ReportedState, Stage, stage};
@@ -168,7 +169,7 @@ impl Run {
         let (key, lease) = (self.prefix_args.worker(&self.task), session.lease());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: HeldKey = tokio::select! {
-            held = acquire_key(link, &key, lease, self.at_once) => held?,
+            held = acquire_key(link, &key, client_id(), lease, self.at_once) => held?,
             () = session.lost() => return Err(expired_error()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };

@@ -1,4 +1,4 @@
-//! Decision logic and key layouts of the coordination recipes: lock order (`position.rs`), queues (`queue.rs`) and their
+//! Decision logic and key layouts of the coordination recipes: queues (`queue.rs`) and their
 //! start conditions (`condition.rs`), barriers (`barrier.rs`), load balancing (`strategy.rs`, `table.rs`), group
 //! membership (`membership.rs`) and task progress (`progress.rs`). `docs/recipes.md` documents the layouts. This module
 //! never contacts a store.
@@ -7,7 +7,6 @@ pub(crate) mod barrier;
 pub(crate) mod condition;
 pub(crate) mod membership;
 pub(crate) mod name;
-pub(crate) mod position;
 pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod strategy;

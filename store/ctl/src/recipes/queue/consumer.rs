@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use store_client::link::{Link, Retry};
+use store_client::lock::HeldKey;
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
@@ -17,7 +18,7 @@ use crate::child::{self, Job};
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::recipes::holding::{HeldKey, grace, run_while_held};
+use crate::recipes::holding::{grace, run_while_held};
 use crate::recipes::process::{TOKEN, client_id, validate_ttl};
 use crate::recipes::rules::condition::Condition;
 use crate::recipes::rules::queue::{self, Queue as Keys};

@@ -2,12 +2,12 @@
 //! named after its lease. The waiter with the oldest key holds the lock or leads.
 
 use bytes::Bytes;
-use store_client::link::{Link, Retry};
-use store_client::mirror::{Follow, KeyRange};
-use store_client::ops;
 
-use crate::failure::Failure;
-use crate::recipes::rules::position::{Position, position};
+use super::position::{Position, position};
+use crate::error::Error;
+use crate::link::{Link, Retry};
+use crate::mirror::{Follow, KeyRange};
+use crate::ops;
 
 #[derive(Debug)]
 pub(crate) struct Waiter {
@@ -30,7 +30,7 @@ impl Waiter {
         name: &[u8],
         value: Bytes,
         lease: i64,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let prefix = [name, b"/"].concat();
         let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
         // One key per lease: a retried transaction finds the key that its first attempt created.
@@ -49,7 +49,7 @@ impl Waiter {
     }
 
     /// Returns the clients ahead of this waiter, if any, and the store revision.
-    async fn predecessor(&self, link: &Link) -> Result<(Option<Ahead>, i64), Failure> {
+    async fn predecessor(&self, link: &Link) -> Result<(Option<Ahead>, i64), Error> {
         let range = KeyRange::prefix(&self.prefix);
         let mut request = ops::read(&range);
         request.keys_only = true;
@@ -70,7 +70,7 @@ impl Waiter {
 
     /// Waits until this waiter is first and returns the store revision at that point. Fails if its key is lost. Safe to
     /// cancel: the key stays in the queue.
-    pub(crate) async fn wait(&self, link: &Link) -> Result<i64, Failure> {
+    pub(crate) async fn wait(&self, link: &Link) -> Result<i64, Error> {
         loop {
             match self.predecessor(link).await? {
                 (None, revision) => return Ok(revision),
@@ -80,12 +80,12 @@ impl Waiter {
     }
 
     /// Returns the store revision if this waiter is first, or else the key of the holder.
-    pub(crate) async fn is_first(&self, link: &Link) -> Result<Result<i64, Bytes>, Failure> {
+    pub(crate) async fn is_first(&self, link: &Link) -> Result<Result<i64, Bytes>, Error> {
         let (ahead, revision) = self.predecessor(link).await?;
         Ok(ahead.map_or(Ok(revision), |ahead| Err(ahead.holder)))
     }
 }
 
-fn lost_error() -> Failure {
-    Failure::error("session expired")
+pub(super) fn lost_error() -> Error {
+    Error::failed("session expired")
 }
