@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use diagnostics::shutdown::Shutdown;
 use rustix::process::{WaitOptions, wait};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,14 +16,12 @@ pub(crate) fn run() -> Result<ExitCode, Failure> {
     // One thread is enough for an idle process.
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.map_err(failed)?.block_on(async {
-        let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+        let mut shutdown = Shutdown::listen()?;
         let mut child = signal(SignalKind::child()).map_err(failed)?;
         loop {
             tokio::select! {
-                // Safe to cancel, all three: a signal that was not received is kept for the next call.
-                _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
-                _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
+                // Both are safe to cancel: a signal that was not received is kept for the next call.
+                () = shutdown.requested() => return Ok(ExitCode::SUCCESS),
                 _ = child.recv() => while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {},
             }
         }

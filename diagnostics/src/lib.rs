@@ -1,9 +1,12 @@
-//! Reporting shared by all components: error chains, Prometheus metrics, the status API and systemd.
+//! The shell that all components share: failures, shutdown signals, Prometheus metrics, the status API and systemd.
 //! Depends on none of the components.
 
 mod error;
+pub mod failure;
 pub mod http;
 pub mod metrics;
+pub mod shutdown;
 pub mod systemd;
 
 pub use error::{causes, chain, join, root_cause};
+pub use failure::Failure;

@@ -28,21 +28,6 @@ const FORWARDED_SIGNALS: [Signal; 6] = [
 /// Signals that a terminal already sends to every foreground process.
 const TERMINAL_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
-/// Waits for SIGINT or SIGTERM. Safe to cancel.
-pub(crate) async fn interrupted() {
-    let of = |kind| signal(kind).ok();
-    let (Some(mut int), Some(mut term)) =
-        (of(SignalKind::interrupt()), of(SignalKind::terminate()))
-    else {
-        return std::future::pending().await;
-    };
-    // Both are safe to cancel: they only wait.
-    tokio::select! {
-        _ = int.recv() => {}
-        _ = term.recv() => {}
-    }
-}
-
 /// A command to run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Job<'a> {

@@ -10,9 +10,7 @@ use tonic::Status;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    message: Option<String>,
-    hint: Option<String>,
-    status: u8,
+    report: diagnostics::Failure,
     /// Whether a retry may succeed.
     is_transient: bool,
     /// The store's error, if it is a known one.
@@ -21,13 +19,7 @@ pub struct Failure {
 
 impl Failure {
     fn new(line: impl Into<String>, exit: Exit) -> Self {
-        Self {
-            message: Some(line.into()),
-            hint: None,
-            status: exit.status(),
-            is_transient: false,
-            cause: None,
-        }
+        exit.failure(line).into()
     }
 
     pub fn error(line: impl Into<String>) -> Self {
@@ -36,17 +28,11 @@ impl Failure {
 
     /// A failure whose messages have already been printed.
     pub fn already_reported() -> Self {
-        Self {
-            message: None,
-            hint: None,
-            status: Exit::Error.status(),
-            is_transient: false,
-            cause: None,
-        }
+        Self::error("")
     }
 
     pub const fn with_exit(mut self, exit: Exit) -> Self {
-        self.status = exit.status();
+        self.report.status = exit.status();
         self
     }
 
@@ -96,27 +82,24 @@ impl Failure {
 
     /// The failure of a child process, with the child's exit status.
     pub fn from_child(line: impl Into<String>, status: u8) -> Self {
-        Self {
-            status,
-            ..Self::error(line)
-        }
+        diagnostics::Failure::new(line).with_status(status).into()
     }
 
     /// Wraps the message as `what (message)`.
     pub fn context(mut self, operation: &str) -> Self {
-        self.message = self.message.map(|line| format!("{operation} ({line})"));
+        self.report.message = format!("{operation} ({self})");
         self
     }
 
     /// Sets the hint. Appends advice if the hint is a known TLS error.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(with_tls_advice(hint.into()));
+        self.report.hint = Some(with_tls_advice(hint.into()));
         self
     }
 
     /// The message and hint on one line.
     pub fn one_line(&self) -> String {
-        match &self.hint {
+        match &self.report.hint {
             Some(hint) => format!("{self} ({hint})"),
             None => self.to_string(),
         }
@@ -124,22 +107,14 @@ impl Failure {
 
     /// Prints the failure and returns its exit status.
     pub fn report(&self) -> ExitCode {
-        if let Some(line) = &self.message {
-            eprintln!("Error: {line}");
-        }
-        if let Some(hint) = &self.hint {
-            eprintln!("hint: {hint}");
-        }
-        ExitCode::from(self.status)
+        self.report.report_as_etcd()
     }
 }
 
-impl From<store_utl::Failure> for Failure {
-    fn from(failure: store_utl::Failure) -> Self {
+impl From<diagnostics::Failure> for Failure {
+    fn from(report: diagnostics::Failure) -> Self {
         Self {
-            message: Some(failure.message),
-            hint: failure.hint,
-            status: failure.exit.status(),
+            report,
             is_transient: false,
             cause: None,
         }
@@ -153,13 +128,14 @@ impl From<Error> for Failure {
             Kind::Settings => Exit::BadArguments,
             Kind::Login => Exit::BadConnection,
         };
+        let try_hint =
+            || (error.kind == Kind::Held).then(|| "omit --try to wait for it".to_owned());
         Self {
-            hint: error.hint.or_else(|| {
-                (error.kind == Kind::Held).then(|| "omit --try to wait for it".to_owned())
-            }),
+            report: exit
+                .failure(error.message)
+                .maybe_hint(error.hint.or_else(try_hint)),
             is_transient: error.kind == Kind::Transient,
             cause: error.cause,
-            ..Self::new(error.message, exit)
         }
     }
 }
@@ -172,6 +148,6 @@ impl From<Status> for Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.message.as_deref().unwrap_or_default())
+        formatter.write_str(&self.report.message)
     }
 }

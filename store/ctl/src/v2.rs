@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use diagnostics::shutdown;
 use store_utl::Exit;
 
 use self::client::Client;
 use self::output::Output;
-use crate::child;
 use crate::cmdline;
 use crate::failure::Failure;
 use crate::flags::{duration, go_bool};
@@ -218,7 +218,7 @@ async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> R
     // Safe to cancel: it only reads.
     tokio::select! {
         done = work => done,
-        () = child::interrupted() => Ok(()),
+        () = shutdown::interrupted() => Ok(()),
     }
 }
 

@@ -4,10 +4,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use diagnostics::Failure;
 use store_transport::{Bound, Listener, Remote, Socket};
 use tokio::net::TcpListener;
 
-use crate::outcome::StartError;
+use crate::outcome::listen_failure;
 
 /// Pause after a failed accept. The usual cause is "too many open files", which clears as connections close.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -21,13 +22,13 @@ pub(crate) struct ClientListener {
 impl ClientListener {
     /// Listens on `host:port` or a Unix socket such as `unix:///run/proxy.sock`. As in etcd, `unix://localhost:2379` is
     /// a file of that name in the working directory.
-    pub(crate) async fn open(address: &str) -> Result<Self, StartError> {
-        let failed = |cause| StartError::listen(address, &cause);
+    pub(crate) async fn open(address: &str) -> Result<Self, Failure> {
+        let failed = |cause| listen_failure(address, &cause);
         if let Some(path) = address.strip_prefix("unix:") {
             let path = path.strip_prefix("//").unwrap_or(path);
             if path.is_empty() {
                 return Err(
-                    StartError::failed(format!("failed to listen on {address}: no path"))
+                    Failure::new(format!("failed to listen on {address}: no path"))
                         .hint("use an address such as unix:///run/proxy.sock"),
                 );
             }

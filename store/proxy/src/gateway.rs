@@ -4,14 +4,13 @@
 pub(crate) mod balancer;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
-use diagnostics::chain;
+use diagnostics::{Failure, chain, shutdown};
 use store_proto::etcdserverpb::MemberListRequest;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_transport::Socket;
@@ -21,7 +20,7 @@ use tokio::task::JoinSet;
 
 use self::balancer::{Candidate, Endpoints};
 use crate::clients::ClientListener;
-use crate::outcome::{StartError, go_duration, shutdown_signal};
+use crate::outcome::go_duration;
 use crate::upstream::{self, UpstreamArgs, UpstreamTls};
 
 /// 512: each connection needs two file descriptors, and the limit is often 1,024.
@@ -70,7 +69,7 @@ struct Start {
 }
 
 /// Runs the gateway until a signal ends it.
-pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
+pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
     let Command::Start(start) = cli.command;
     let gateway = Arc::new(Gateway::new(*start).await?);
     let listener = ClientListener::open(&gateway.start.listen_addr).await?;
@@ -81,7 +80,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
         // Safe to cancel: it only reads.
         () = gateway.sync_endpoints() => {}
         // Safe to cancel: the program ends.
-        () = shutdown_signal() => {}
+        () = shutdown::interrupted() => {}
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -94,7 +93,7 @@ struct Gateway {
 }
 
 impl Gateway {
-    async fn new(start: Start) -> Result<Self, StartError> {
+    async fn new(start: Start) -> Result<Self, Failure> {
         let trust = UpstreamTls {
             authorities: start.trusted_ca_file.clone(),
             ..UpstreamTls::default()
@@ -128,10 +127,7 @@ impl Gateway {
     }
 
     /// With SRV discovery and `--trusted-ca-file`, drops the TLS endpoints that fail verification.
-    async fn filter_verified(
-        &self,
-        candidates: Vec<Candidate>,
-    ) -> Result<Vec<Candidate>, StartError> {
+    async fn filter_verified(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, Failure> {
         if self.start.upstream.discovery_srv.is_none() || self.trust.authorities.is_none() {
             return Ok(candidates);
         }
@@ -151,7 +147,7 @@ impl Gateway {
             }
         }
         if verified.is_empty() {
-            return Err(StartError::failed("no endpoint has a valid certificate")
+            return Err(Failure::new("no endpoint has a valid certificate")
                 .hint("check the warnings above and --trusted-ca-file"));
         }
         Ok(verified)
@@ -270,11 +266,5 @@ impl Gateway {
             }
         }
         Err(last_error)
-    }
-}
-
-impl From<io::Error> for StartError {
-    fn from(error: io::Error) -> Self {
-        Self::failed(error.to_string())
     }
 }

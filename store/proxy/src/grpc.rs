@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use diagnostics::chain;
+use diagnostics::{Failure, chain, shutdown};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -34,7 +34,6 @@ use self::start::Start;
 use crate::cache::Cache;
 use crate::clients::ClientListener;
 use crate::namespace::Namespace;
-use crate::outcome::{StartError, shutdown_signal};
 
 /// Time a client has to finish a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,7 +63,7 @@ enum Command {
 }
 
 /// Runs the proxy until a signal ends it.
-pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
+pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
     let Command::Start(start) = cli.command;
     let reloader = start.reloader()?;
     let candidates = start.upstream.candidates().await?;
@@ -135,7 +134,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
         () = sync_endpoints(&start, &proxy) => {}
         () = expire(&proxy) => {}
         () = proxy.advertised.keep_registered() => {}
-        () = shutdown_signal() => {}
+        () = shutdown::interrupted() => {}
     }
     proxy.advertised.deregister().await;
     Ok(ExitCode::SUCCESS)

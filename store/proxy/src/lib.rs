@@ -18,8 +18,7 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
-
-use crate::outcome::StartError;
+use diagnostics::Failure;
 
 /// Runs `etcd gateway` with the remaining arguments. Needs a runtime with I/O and timers.
 pub async fn gateway(args: Vec<OsString>) -> ExitCode {
@@ -49,7 +48,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
     grpc::entries()
 }
 
-async fn run<C: Parser, F: Future<Output = Result<ExitCode, StartError>>>(
+async fn run<C: Parser, F: Future<Output = Result<ExitCode, Failure>>>(
     args: Vec<OsString>,
     serve: impl FnOnce(C) -> F,
 ) -> ExitCode {

@@ -1,66 +1,20 @@
-//! Startup errors with their hints, shutdown signals, and the parser for duration flags.
+//! Startup failures with their hints, and the parser for duration flags.
 //! Shared by the gateway and the gRPC proxy.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use diagnostics::chain;
-use tokio::signal::unix::{SignalKind, signal};
+use diagnostics::{Failure, chain};
 
 use crate::upstream::UpstreamError;
 
-/// Why a proxy did not start.
-#[derive(Debug)]
-pub(crate) struct StartError {
-    message: String,
-    hint: Option<String>,
+pub(crate) fn listen_failure(address: &str, cause: &std::io::Error) -> Failure {
+    Failure::new(format!("failed to listen on {address}: {cause}"))
+        .hint("another program may be using the address: choose another with --listen-addr")
 }
 
-impl StartError {
-    pub(crate) fn failed(line: impl Into<String>) -> Self {
-        Self {
-            message: line.into(),
-            hint: None,
-        }
-    }
-
-    pub(crate) fn listen(address: &str, cause: &std::io::Error) -> Self {
-        Self::failed(format!("failed to listen on {address}: {cause}"))
-            .hint("another program may be using the address: choose another with --listen-addr")
-    }
-
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
-        self
-    }
-
-    /// Prints the error and returns the exit status.
-    pub(crate) fn report(&self) -> ExitCode {
-        eprintln!("error: {}", self.message);
-        if let Some(hint) = &self.hint {
-            eprintln!("hint: {hint}");
-        }
-        ExitCode::FAILURE
-    }
-}
-
-impl From<UpstreamError> for StartError {
+impl From<UpstreamError> for Failure {
     fn from(error: UpstreamError) -> Self {
-        Self::failed(format!("failed to {}", chain(&error))).hint(error.hint())
-    }
-}
-
-/// Waits for SIGINT or SIGTERM. If the handlers cannot be installed, never completes, and the signals keep their
-/// default action.
-pub(crate) async fn shutdown_signal() {
-    let signals = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
-    let [Ok(mut interrupt), Ok(mut terminate)] = signals else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        // Both are safe to cancel: a received signal stays pending.
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+        Self::new(format!("failed to {}", chain(&error))).hint(error.hint())
     }
 }
 

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use diagnostics::Failure;
 use store_machine::MemberRecord;
 use store_server::replica::store;
 
 use crate::bootstrap::{self, Plan};
-use crate::failure::Failure;
 
 /// The default peer URL.
 const PEER_URL: &str = "http://localhost:2380";
@@ -50,13 +50,13 @@ impl Backup {
     /// Runs the backup. Validates all inputs before it touches the destination.
     pub fn run(self) -> Result<(), Failure> {
         let needed = |folder: Option<PathBuf>, flag: &str| {
-            folder.ok_or_else(|| Failure::error(format!("required flag(s) {flag:?} not set")))
+            folder.ok_or_else(|| Failure::new(format!("required flag(s) {flag:?} not set")))
         };
         let from = needed(self.data_dir, "data-dir")?;
         let to = needed(self.backup_dir, "backup-dir")?;
         let found = store::read(&from, bootstrap::folder(&self.wal_dir).as_deref());
-        let found = found
-            .map_err(|error| Failure::from_error("back up", &error).maybe_hint(error.hint()))?;
+        let found =
+            found.map_err(|error| Failure::during("back up", &error).maybe_hint(error.hint()))?;
         let Some((identity, machine)) = found else {
             return Err(not_a_data_dir(&from));
         };
@@ -90,11 +90,11 @@ impl Backup {
 fn not_a_data_dir(dir: &Path) -> Failure {
     let display = dir.display();
     if dir.join("member").is_dir() {
-        return Failure::error(format!("{display} is the data folder of an etcd")).hint(format!(
+        return Failure::new(format!("{display} is the data folder of an etcd")).hint(format!(
             "use `muster utl migrate` for its v2 keys, and `muster utl snapshot restore --skip-hash-check \
              {display}/member/snap/db` for its v3 keys"
         ));
     }
-    Failure::error(format!("{display} is not the data folder of a member"))
+    Failure::new(format!("{display} is not the data folder of a member"))
         .hint("pass the folder that the store was started with (--data-dir)")
 }

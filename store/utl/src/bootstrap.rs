@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use diagnostics::Failure;
 use sha2::{Digest as _, Sha256};
 use store_machine::auth::Auth;
 use store_machine::revision::Index;
@@ -15,7 +16,6 @@ use store_server::config::cluster::{self, InitialMember};
 use store_server::process::identity;
 use store_wal::{Identity, RealDisk, Vote, Wal, WalConfig};
 
-use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::table::size;
 
@@ -58,8 +58,8 @@ impl InitialCluster {
             &self.initial_advertise_peer_urls,
             Some(&self.initial_cluster),
         );
-        let members = members
-            .map_err(|error| Failure::from_error(operation, &error).maybe_hint(error.hint()))?;
+        let members =
+            members.map_err(|error| Failure::during(operation, &error).maybe_hint(error.hint()))?;
         let own = |member: &InitialMember| member.name == self.name;
         let listed = members.iter().map(|member| {
             let record = MemberRecord {
@@ -133,7 +133,7 @@ impl Plan {
 
     /// Returns a copy of `machine` with [`Plan::reset_state`] applied.
     pub(crate) fn rebuild(&self, machine: &Machine) -> Result<Machine, Failure> {
-        let damaged = |expected| Failure::error(format!("{}: expected {expected}", self.operation));
+        let damaged = |expected| Failure::new(format!("{}: expected {expected}", self.operation));
         let mut content = machine.snapshot_begin();
         let mut state = content.state();
         self.reset_state(&mut state);
@@ -182,14 +182,13 @@ impl Plan {
     /// Fails early if the target folder is not empty.
     pub(crate) fn check_vacant(&self, flag: &str) -> Result<(), Failure> {
         let found = Wal::conflicting_file(&RealDisk, &self.wal());
-        let found = found.map_err(|error| {
-            Failure::from_error(self.operation, &error).maybe_hint(error.hint())
-        })?;
+        let found = found
+            .map_err(|error| Failure::during(self.operation, &error).maybe_hint(error.hint()))?;
         let Some(found) = found else {
             return Ok(());
         };
         let dir = self.dir.display();
-        Err(Failure::error(format!(
+        Err(Failure::new(format!(
             "{flag} {:?} not empty or could not be read: found {found:?}",
             dir.to_string()
         ))
@@ -232,7 +231,7 @@ impl Plan {
         progress.clear();
         result.map_err(|error| {
             let operation = format!("{} into {}", self.operation, self.dir.display());
-            Failure::from_error(&operation, &error).maybe_hint(error.hint())
+            Failure::during(&operation, &error).maybe_hint(error.hint())
         })
     }
 

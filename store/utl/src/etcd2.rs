@@ -12,9 +12,9 @@ mod tree;
 
 use std::path::{Path, PathBuf};
 
-use self::message::{ConfChange, ConfChangeKind, EntryKind, Proposal};
-use crate::failure::Failure;
+use diagnostics::Failure;
 
+use self::message::{ConfChange, ConfChangeKind, EntryKind, Proposal};
 pub(crate) use self::tree::{Content, Node, Tree};
 
 pub(crate) struct V2Data {
@@ -101,12 +101,12 @@ fn base(dir: &Path) -> Result<PathBuf, Failure> {
     }
     let display = dir.display();
     if !dir.exists() {
-        return Err(Failure::error(format!(
+        return Err(Failure::new(format!(
             "stat {display}: no such file or directory"
         )));
     }
     Err(
-        Failure::error(format!("{display} is not the data folder of an etcd")).hint(
+        Failure::new(format!("{display} is not the data folder of an etcd")).hint(
             "pass etcd's --data-dir, or a folder created by `etcdctl backup`; it must contain member/snap and \
              member/wal",
         ),
@@ -114,6 +114,6 @@ fn base(dir: &Path) -> Result<PathBuf, Failure> {
 }
 
 fn damaged(file: &Path, detail: impl std::fmt::Display) -> Failure {
-    Failure::error(format!("read {}: {detail}", file.display()))
+    Failure::new(format!("read {}: {detail}", file.display()))
         .hint("stop etcd and copy the folder again, or use the folder of another member")
 }

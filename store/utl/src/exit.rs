@@ -1,6 +1,8 @@
 //! The exit statuses of `ctl` (both API versions) and `utl`. They match etcdctl and etcdutl, so existing scripts keep
 //! working. They are defined only here; a test compares them with `docs/cli.md`.
 
+use diagnostics::Failure;
+
 /// An exit status. See [`Exit::meanings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -30,6 +32,11 @@ impl Exit {
     #[must_use]
     pub const fn status(self) -> u8 {
         self as u8
+    }
+
+    /// A failure that ends with this status.
+    pub fn failure(self, message: impl Into<String>) -> Failure {
+        Failure::new(message).with_status(self.status())
     }
 
     /// The meaning for `ctl`, for `utl`, and for `ctl` with `ETCDCTL_API=2`. Empty if that tool never uses the status.

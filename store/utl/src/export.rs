@@ -5,11 +5,12 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use diagnostics::Failure;
 use sha2::{Digest as _, Sha256};
 use store_bolt::etcd::Export as Pages;
 use store_machine::Machine;
 
-use crate::failure::Failure;
+use crate::exit::Exit;
 use crate::progress::Progress;
 use crate::source::{self, Digest};
 
@@ -41,7 +42,7 @@ pub struct Export {
 impl Export {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let [file, out] = self.files.as_slice() else {
-            return Err(Failure::bad_arguments(
+            return Err(Exit::BadArguments.failure(
                 "snapshot export requires exactly two arguments: the snapshot, and the file to write",
             ));
         };
@@ -49,7 +50,7 @@ impl Export {
         let display = out.display();
         if out.exists() {
             return Err(
-                Failure::error(format!("{display} exists and will not be overwritten"))
+                Failure::new(format!("{display} exists and will not be overwritten"))
                     .hint("choose another file name, or remove the file"),
             );
         }
@@ -60,7 +61,7 @@ impl Export {
         };
         let imported = source::open(file, digest, Progress::new())?.import(|_| {})?;
         write(&imported.machine, out)
-            .map_err(|cause| Failure::from_error(&format!("write {display}"), &cause))?;
+            .map_err(|cause| Failure::during(&format!("write {display}"), &cause))?;
         println!("Snapshot exported to {display}");
         Ok(())
     }

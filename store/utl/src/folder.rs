@@ -4,9 +4,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use diagnostics::Failure;
 use store_wal::{RealDisk, Wal};
-
-use crate::failure::Failure;
 
 /// `defrag --data-dir DIR`
 #[derive(Debug, Args)]
@@ -19,7 +18,7 @@ pub(crate) struct Defrag {
 impl Defrag {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Some(dir) = self.data_dir else {
-            return Err(Failure::error("required flag(s) \"data-dir\" not set"));
+            return Err(Failure::new("required flag(s) \"data-dir\" not set"));
         };
         let display = dir.display();
         match Wal::identity(&RealDisk, &dir) {
@@ -30,12 +29,12 @@ impl Defrag {
                 );
                 Ok(())
             }
-            Ok(None) => Err(Failure::error(format!(
-                "{display} is not the data folder of a member"
-            ))
-            .hint("pass the folder that the store was started with (--data-dir)")),
+            Ok(None) => Err(
+                Failure::new(format!("{display} is not the data folder of a member"))
+                    .hint("pass the folder that the store was started with (--data-dir)"),
+            ),
             Err(error) => {
-                Err(Failure::from_error("open the data folder", &error).maybe_hint(error.hint()))
+                Err(Failure::during("open the data folder", &error).maybe_hint(error.hint()))
             }
         }
     }

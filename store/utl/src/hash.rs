@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use diagnostics::Failure;
 use prost::Message as _;
 use serde_json::json;
 use store_bolt::{Bucket, TreeError};
 
-use crate::failure::Failure;
+use crate::exit::Exit;
 use crate::progress::Progress;
 use crate::source::{self, Digest, SnapshotFile};
 use crate::status::{REVISION_BYTES, Version};
@@ -28,9 +29,7 @@ pub(crate) struct Hashkv {
 impl Hashkv {
     pub(crate) fn run(self, format: &str) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
-            return Err(Failure::bad_arguments(
-                "hashkv requires exactly one argument",
-            ));
+            return Err(Exit::BadArguments.failure("hashkv requires exactly one argument"));
         };
         let file = source::open(file, Digest::IfPresent, Progress::for_format(format))?;
         let buckets = file
@@ -40,7 +39,7 @@ impl Hashkv {
         let history = History::read(&file, &buckets, self.rev)?;
         let (last, compacted) = (history.last, history.compacted);
         if self.rev > 0 && !(compacted..=last).contains(&self.rev) {
-            return Err(Failure::error(format!(
+            return Err(Failure::new(format!(
                 "revision {} is not in the snapshot, which has {} to {last}",
                 self.rev,
                 compacted.max(0),

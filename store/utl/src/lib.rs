@@ -9,7 +9,6 @@ mod bootstrap;
 mod etcd2;
 mod exit;
 mod export;
-mod failure;
 mod folder;
 mod hash;
 mod migrate;
@@ -23,11 +22,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use diagnostics::Failure;
 use store_server::process::version;
 
 pub use crate::backup::Backup;
 pub use crate::exit::Exit;
-pub use crate::failure::Failure;
 pub use crate::restore::Restore;
 pub use crate::status::Status;
 pub use crate::table::{render_table, size};
@@ -94,7 +93,7 @@ pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     let cli: Cli = match syntax::flags::read(args, Cli::command(), &EXTRA_COMMANDS) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
-        Err(error) => return Failure::error(syntax::flags::first_line(&error)).report(),
+        Err(error) => return Failure::new(syntax::flags::first_line(&error)).report_as_etcd(),
     };
     let format = &cli.output.write_out;
     let done = match cli.command {
@@ -114,7 +113,7 @@ pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => failure.report_as_etcd(),
     }
 }
 

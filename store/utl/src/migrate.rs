@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use diagnostics::Failure;
 use store_machine::reply::KeyValue;
 use store_machine::revision::Revision;
 use store_machine::snapshot::{Rebuild, SnapshotState};
@@ -15,7 +16,6 @@ use store_machine::{Limits, Machine};
 
 use crate::bootstrap::{InitialCluster, Plan};
 use crate::etcd2::{self, Content, Node, V2Data};
-use crate::failure::Failure;
 
 /// Locations of the user keys, users and roles in the tree.
 const KEYS: &str = "/1";
@@ -62,19 +62,19 @@ struct Converted {
 impl Migrate {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let needed = |folder: &Option<PathBuf>, flag: &str| {
-            let missing = || Failure::error(format!("required flag(s) {flag:?} not set"));
+            let missing = || Failure::new(format!("required flag(s) {flag:?} not set"));
             folder.clone().ok_or_else(missing)
         };
         let from = needed(&self.data_dir, "data-dir")?;
         let to = needed(&self.output_dir, "output-dir")?;
         if !self.transformer.is_empty() {
-            return Err(Failure::error(
+            return Err(Failure::new(
                 "--transformer is not supported: keys are imported unchanged",
             )
             .hint("omit it, and change the keys afterwards"));
         }
         if !self.target_version.is_empty() {
-            return Err(Failure::error(
+            return Err(Failure::new(
                 "--target-version is not supported: this command imports v2 keys, and muster's data folders have no \
                  etcd version",
             )
@@ -185,7 +185,7 @@ impl Converted {
 
     /// Builds a machine with the converted keys and etcd's index as its revision.
     fn machine(&mut self, plan: &Plan, index: u64) -> Result<Machine, Failure> {
-        let damaged = |expected| Failure::error(format!("migrate: expected {expected}"));
+        let damaged = |expected| Failure::new(format!("migrate: expected {expected}"));
         self.pairs.sort_unstable_by(|one, other| {
             let sort_key = |pair: &KeyValue| (pair.mod_revision, pair.key.clone());
             sort_key(one).cmp(&sort_key(other))

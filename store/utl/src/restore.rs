@@ -7,11 +7,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use diagnostics::Failure;
 use store_bolt::etcd::Imported;
 use store_machine::revision::Revision;
 
 use crate::bootstrap::{self, InitialCluster, Plan};
-use crate::failure::Failure;
+use crate::exit::Exit;
 use crate::progress::Progress;
 use crate::source::{self, Digest as Check};
 
@@ -54,12 +55,12 @@ impl Restore {
     /// Runs the restore. Validates all inputs before it touches the data folder.
     pub fn run(self) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
-            return Err(Failure::bad_arguments(
-                "snapshot restore requires exactly one argument",
-            ));
+            return Err(
+                Exit::BadArguments.failure("snapshot restore requires exactly one argument")
+            );
         };
         if self.bump_revision < 0 {
-            return Err(Failure::bad_arguments(format!(
+            return Err(Exit::BadArguments.failure(format!(
                 "--bump-revision={}: must not be negative",
                 self.bump_revision
             )));

@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use diagnostics::Failure;
 use sha2::{Digest as _, Sha256};
 use store_bolt::etcd::{DIGEST_BYTES, Imported, import};
 use store_bolt::{Source, Tree, TreeError};
 use store_machine::Limits;
 use store_machine::snapshot::SnapshotState;
 
-use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::table::size;
 
@@ -63,13 +63,13 @@ pub(crate) fn open(
     let file = File::open(path).map_err(|cause| match cause.kind() {
         // etcdutl's text.
         io::ErrorKind::NotFound => {
-            Failure::error(format!("stat {display}: no such file or directory"))
+            Failure::new(format!("stat {display}: no such file or directory"))
         }
-        _ => Failure::error(format!("open {display}: {cause}")),
+        _ => Failure::new(format!("open {display}: {cause}")),
     })?;
     let bytes = file
         .metadata()
-        .map_err(|cause| Failure::from_error(&format!("read {display}"), &cause))?
+        .map_err(|cause| Failure::during(&format!("read {display}"), &cause))?
         .len();
     let source = Bytes { file, bytes };
     check_kind(path, &source)?;
@@ -93,7 +93,7 @@ fn check_kind(path: &Path, source: &Bytes) -> Result<(), Failure> {
         _ if source.bytes == 0 => "empty",
         _ => return Ok(()),
     };
-    Err(Failure::error(format!(
+    Err(Failure::new(format!(
         "read {}: expected a snapshot, but the file is {description}",
         path.display()
     ))
@@ -111,7 +111,7 @@ fn check_digest(
         if digest == Digest::IfPresent {
             return Ok(());
         }
-        return Err(Failure::error(format!(
+        return Err(Failure::new(format!(
             "snapshot missing hash but --skip-hash-check=false: {display} has {} bytes, expected a multiple of \
              {SECTOR_BYTES} and {DIGEST_BYTES} more",
             source.bytes
@@ -121,7 +121,7 @@ fn check_digest(
              --skip-hash-check",
         ));
     }
-    let failed = |cause: io::Error| Failure::from_error(&format!("read {display}"), &cause);
+    let failed = |cause: io::Error| Failure::during(&format!("read {display}"), &cause);
     let content = source.bytes - DIGEST_BYTES;
     let mut computed = Sha256::new();
     let mut buffer = vec![0; READ_BYTES];
@@ -144,7 +144,7 @@ fn check_digest(
         return Ok(());
     }
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
-    Err(Failure::error(format!(
+    Err(Failure::new(format!(
         "expected sha256 {}, got {}: {display} has changed since it was saved",
         hex(&stored),
         hex(&computed)
@@ -155,7 +155,7 @@ fn check_digest(
 /// The error for a file that is damaged or not a snapshot.
 pub(crate) fn unreadable(path: &Path, error: &store_bolt::etcd::ImportError) -> Failure {
     let operation = format!("read snapshot {}", path.display());
-    Failure::from_error(&operation, error).hint(error.hint())
+    Failure::during(&operation, error).hint(error.hint())
 }
 
 impl SnapshotFile {

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use diagnostics::Failure;
 use prost::Message;
 use serde_json::json;
 use store_bolt::TreeError;
 
-use crate::failure::Failure;
+use crate::exit::Exit;
 use crate::progress::Progress;
 use crate::source::{self, Digest};
 use crate::table::{self, Row, size};
@@ -34,9 +35,7 @@ pub struct Status {
 impl Status {
     pub fn run(self, format: &str) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
-            return Err(Failure::bad_arguments(
-                "snapshot status requires exactly one argument",
-            ));
+            return Err(Exit::BadArguments.failure("snapshot status requires exactly one argument"));
         };
         let progress = Progress::for_format(format);
         let file = source::open(file, Digest::IfPresent, progress)?;

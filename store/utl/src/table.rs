@@ -3,7 +3,9 @@
 
 use std::io::Write as _;
 
-use crate::failure::Failure;
+use diagnostics::Failure;
+
+use crate::exit::Exit;
 
 /// A result, prepared for each format.
 pub(crate) struct Row<'a> {
@@ -34,16 +36,14 @@ pub(crate) fn print(format: &str, row: &Row<'_>) -> Result<(), Failure> {
             render_table(&names, &[row.cells.to_vec()])
         }
         "protobuf" => {
-            return Err(Failure::bad_feature(
-                "protobuf not supported as output format",
-            ));
+            return Err(Exit::BadFeature.failure("protobuf not supported as output format"));
         }
-        _ => return Err(Failure::bad_feature("unsupported output format")),
+        _ => return Err(Exit::BadFeature.failure("unsupported output format")),
     };
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
-        .map_err(|cause| Failure::from_error("write to stdout", &cause))
+        .map_err(|cause| Failure::during("write to stdout", &cause))
 }
 
 /// Renders a table with borders and a header row.

@@ -6,6 +6,7 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
 use clap::Args;
+use diagnostics::shutdown;
 use store_client::channel::backoff;
 use store_client::elect;
 use store_client::link::Link;
@@ -21,7 +22,7 @@ use tonic::Status;
 
 use super::bytes;
 use super::lock::show;
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::connect::{self, Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
@@ -107,7 +108,7 @@ async fn lead(
 ) -> Result<(), Failure> {
     let campaign = elect::campaign(link, name, bytes(proposal), session.lease());
     // One listener for all steps: a signal that arrives between two listeners is lost.
-    let mut interrupted = std::pin::pin!(child::interrupted());
+    let mut interrupted = std::pin::pin!(shutdown::interrupted());
     // Each is safe to cancel: the candidate's key is attached to the lease, which is revoked next.
     let held = tokio::select! {
         held = campaign => held?,
@@ -206,6 +207,6 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
     // Safe to cancel: it only prints.
     tokio::select! {
         ended = watched => ended,
-        () = child::interrupted() => Ok(()),
+        () = shutdown::interrupted() => Ok(()),
     }
 }

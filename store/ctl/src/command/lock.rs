@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::{HeldKey, acquire_key, acquire_queued, wait_lost};
 use store_client::mirror::KeyRange;
@@ -17,7 +18,7 @@ use store_client::session::Session;
 use store_proto::etcdserverpb::RangeResponse;
 use syntax::flags::integer;
 
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
@@ -83,7 +84,7 @@ impl Lock {
             }
         };
         // One listener for all steps: a signal that arrives between two listeners is lost.
-        let mut interrupted = std::pin::pin!(child::interrupted());
+        let mut interrupted = std::pin::pin!(shutdown::interrupted());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held = tokio::select! {
             held = acquire => held?,

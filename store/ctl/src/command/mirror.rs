@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgAction, Args};
+use diagnostics::shutdown;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::watch_client::WatchClient;
@@ -23,7 +24,6 @@ use syntax::flags::integer;
 use tokio_stream::StreamExt as _;
 
 use super::{bytes, kv, with_timeout};
-use crate::child;
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};
@@ -108,7 +108,7 @@ impl MakeMirror {
         // Safe to cancel: what was copied stays copied.
         tokio::select! {
             ended = copying.run() => ended,
-            () = child::interrupted() => Ok(()),
+            () = shutdown::interrupted() => Ok(()),
         }
     }
 

@@ -6,13 +6,13 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use diagnostics::shutdown::Shutdown;
 use sha2::{Digest as _, Sha256};
 use store_proto::etcdserverpb::SnapshotRequest;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_utl::progress::Progress;
 use store_utl::size;
 use tempfile::NamedTempFile;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::connect;
 use crate::failure::Failure;
@@ -70,9 +70,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
         .filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));
     let displayed = file.display();
-    let stopped = |cause| Failure::error(format!("listen for signals: {cause}"));
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(stopped)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(stopped)?;
+    let mut shutdown = Shutdown::listen()?;
     // The file has a temporary name until it is complete and synced, and is deleted on drop. The signal handlers must
     // be installed before it is created.
     let part = tempfile::Builder::new()
@@ -92,9 +90,8 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     };
     let received = tokio::select! {
         received = download.receive(globals) => received,
-        // Both are safe to cancel: the partial file is removed.
-        _ = interrupt.recv() => Err(interrupted()),
-        _ = terminate.recv() => Err(interrupted()),
+        // Safe to cancel: the partial file is removed.
+        () = shutdown.requested() => Err(interrupted()),
     };
     download.progress.clear();
     received?;

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::{HeldKey, acquire_key, wait_lost};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
 
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
@@ -128,7 +129,7 @@ async fn wait(target: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     // Safe to cancel: it only waits.
     tokio::select! {
         deleted = Follow::wait_absent(&link, key.as_bytes()) => Ok(deleted?),
-        () = child::interrupted() => Err(Failure::error("context canceled")),
+        () = shutdown::interrupted() => Err(Failure::error("context canceled")),
     }
 }
 
@@ -157,7 +158,7 @@ impl Hold {
         if self.command.is_empty() {
             return tokio::select! {
                 () = wait_lost(session, link, &held) => Err(expired_error()),
-                () = child::interrupted() => Ok(()),
+                () = shutdown::interrupted() => Ok(()),
             };
         }
         let job = Job {
@@ -210,7 +211,7 @@ impl Enter {
         let held = tokio::select! {
             held = enter => held?,
             () = session.lost() => return Err(expired_error()),
-            () = child::interrupted() => return Err(Failure::error("context canceled")),
+            () = shutdown::interrupted() => return Err(Failure::error("context canceled")),
         };
         let job = Job {
             args: &self.command,
@@ -231,7 +232,7 @@ impl Enter {
         // Safe to cancel: it only waits.
         tokio::select! {
             left = left => done.and(left),
-            () = child::interrupted() => done.and(Err(Failure::error("context canceled"))),
+            () = shutdown::interrupted() => done.and(Err(Failure::error("context canceled"))),
         }
     }
 

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use diagnostics::shutdown;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::failure::Failure;
 
 /// 5 s from the signal until the command is killed: half of the time that `docker stop` allows.
@@ -35,7 +36,7 @@ impl Hooks {
         watch: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
         let stopped = async {
-            child::interrupted().await;
+            shutdown::interrupted().await;
             if timeout(GRACE, self.running.lock()).await.is_err() {
                 self.overdue.notify_one();
                 drop(self.running.lock().await);

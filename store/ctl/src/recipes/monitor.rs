@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::{HeldKey, acquire_key, wait_lost};
 use store_client::mirror::{Change, Event, Follow, KeyRange};
@@ -11,7 +12,7 @@ use store_client::ops;
 use store_client::session::Session;
 
 use super::hooks::Hooks;
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
@@ -123,7 +124,7 @@ impl Join {
         let key = format!("{}{}", self.target.root(), self.id);
         let lease = session.lease();
         // One listener for all steps: a signal that arrives between two listeners is lost.
-        let mut interrupted = std::pin::pin!(child::interrupted());
+        let mut interrupted = std::pin::pin!(shutdown::interrupted());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: HeldKey = tokio::select! {
             held = acquire_key(link, &key, client_id(), lease, self.at_once) => held?,

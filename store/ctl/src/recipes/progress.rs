@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::{HeldKey, acquire_key};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
@@ -13,7 +14,7 @@ use store_client::session::Session;
 use tokio::sync::mpsc;
 
 use super::hooks::Hooks;
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
@@ -171,7 +172,7 @@ impl Run {
         let held: HeldKey = tokio::select! {
             held = acquire_key(link, &key, client_id(), lease, self.at_once) => held?,
             () = session.lost() => return Err(expired_error()),
-            () = child::interrupted() => return Err(Failure::error("context canceled")),
+            () = shutdown::interrupted() => return Err(Failure::error("context canceled")),
         };
         let mut report = Report {
             state: ReportedState::Running,

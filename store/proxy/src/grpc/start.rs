@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ArgAction;
-use diagnostics::chain;
+use diagnostics::{Failure, chain};
 use store_transport::tls::certificate::Certificate;
 use store_transport::tls::{CertificateFiles, Policy, SelfSigned, Settings, TlsError, TlsReloader};
 
-use crate::outcome::{StartError, go_duration};
+use crate::outcome::go_duration;
 use crate::upstream::{UpstreamArgs, UpstreamTls};
 
 /// 2 MiB: the store's default request limit plus gRPC overhead.
@@ -137,7 +137,7 @@ fn pair(certificate: Option<&PathBuf>, key: Option<&PathBuf>) -> Option<Certific
 
 impl Start {
     /// Returns the registry prefix and TTL, if registration is configured.
-    pub(super) fn register(&self) -> Result<Option<(String, u32)>, StartError> {
+    pub(super) fn register(&self) -> Result<Option<(String, u32)>, Failure> {
         match (self.resolver_prefix.is_empty(), self.resolver_ttl) {
             (true, 0) => Ok(None),
             (false, 1..) => Ok(Some((
@@ -145,29 +145,29 @@ impl Start {
                 format!("{}{}", self.namespace, self.resolver_prefix),
                 self.resolver_ttl,
             ))),
-            _ => Err(StartError::failed(
-                "--resolver-prefix and --resolver-ttl must be used together",
-            )
-            .hint("set both, as in --resolver-prefix=proxies --resolver-ttl=60, or neither")),
+            _ => Err(
+                Failure::new("--resolver-prefix and --resolver-ttl must be used together").hint(
+                    "set both, as in --resolver-prefix=proxies --resolver-ttl=60, or neither",
+                ),
+            ),
         }
     }
 
     /// Returns the TLS settings for members. Like etcd, rejects a certificate with a common name: a store with
     /// certificate authentication would treat every client of the proxy as that user, without a login.
-    pub(super) fn trust(&self) -> Result<UpstreamTls, StartError> {
+    pub(super) fn trust(&self) -> Result<UpstreamTls, Failure> {
         let certificate = pair(self.cert.as_ref(), self.key.as_ref());
         if let Some(files) = &certificate {
             let path = &files.certificate;
-            let chain = Certificate::from_file(path).map_err(|error| {
-                StartError::failed(format!("failed to {error}")).hint(error.hint())
-            })?;
+            let chain = Certificate::from_file(path)
+                .map_err(|error| Failure::new(format!("failed to {error}")).hint(error.hint()))?;
             let name = chain.first().map_or("", |first| &first.common_name);
             if !name.is_empty() {
                 let line = format!(
                     "--cert: cert has non empty Common Name ({name}): {}",
                     path.display()
                 );
-                return Err(StartError::failed(line).hint(
+                return Err(Failure::new(line).hint(
                     "every client of the proxy would act as that user: issue the proxy a certificate without a \
                      common name",
                 ));
@@ -181,7 +181,7 @@ impl Start {
     }
 
     /// Loads the server certificates, if client connections use TLS.
-    pub(super) fn reloader(&self) -> Result<Option<Arc<TlsReloader>>, StartError> {
+    pub(super) fn reloader(&self) -> Result<Option<Arc<TlsReloader>>, Failure> {
         let configured = pair(self.cert_file.as_ref(), self.key_file.as_ref());
         let own = (self.auto_tls && configured.is_none()).then(|| SelfSigned {
             folder: self.data_dir.join("fixtures").join("proxy"),
@@ -194,8 +194,7 @@ impl Start {
         };
         let lowest = &self.tls_min_version;
         let policy = Policy::new(lowest, &self.tls_max_version, &self.listen_cipher_suites);
-        let policy =
-            policy.map_err(|error| StartError::failed(error.to_string()).hint(error.hint()))?;
+        let policy = policy.map_err(|error| Failure::new(error.to_string()).hint(error.hint()))?;
         let settings = Settings {
             certificate: Some(files),
             authorities: self.trusted_ca_file.clone(),
@@ -204,7 +203,7 @@ impl Start {
             ..Settings::default()
         };
         let failed = |error: TlsError| {
-            StartError::failed(format!("failed to {}", chain(&error))).hint(error.hint())
+            Failure::new(format!("failed to {}", chain(&error))).hint(error.hint())
         };
         TlsReloader::new("client", settings, own)
             .map(Some)

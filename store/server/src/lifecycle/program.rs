@@ -6,8 +6,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use diagnostics::{chain, systemd};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use diagnostics::shutdown::{FORCED, Shutdown};
+use diagnostics::{Failure, chain, systemd};
 
 use crate::config::args::Args;
 use crate::config::sources::{ArgsError, ParsedSettings};
@@ -15,12 +15,6 @@ use crate::config::{Config, help};
 use crate::lifecycle::discovery;
 use crate::lifecycle::server::Server;
 use crate::process::version;
-
-/// Exit status after a second Ctrl-C: the shell's convention for SIGINT.
-const FORCED: u8 = 130;
-
-/// Exit status for invalid settings.
-const USAGE: u8 = 2;
 
 /// The name under which the store was invoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,11 +81,10 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedA
 
 /// Runs discovery and rebuilds the configuration. A signal aborts it.
 async fn discover(args: Args) -> Result<Config, ExitCode> {
-    let mut signals = Signals::new()
-        .map_err(|error| report(&format!("failed to listen for signals: {error}"), None))?;
+    let mut signals = Shutdown::listen().map_err(|failure| failure.report())?;
     let found = tokio::select! {
         // Safe to cancel: the registration persists, and repeating it is idempotent.
-        () = signals.stop() => return Err(ExitCode::SUCCESS),
+        () = signals.requested() => return Err(ExitCode::SUCCESS),
         found = discovery::discover(args) => found,
     };
     let args =
@@ -100,9 +93,9 @@ async fn discover(args: Args) -> Result<Config, ExitCode> {
 }
 
 async fn serve(config: Config) -> ExitCode {
-    let mut signals = match Signals::new() {
+    let mut signals = match Shutdown::listen() {
         Ok(signals) => signals,
-        Err(error) => return report(&format!("failed to listen for signals: {error}"), None),
+        Err(failure) => return failure.report(),
     };
     tracing::info!(
         version = version::PRODUCT_VERSION,
@@ -114,7 +107,7 @@ async fn serve(config: Config) -> ExitCode {
     );
     let server = tokio::select! {
         // Safe to cancel: the process exits, and recovery can be repeated.
-        () = signals.stop() => return ExitCode::SUCCESS,
+        () = signals.requested() => return ExitCode::SUCCESS,
         started = Server::start(config) => match started {
             Ok(server) => server,
             Err(error) => {
@@ -133,13 +126,13 @@ async fn serve(config: Config) -> ExitCode {
             let responses = || async { server.handle().status().await.is_ok() };
             tokio::select! {
                 // Safe to cancel: a signal not returned stays pending.
-                () = signals.stop() => {}
+                () = signals.requested() => {}
                 // Safe to cancel: at most one watchdog ping is lost.
                 () = systemd::watchdog(responses) => {}
             }
         },
         // Safe to cancel: a signal not returned stays pending.
-        () = signals.stop() => {}
+        () = signals.requested() => {}
     }
     systemd::stopping();
     tracing::info!("stopping; send the signal again to force");
@@ -148,32 +141,9 @@ async fn serve(config: Config) -> ExitCode {
             tracing::info!("stopped");
             ExitCode::SUCCESS
         }
-        () = signals.stop() => {
+        () = signals.requested() => {
             tracing::warn!("forced to stop");
             ExitCode::from(FORCED)
-        }
-    }
-}
-
-/// Ctrl-C and SIGTERM.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for either signal. Safe to cancel.
-    async fn stop(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
         }
     }
 }
@@ -193,15 +163,9 @@ fn environment() -> impl Iterator<Item = (OsString, OsString)> {
 
 /// Reports invalid settings, with the same exit status as clap's usage errors.
 fn usage_error(error: &dyn Error, hint: Option<String>) -> ExitCode {
-    report(&chain(error), hint);
-    ExitCode::from(USAGE)
+    Failure::usage(chain(error)).maybe_hint(hint).report()
 }
 
-/// Prints the error as one line, and the hint as another.
 fn report(error: &str, hint: Option<String>) -> ExitCode {
-    eprintln!("error: {error}");
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
-    ExitCode::FAILURE
+    Failure::new(error).maybe_hint(hint).report()
 }

@@ -11,11 +11,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use diagnostics::Failure;
 use prost::Message as _;
 
 use super::damaged;
 use super::message::{LogSnapshot, RaftEntry, Record};
-use crate::failure::Failure;
 
 const LENGTH_BYTES: usize = 8;
 /// Disks write whole sectors, so an all-zero sector in the last record indicates a torn write.
@@ -49,7 +49,7 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
     let last = files.len().saturating_sub(1);
     for (at, path) in files.iter().enumerate() {
         let content = fs::read(path)
-            .map_err(|cause| Failure::from_error(&format!("read {}", path.display()), &cause))?;
+            .map_err(|cause| Failure::during(&format!("read {}", path.display()), &cause))?;
         let mut reader = Reader {
             content: Bytes::from(content),
             at: 0,
@@ -77,7 +77,7 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
 /// `<number>-<index>.wal` with 16 hex digits each.
 fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
     let failed =
-        |cause: std::io::Error| Failure::from_error(&format!("read {}", dir.display()), &cause);
+        |cause: std::io::Error| Failure::during(&format!("read {}", dir.display()), &cause);
     let mut named = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();

@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use diagnostics::Failure;
 use prost::Message as _;
 
 use super::message::{Snapshot, SnapshotFile};
-use crate::failure::Failure;
 
 /// The starting point for replaying the log.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(super) struct Start {
 /// Returns the newest valid snapshot and the errors of any newer ones. Names are `<term>-<index>.snap` with 16 hex
 /// digits each, so they sort by age.
 pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
-    let failed = |cause: io::Error| Failure::from_error(&format!("read {}", dir.display()), &cause);
+    let failed = |cause: io::Error| Failure::during(&format!("read {}", dir.display()), &cause);
     let mut skipped = Vec::new();
     let mut files = Vec::new();
     match fs::read_dir(dir) {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::HeldKey;
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
@@ -14,7 +15,7 @@ use store_proto::error::EtcdError;
 use store_proto::mvccpb::KeyValue;
 
 use super::{ConsumerArgs, QueueArgs, key_suffix};
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -85,7 +86,7 @@ impl Consumer {
         // Safe to cancel: a claim is attached to the lease, which is revoked next.
         let claimed = tokio::select! {
             claimed = self.next(no_wait) => claimed?,
-            () = child::interrupted() => return Err(Failure::error("context canceled")),
+            () = shutdown::interrupted() => return Err(Failure::error("context canceled")),
         };
         match claimed {
             None => Ok(false),
@@ -99,7 +100,7 @@ impl Consumer {
         until_empty: bool,
         command: &[std::ffi::OsString],
     ) -> Result<(), Failure> {
-        let mut stop = std::pin::pin!(child::interrupted());
+        let mut stop = std::pin::pin!(shutdown::interrupted());
         loop {
             // Safe to cancel: a claim is attached to the lease, which is revoked next. The signal is polled first
             // because it may have arrived while the command ran.

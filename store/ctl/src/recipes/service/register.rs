@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use diagnostics::shutdown;
 use registrator_catalog::instance::{LABEL_BYTES_MAX, instance, label};
 use registrator_catalog::layout::registrator_id;
 use registrator_catalog::record::{
@@ -22,7 +23,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
 
 use super::PrefixArgs;
-use crate::child::{self, Job};
+use crate::child::Job;
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -99,7 +100,7 @@ impl Register {
         };
         let running = async {
             if self.command.is_empty() {
-                child::interrupted().await;
+                shutdown::interrupted().await;
                 return Ok(());
             }
             let job = Job {
