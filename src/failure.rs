@@ -1,9 +1,8 @@
 //! The program's exit statuses, which scripts can rely on.
 //! `muster --help` prints the table [`STATUSES`].
 
-pub(crate) use diagnostics::Failure;
 use diagnostics::failure::{FAILED, USAGE};
-pub(crate) use diagnostics::shutdown::FORCED;
+use diagnostics::shutdown::FORCED;
 use store_server::process::fatal::Exit;
 
 pub(crate) const SUCCESS: u8 = 0;

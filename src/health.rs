@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use diagnostics::Failure;
 use http_client::Client;
 use tokio::net::TcpStream;
 
-use crate::failure::Failure;
 use crate::name;
 
 /// The store's default client URL.

@@ -7,9 +7,8 @@ use std::io::{IsTerminal as _, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use diagnostics::Failure;
 use tracing_subscriber::EnvFilter;
-
-use crate::failure::Failure;
 
 const FORMAT: &str = "log-format";
 const LEVEL: &str = "log-level";

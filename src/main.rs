@@ -19,10 +19,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use diagnostics::Failure;
 use store_server::lifecycle::program::InvokedAs;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::failure::{Failure, STATUSES};
+use crate::failure::STATUSES;
 use crate::logging::Logging;
 
 /// mimalloc suits the store's load: many threads that allocate and free small objects.

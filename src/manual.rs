@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Subcommand as _};
 use clap_complete::Shell;
+use diagnostics::Failure;
 
-use crate::failure::Failure;
 use crate::name::ALIASES;
 
 /// The program's own name, as opposed to its aliases.

@@ -3,12 +3,11 @@
 
 use std::process::ExitCode;
 
+use diagnostics::Failure;
 use diagnostics::shutdown::Shutdown;
 use rustix::process::{WaitOptions, wait};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::failure::Failure;
 
 /// Runs until SIGTERM or Ctrl-C.
 pub(crate) fn run() -> Result<ExitCode, Failure> {

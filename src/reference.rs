@@ -6,9 +6,10 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction};
+use diagnostics::Failure;
 use store_utl::Exit;
 
-use crate::failure::{Failure, STATUSES};
+use crate::failure::STATUSES;
 use crate::manual::{self, PROGRAM_NAME, SHORTCUTS};
 use crate::name::ALIASES;
 

@@ -9,9 +9,9 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use diagnostics::Failure;
+use diagnostics::shutdown::{FORCED, Shutdown};
 
-use crate::failure::{FORCED, Failure};
 use crate::up::board::{StatusBoard, changes};
 use crate::up::parts::Parts;
 pub(crate) use crate::up::settings::Args;
@@ -27,13 +27,13 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// others are stopped.
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     // Before validation, which creates the proxy's folder.
-    let mut signals = Signals::new()?;
+    let mut signals = Shutdown::listen()?;
     let settings = Settings::validate(args)?;
     let started_at = Instant::now();
     let started = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
         started = Parts::start(&settings) => started.map(Some),
-        () = signals.next() => Ok(None),
+        () = signals.requested() => Ok(None),
     };
     let Ok(Some(mut parts)) = started else {
         if let Some(config) = &settings.confd {
@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     tokio::select! {
         // Safe to cancel: it only waits and prints.
         () = show(&mut parts, started_at) => {}
-        () = signals.next() => {}
+        () = signals.requested() => {}
     }
     print_line("stopping (once more to force)");
     tokio::select! {
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
             Ok(ExitCode::SUCCESS)
         }
         // Cancelling the stop cuts clients and commands short; that is what a second signal asks for.
-        () = signals.next() => Ok(ExitCode::from(FORCED)),
+        () = signals.requested() => Ok(ExitCode::from(FORCED)),
     }
 }
 
@@ -99,30 +99,4 @@ fn print_line(text: &str) {
     let mut out = std::io::stdout();
     let _ = writeln!(out, "{}", text.trim_end());
     let _ = out.flush();
-}
-
-/// Ctrl-C and SIGTERM.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn new() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|cause| Failure::new(format!("listen for signals: {cause}")))
-        };
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for either signal. Cancel-safe: a received signal stays pending.
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }

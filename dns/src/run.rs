@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diagnostics::Failure;
+use diagnostics::shutdown::{FORCED, Shutdown};
 use store_client::mirror::FeedStatus;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -200,35 +202,23 @@ pub fn main(args: &Args) -> ExitCode {
             Ok(agent) => agent,
             Err(error) => return fail(1, &error, error.hint("--listen ")),
         };
-        if let Err(error) = shutdown_signal().await {
-            return fail(1, &error, None);
-        }
+        let mut shutdown = match Shutdown::listen() {
+            Ok(shutdown) => shutdown,
+            Err(failure) => return failure.report(),
+        };
+        shutdown.requested().await;
         tracing::info!("stopping");
         tokio::select! {
             // Safe to cancel: the process ends right after.
             () = agent.stop() => ExitCode::SUCCESS,
-            _ = shutdown_signal() => ExitCode::from(130),
+            () = shutdown.requested() => ExitCode::from(FORCED),
         }
     })
 }
 
-async fn shutdown_signal() -> std::io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut term = signal(SignalKind::terminate())?;
-    let mut int = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        // Cancel-safe: a signal that arrives meanwhile is kept for the next listener or ends the process.
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
-    Ok(())
-}
-
-#[expect(clippy::print_stderr, reason = "start-up errors go to stderr")]
-fn fail(code: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
-    eprintln!("error: {error}");
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
-    ExitCode::from(code)
+fn fail(status: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
+    Failure::new(error.to_string())
+        .with_status(status)
+        .maybe_hint(hint)
+        .report()
 }

@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use diagnostics::Failure;
 use hickory_proto::rr::Name;
 use registrator_catalog::overrides;
 use store_client::mirror::{Event, Feed, FeedOptions, KeyRange, may_read};
@@ -40,25 +41,20 @@ pub fn is_own_name(registry: &RegistryArgs, name: &str) -> bool {
 }
 
 /// Explains a name. Exit codes: 0 it has records, 1 no records or the store is unreachable, 2 usage error.
-#[expect(clippy::print_stdout, clippy::print_stderr, reason = "command output")]
+#[expect(clippy::print_stdout, reason = "command output")]
 pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
     let config = match config(registry) {
         Ok(config) => config,
         Err(error) => {
-            eprintln!("error: {error}");
-            error
-                .hint()
-                .iter()
-                .for_each(|hint| eprintln!("hint: {hint}"));
-            return ExitCode::from(2);
+            return Failure::usage(error.to_string())
+                .maybe_hint(error.hint())
+                .report();
         }
     };
     let Ok(name) = Name::from_utf8(name) else {
-        eprintln!("error: {name:?} is not a DNS name");
-        eprintln!(
-            "hint: use dot-separated labels of at most 63 characters, such as shop.muster.internal"
-        );
-        return ExitCode::from(2);
+        return Failure::usage(format!("{name:?} is not a DNS name"))
+            .hint("use dot-separated labels of at most 63 characters, such as shop.muster.internal")
+            .report();
     };
     match read(config).await {
         Ok(table) => {
@@ -69,11 +65,9 @@ pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
                 false => ExitCode::FAILURE,
             }
         }
-        Err(reason) => {
-            eprintln!("error: read the registry: {reason}");
-            eprintln!("hint: set the store's address with --endpoints http://host:2379");
-            ExitCode::FAILURE
-        }
+        Err(reason) => Failure::new(format!("read the registry: {reason}"))
+            .hint("set the store's address with --endpoints http://host:2379")
+            .report(),
     }
 }
 

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use confd::decide::agent::Phase;
+use diagnostics::Failure;
 use registrator::decide::status::ANY_HOST;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use store_server::lifecycle::server::Server;
 use tokio::sync::watch;
 
-use crate::failure::Failure;
 use crate::up::board::{Instance, Part, Problem, Resource, StatusBoard};
 use crate::up::settings::{Kind, Settings};
-use confd::decide::agent::Phase;
 
 /// Each component stops before those it depends on. confd must not see registrations disappear, and the registrator
 /// needs the store during shutdown.

@@ -4,11 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args as _, FromArgMatches as _, ValueEnum};
+use diagnostics::Failure;
 use registrator::settings::config::Config as RegistratorConfig;
 use store_server::config::Config as StoreConfig;
 use store_server::config::args::Args as StoreArgs;
-
-use crate::failure::Failure;
 
 /// Where the embedded store listens: etcd's client port, on this machine only.
 const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";

@@ -6,7 +6,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diagnostics::chain;
+use diagnostics::shutdown::{FORCED, Shutdown};
+use diagnostics::{Failure, chain};
 use store_client::mirror::KeyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -66,7 +67,7 @@ pub async fn run(config: Config) -> ExitCode {
     let child = config.child.clone().filter(|_| !config.noop && !onetime);
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
-        Err(error) => return fail(FAILED, &error, None),
+        Err(failure) => return failure.report(),
     };
     // Capacity 1: a blocked sender would have to wait for the reply anyway.
     let (change, changes) = mpsc::channel(1);
@@ -80,7 +81,7 @@ pub async fn run(config: Config) -> ExitCode {
         tokio::select! {
             // Both arms only observe.
             code = run_once(&agent, timeout, connect_timeout) => code,
-            () = signals.shutdown() => ExitCode::FAILURE,
+            () = signals.shutdown.requested() => ExitCode::FAILURE,
         }
     } else {
         let serving = async {
@@ -101,7 +102,7 @@ pub async fn run(config: Config) -> ExitCode {
         // Completes within seconds.
         () = agent.stop() => code,
         // A second signal skips the graceful shutdown.
-        () = signals.shutdown() => ExitCode::from(130),
+        () = signals.shutdown.requested() => ExitCode::from(FORCED),
     }
 }
 
@@ -179,8 +180,7 @@ async fn serve(agent: &Agent, signals: &mut Signals) {
     loop {
         tokio::select! {
             // Signals stay pending until taken.
-            _ = signals.terminate.recv() => return,
-            _ = signals.interrupt.recv() => return,
+            () = signals.shutdown.requested() => return,
             _ = signals.hangup.recv() => agent.reload().await,
         }
     }
@@ -215,8 +215,7 @@ async fn serve_with_exec(
             // The future is pinned outside the loop, so it keeps its state.
             () = &mut supervisor => return,
             // Signals stay pending until taken.
-            _ = signals.terminate.recv() => SupervisorCommand::Stop,
-            _ = signals.interrupt.recv() => SupervisorCommand::Stop,
+            () = signals.shutdown.requested() => SupervisorCommand::Stop,
             _ = signals.hangup.recv() => {
                 agent.reload().await;
                 continue;
@@ -322,35 +321,21 @@ async fn run_once(agent: &Agent, timeout: Duration, connect_timeout: Duration) -
     }
 }
 
-#[expect(clippy::print_stderr, reason = "startup errors go to the terminal")]
 fn fail(status: u8, error: &dyn std::error::Error, hint: Option<&str>) -> ExitCode {
-    eprintln!("error: {}", chain(error));
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
-    ExitCode::from(status)
+    let failure = Failure::new(chain(error)).with_status(status);
+    failure.maybe_hint(hint.map(str::to_owned)).report()
 }
 
 struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
+    shutdown: Shutdown,
     hangup: Signal,
 }
 
 impl Signals {
-    fn new() -> std::io::Result<Self> {
+    fn new() -> Result<Self, Failure> {
         Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
+            shutdown: Shutdown::listen()?,
             hangup: signal(SignalKind::hangup())?,
         })
-    }
-
-    async fn shutdown(&mut self) {
-        tokio::select! {
-            // Signals stay pending until taken.
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
     }
 }

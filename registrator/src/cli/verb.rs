@@ -12,6 +12,8 @@ mod show;
 
 use std::process::ExitCode;
 
+use diagnostics::Failure;
+
 use crate::settings::config::verbs::{VERBS, verbs};
 use crate::settings::config::{Args, Config, ConfigError};
 
@@ -189,9 +191,8 @@ fn help(word: &str) -> String {
 }
 
 fn fail(status: u8, reason: &str, hint: Option<String>) -> ExitCode {
-    eprintln!("error: {reason}");
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
-    ExitCode::from(status)
+    Failure::new(reason)
+        .with_status(status)
+        .maybe_hint(hint)
+        .report()
 }

@@ -4,6 +4,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use diagnostics::Failure;
+use diagnostics::shutdown::{FORCED, Shutdown};
 use registrator_catalog::layout::{Kind, Layout};
 use registrator_catalog::route::lock;
 use store_client::connect::Connector;
@@ -511,11 +513,13 @@ pub(crate) fn main(args: &Args) -> ExitCode {
             Ok(agent) => agent,
             Err(error) => return fail(1, &error, error.hint()),
         };
+        let mut shutdown = match Shutdown::listen() {
+            Ok(shutdown) => shutdown,
+            Err(failure) => return failure.report(),
+        };
         tokio::select! {
             // Safe to cancel: it only waits for a signal.
-            signal = shutdown_signal() => if let Err(error) = signal {
-                return fail(1, &error, None);
-            },
+            () = shutdown.requested() => {}
             // Safe to cancel: it only reports the status.
             () = systemd::run(&agent) => {}
         }
@@ -523,28 +527,14 @@ pub(crate) fn main(args: &Args) -> ExitCode {
         tokio::select! {
             // Safe to cancel: the process ends right after.
             () = agent.stop(policy) => ExitCode::SUCCESS,
-            _ = shutdown_signal() => ExitCode::from(130),
+            () = shutdown.requested() => ExitCode::from(FORCED),
         }
     })
 }
 
-async fn shutdown_signal() -> std::io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut term = signal(SignalKind::terminate())?;
-    let mut int = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        // Safe to cancel: a signal that comes meanwhile is kept for the next listener or ends us.
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
-    Ok(())
-}
-
-#[expect(clippy::print_stderr, reason = "startup errors go to the terminal")]
-fn fail(code: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
-    eprintln!("error: {error}");
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
-    ExitCode::from(code)
+fn fail(status: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
+    Failure::new(error.to_string())
+        .with_status(status)
+        .maybe_hint(hint)
+        .report()
 }
