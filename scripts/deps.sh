@@ -29,7 +29,7 @@ readonly CLIENTS="$CACHE/clients"
 SOURCE=$(dirname "$0")/..
 readonly SOURCE CLIENT_PINS="$SOURCE/tests/clients"
 # The linter for the web page.
-readonly LINT="$CACHE/lint" LINT_PINS="$SOURCE/store/ui/lint"
+readonly LINT="$CACHE/lint" LINT_PINS="$SOURCE/cli/lint"
 # 60 s: a cold start of dockerd with containerd takes 2 to 10 s on a small machine.
 readonly ENGINE_WAIT_SECONDS=60
 # 10 s: a running engine responds within a second, even on a busy machine.
@@ -345,7 +345,7 @@ install_lint() {
     # package-lock.json marks a complete installation, so it gets that name last.
     cp "$LINT_PINS/package-lock.json" "$LINT/npm-shrinkwrap.json"
     npm ci --ignore-scripts --no-audit --no-fund --prefix "$LINT" >"$log" 2>&1 </dev/null ||
-        { tail -n 20 "$log" >&2; fail "npm could not fetch oxlint" "store/ui/lint/package-lock.json lists the required packages"; }
+        { tail -n 20 "$log" >&2; fail "npm could not fetch oxlint" "cli/lint/package-lock.json lists the required packages"; }
     mv "$LINT/npm-shrinkwrap.json" "$LINT/package-lock.json"
 }
 

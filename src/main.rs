@@ -2,7 +2,6 @@
 //! Each component is a separate crate; `up.rs` runs them together.
 
 mod broken_pipe;
-mod explain;
 mod failure;
 mod health;
 mod logging;
@@ -60,7 +59,7 @@ enum Command {
     /// Run the DNS server, which resolves service names such as shop.muster.internal
     Dns(Box<dns::Args>),
     /// Explain step by step why an address, a container or a DNS name works or fails
-    Explain(Box<explain::Args>),
+    Explain(Box<cli::explain::Args>),
     /// Read, write and administer a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
@@ -206,7 +205,13 @@ fn run(
         // The store sets up logging from its own flags.
         Command::Store(store) => {
             let flags = logging.args.iter().cloned().chain(store.flags);
-            Ok(store_runtime()?.block_on(store_server::lifecycle::program::run(flags, invoked_as)))
+            Ok(
+                store_runtime()?.block_on(store_server::lifecycle::program::run(
+                    flags,
+                    invoked_as,
+                    cli::page::for_store,
+                )),
+            )
         }
         Command::Registrator(args) => {
             logging.start("info");
@@ -230,7 +235,7 @@ fn run(
         }
         Command::Explain(args) => {
             logging.start("error");
-            Ok(runtime()?.block_on(explain::run(*args)))
+            Ok(runtime()?.block_on(cli::explain::run(*args)))
         }
         Command::Ctl(ctl) => Ok(runtime()?.block_on(store_ctl::run(ctl.words))),
         Command::Gateway(gateway) => {

@@ -2,6 +2,8 @@
 //! `routes`, `agents` and `status`, and `ui/` serves the web page.
 
 pub mod doctor;
+pub mod explain;
 pub mod overview;
+pub mod page;
 pub mod ui;
 pub mod upgrade;

@@ -1,4 +1,4 @@
-//! `muster ui`: serves the web page (`store-ui`) on a loopback address, for any cluster. `gate.rs` controls access and
+//! `muster ui`: serves the web page (`page.rs`) on a loopback address, for any cluster. `gate.rs` controls access and
 //! `forward.rs` forwards the page's requests. The page can do no more than `muster ctl` with the same flags.
 
 mod forward;
@@ -18,15 +18,16 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, SET_COOKIE};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use store_ctl::cmdline;
+use store_ctl::connect::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 use store_transport::port_owner;
 use tokio::net::TcpListener;
 
 use self::forward::Members;
 use self::gate::Gate;
-use store_ctl::cmdline;
-use store_ctl::connect::connect;
-use store_ctl::failure::Failure;
-use store_ctl::flags::Globals;
+use crate::page;
 
 /// Pause after a failed accept, so that closing connections can free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -82,11 +83,7 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
     // Report a wrong endpoint or password now instead of in the browser.
     connect(&globals).await?;
     let gate = Gate::new(address.port());
-    println!(
-        "http://{address}{}?key={}",
-        store_ui::PATH_PREFIX,
-        gate.key()
-    );
+    println!("http://{address}{}?key={}", page::PATH_PREFIX, gate.key());
     eprintln!("Open this address in a browser. Press Ctrl-C to stop.");
     let page = Arc::new((gate, Members::new(globals)));
     loop {
@@ -134,12 +131,12 @@ async fn handle(gate: &Gate, members: &Members, request: Request<Incoming>) -> P
         Err(refused) => return text_response(StatusCode::FORBIDDEN, refused.message()),
     };
     let path = request.uri().path();
-    if path == "/" || store_ui::matches_path(path) {
+    if path == "/" || page::matches_path(path) {
         let session = match path {
-            store_ui::SESSION => members.session().await,
+            page::SESSION => members.session().await,
             _ => Bytes::new(),
         };
-        let mut response = store_ui::serve(&request, session);
+        let mut response = page::serve(&request, session);
         if let Some(cookie) = cookie {
             response.headers_mut().insert(SET_COOKIE, cookie);
         }

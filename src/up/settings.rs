@@ -257,6 +257,7 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
         args.host_whitelist.as_deref().unwrap_or_default()
     );
     config.refuse_web_pages(args.cors.as_deref().unwrap_or_default(), &hosts);
+    config.page = Some(cli::page::for_store);
     Ok(config)
 }
 

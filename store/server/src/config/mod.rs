@@ -77,6 +77,9 @@ pub enum AutoCompaction {
     Revisions(u64),
 }
 
+/// Answers a request for `/ui` or a path below it.
+pub type Page = fn(&hyper::Request<()>) -> hyper::Response<bytes::Bytes>;
+
 /// Checked settings of one store process.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -168,6 +171,8 @@ pub struct Config {
     pub v2: bool,
     /// Serve the web page. Always false without the gateway.
     pub ui: bool,
+    /// The web page that `ui` enables. The program that embeds the store supplies it.
+    pub page: Option<Page>,
     /// Enable gRPC server reflection.
     pub reflection: bool,
     /// Calls that take longer are logged.
@@ -310,6 +315,7 @@ impl Config {
             gateway: args.enable_grpc_gateway,
             v2: args.enable_v2,
             ui: args.enable_ui && args.enable_grpc_gateway,
+            page: None,
             reflection: args.enable_grpc_reflection,
             slow_call: args.warning_unary_request_duration,
             slow_apply: args.warning_apply_duration,

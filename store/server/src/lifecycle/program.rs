@@ -11,7 +11,7 @@ use diagnostics::{Failure, chain, systemd};
 
 use crate::config::args::Args;
 use crate::config::sources::{ArgsError, ParsedSettings};
-use crate::config::{Config, help};
+use crate::config::{Config, Page, help};
 use crate::lifecycle::discovery;
 use crate::lifecycle::server::Server;
 use crate::process::version;
@@ -27,7 +27,11 @@ pub enum InvokedAs {
 
 /// Runs a store until a signal stops it. `flags` excludes the program name. Reads the environment as etcd does.
 /// Requires a runtime with I/O and timers.
-pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedAs) -> ExitCode {
+pub async fn run(
+    flags: impl IntoIterator<Item = OsString>,
+    invoked_as: InvokedAs,
+    page: Page,
+) -> ExitCode {
     let settings = match ParsedSettings::read(flags, environment()) {
         Err(ArgsError::Clap(error))
             if invoked_as == InvokedAs::Etcd && error.kind() == ErrorKind::DisplayHelp =>
@@ -76,6 +80,7 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedA
             Err(status) => return status,
         };
     }
+    config.page = Some(page);
     serve(config).await
 }
 

@@ -214,7 +214,7 @@ impl Server {
                 logged: Default::default(),
                 gateway: config.gateway,
                 v2: config.v2,
-                ui: config.ui,
+                page: config.page.filter(|_| config.ui),
             },
             reflection: config.reflection.then(Reflection::new).flatten(),
             slow_call: config.slow_call,

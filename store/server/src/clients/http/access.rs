@@ -17,6 +17,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use super::text;
 use crate::clients::body::Body;
 use crate::clients::connection::ConnectionInfo;
+use crate::config::Page;
 
 /// 32 different refusals are logged, each once. A page can invent any number of names.
 const LOGGED_MAX: usize = 32;
@@ -35,7 +36,7 @@ pub(crate) struct Access {
     pub(crate) gateway: bool,
     pub(crate) v2: bool,
     /// Requires the gateway.
-    pub(crate) ui: bool,
+    pub(crate) page: Option<Page>,
 }
 
 impl Access {

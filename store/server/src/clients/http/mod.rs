@@ -1,5 +1,5 @@
 //! The plain HTTP side of the client port: health, version, metrics,
-//! the JSON gateway, the v2 API and the web page (`store-ui`).
+//! the JSON gateway, the v2 API and the web page.
 
 pub(crate) mod access;
 pub(crate) mod gateway;
@@ -12,7 +12,6 @@ pub(crate) mod websocket;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -39,7 +38,7 @@ const PATHS: [&str; 4] = ["/health", "/version", "/metrics", "/debug/vars"];
 /// Lists all routes. `<…>` is a placeholder.
 pub(crate) fn routes() -> Vec<String> {
     let gets = PATHS.map(str::to_owned).into_iter().chain(health::paths());
-    let page = [store_ui::PATH_PREFIX, store_ui::SESSION].map(str::to_owned);
+    let page = ["/ui/", "/ui/session.json"].map(str::to_owned);
     let gets = gets.chain(v2::PATHS.map(str::to_owned)).chain(page);
     let posts = gateway::paths().map(|path| format!("POST /v3/{path}"));
     gets.map(|path| format!("GET {path}"))
@@ -83,9 +82,13 @@ fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
             let is_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
             (api.access.gateway || !is_gateway)
                 && (api.access.v2 || !path.starts_with("/v2/"))
-                && (api.access.ui || !store_ui::matches_path(path))
+                && (api.access.page.is_some() || !is_page(path))
         }
     }
+}
+
+fn is_page(path: &str) -> bool {
+    path == "/ui" || path.starts_with("/ui/")
 }
 
 async fn handle(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
@@ -102,9 +105,8 @@ async fn handle(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     if path.starts_with("/v2/") {
         return v2::serve(api, request).await;
     }
-    if store_ui::matches_path(path) {
-        // The session is empty: the page queries this member, as the user who logs in.
-        return store_ui::serve(&request, Bytes::from_static(b"{}")).map(Body::from);
+    if let Some(page) = api.access.page.filter(|_| is_page(path)) {
+        return page(&request.map(drop)).map(Body::from);
     }
     let known = PATHS.contains(&path) || health::Probe::from_path(path).is_some();
     if !known {

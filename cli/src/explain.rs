@@ -14,7 +14,7 @@ Examples:
 An address is checked with one GET through each front end. Without --endpoints, the ETCDCTL_… variables apply.
 
 Exit statuses: 0 all steps pass, 1 a step fails or the store is unreachable, 2 usage error.")]
-pub(crate) struct Args {
+pub struct Args {
     /// An address or URL, a container, or a DNS name
     #[arg(value_name = "NAME")]
     name: String,
@@ -25,7 +25,7 @@ pub(crate) struct Args {
     registry: dns::RegistryArgs,
 }
 
-pub(crate) async fn run(args: Args) -> ExitCode {
+pub async fn run(args: Args) -> ExitCode {
     let Args {
         name,
         docker_host,

@@ -1,6 +1,5 @@
 //! The web page: its embedded files (`page/`) and their HTTP responses. The page fetches its data from the server's
-//! JSON gateway (`/v3/…`), so it grants no extra access. This crate does not depend on a store, and servers do not
-//! depend on the page's contents.
+//! JSON gateway (`/v3/…`), so it grants no extra access. The store receives it as a function, [`for_store`].
 
 use bytes::Bytes;
 use http::header::{
@@ -10,7 +9,7 @@ use http::header::{
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 
 /// URL prefix of the page's files. The page expects the gateway at `../v3/`.
-pub const PATH_PREFIX: &str = "/ui/";
+pub(crate) const PATH_PREFIX: &str = "/ui/";
 
 /// Content security policy: the page may contact only its own origin. Trusted Types prevent strings from the store from
 /// being parsed as markup.
@@ -24,7 +23,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path of the session information, the only file that the server generates.
-pub const SESSION: &str = "/ui/session.json";
+pub(crate) const SESSION: &str = "/ui/session.json";
 
 struct File {
     name: &'static str,
@@ -76,13 +75,18 @@ const FILES: &[File] = &[
 
 /// Whether `path` belongs to the page.
 #[must_use]
-pub fn matches_path(path: &str) -> bool {
+pub(crate) fn matches_path(path: &str) -> bool {
     path.starts_with(PATH_PREFIX) || path == "/ui"
+}
+
+/// Serves the page from a member. The session is empty: the page queries that member, as the user who logs in.
+pub fn for_store(request: &Request<()>) -> Response<Bytes> {
+    serve(request, Bytes::from_static(b"{}"))
 }
 
 /// Serves a file of the page. `session` is a JSON object with the optional fields `members` (every member can be
 /// queried), `user` and `token` (an existing login).
-pub fn serve<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
+pub(crate) fn serve<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     let headers = response.headers_mut();
     let fixed: [(HeaderName, HeaderValue); 4] = [
