@@ -58,8 +58,9 @@ enum Command {
     Confd(Box<confd::Args>),
     /// Run the DNS server, which resolves service names such as shop.muster.internal
     Dns(Box<dns::Args>),
-    /// Explain step by step why an address, a container or a DNS name works or fails
-    Explain(Box<cli::explain::Args>),
+    /// Commands of the crate `cli`
+    #[command(flatten)]
+    Own(cli::Command),
     /// Read, write and administer a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
@@ -72,27 +73,6 @@ enum Command {
     /// Serve clients on behalf of a cluster (`grpc-proxy start`); takes etcd's flags
     #[command(disable_help_flag = true)]
     GrpcProxy(RawArgs),
-    /// Diagnose a store and its machine, and suggest fixes
-    #[command(disable_help_flag = true)]
-    Doctor(RawArgs),
-    /// Check whether a rolling upgrade to this version is possible (`upgrade --check`)
-    #[command(disable_help_flag = true)]
-    Upgrade(RawArgs),
-    /// List services and their instances, with health and age
-    #[command(disable_help_flag = true)]
-    Services(RawArgs),
-    /// List the host names and paths that are routed to services
-    #[command(disable_help_flag = true)]
-    Routes(RawArgs),
-    /// List running registrators and confds, with their progress and failing files
-    #[command(disable_help_flag = true)]
-    Agents(RawArgs),
-    /// Summarise the store: members, leader, space, history, alarms, expiring leases
-    #[command(disable_help_flag = true)]
-    Status(RawArgs),
-    /// Serve a live web page of the store, services and agents on this machine
-    #[command(disable_help_flag = true)]
-    Ui(RawArgs),
     /// Check the muster processes that run here; for container health checks
     Health(health::Args),
     /// Hold PID and network namespaces for other containers to join, until stopped
@@ -233,9 +213,11 @@ fn run(
             logging.start("info");
             Ok(dns::main(&args))
         }
-        Command::Explain(args) => {
-            logging.start("error");
-            Ok(runtime()?.block_on(cli::explain::run(*args)))
+        Command::Own(command) => {
+            if let cli::Command::Explain(_) = command {
+                logging.start("error");
+            }
+            Ok(runtime()?.block_on(command.run(BUILD)))
         }
         Command::Ctl(ctl) => Ok(runtime()?.block_on(store_ctl::run(ctl.words))),
         Command::Gateway(gateway) => {
@@ -246,22 +228,11 @@ fn run(
             logging.start("info");
             Ok(runtime()?.block_on(store_proxy::grpc_proxy(proxy.words)))
         }
-        Command::Doctor(doctor) => Ok(runtime()?.block_on(cli::doctor::run(doctor.words))),
-        Command::Upgrade(upgrade) => {
-            Ok(runtime()?.block_on(cli::upgrade::run(upgrade.words, BUILD)))
-        }
         Command::Health(health) => health.run(),
         Command::Pause => pause::run(),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
         Command::Reference(reference) => reference.run(),
-        Command::Services(services) => {
-            Ok(runtime()?.block_on(cli::overview::services(services.words)))
-        }
-        Command::Routes(routes) => Ok(runtime()?.block_on(cli::overview::routes(routes.words))),
-        Command::Agents(agents) => Ok(runtime()?.block_on(cli::overview::agents(agents.words))),
-        Command::Status(status) => Ok(runtime()?.block_on(cli::overview::status(status.words))),
-        Command::Ui(ui) => Ok(runtime()?.block_on(cli::ui::run(ui.words))),
         Command::Utl(utl) => Ok(store_utl::run(utl.words)),
         Command::Version => {
             println!("muster {}", env!("CARGO_PKG_VERSION"));
@@ -299,7 +270,7 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         .help_template(HELP_TEMPLATE)
         .after_help(after_help())
         .mut_subcommands(store_ctl::without_empty_variables)
-        .try_get_matches_from(args)?;
+        .try_get_matches_from(cli::normalize(args)?)?;
     Cli::from_arg_matches(&matches)
 }
 

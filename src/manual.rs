@@ -174,13 +174,6 @@ fn clap_command(part: &str) -> Option<clap::Command> {
         ("utl", store_utl::Cli::command()),
         ("gateway", store_proxy::gateway_declared()),
         ("grpc-proxy", store_proxy::grpc_proxy_declared()),
-        ("doctor", cli::doctor::clap_command()),
-        ("upgrade", cli::upgrade::clap_command()),
-        ("services", cli::overview::ServicesCli::command()),
-        ("routes", cli::overview::RoutesCli::command()),
-        ("agents", cli::overview::AgentsCli::command()),
-        ("status", cli::overview::StatusCli::command()),
-        ("ui", cli::ui::clap_command()),
     ];
     let found = all.into_iter().find(|(name, _)| *name == part)?;
     Some(found.1.name(found.0))

@@ -16,7 +16,6 @@ mod prefixes;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser};
 use store_client::connect::clock_hint;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
@@ -27,9 +26,7 @@ pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};
 use self::members::MemberProbe;
 use self::prefixes::Prefixes;
-use store_ctl::cmdline;
-use store_ctl::connect::connect;
-use store_ctl::connect::with_timeout;
+use store_ctl::connect::{connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 
@@ -48,11 +45,9 @@ const FIRST_PAGE: i64 = 256;
 /// Maximum keys per page, however small they are.
 const PAGE_KEYS_MAX: i64 = 10_000;
 
-/// The command line of `muster doctor`.
-#[derive(Debug, Parser)]
+/// Flags of `muster doctor`.
+#[derive(Debug, clap::Args)]
 #[command(
-    name = "muster doctor",
-    about = "Check a store (muster or etcd) and this machine, and suggest fixes",
     after_help = "Exit statuses:\n  0  all checks passed\n  1  at least one warning\n  2  invalid usage\n  3  at least one check failed\n\n\
                   Prints one line per check: `ok`, `WARN`, `WRONG`, or `-` (skipped). The global flags \
                   and their ETCDCTL_… variables are those of `muster ctl`; the flags for this machine use the names \
@@ -61,7 +56,7 @@ const PAGE_KEYS_MAX: i64 = 10_000;
                   muster doctor --endpoints https://10.0.0.5:2379 --cacert ca.pem --data-dir /var/lib/muster --json",
     max_term_width = 100
 )]
-struct Args {
+pub struct Args {
     #[command(flatten)]
     globals: Globals,
     /// Data folder of the local store, used to measure its disk
@@ -111,22 +106,8 @@ struct Args {
     json: bool,
 }
 
-/// Returns the clap definition of the command.
-#[must_use]
-pub fn clap_command() -> clap::Command {
-    Args::command()
-}
-
-/// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
-pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
-    let mut args = match cmdline::read::<Args>(argv) {
-        Ok(args) => args,
-        Err(error) => {
-            // clap reports `--help` as an error too, and picks the right stream and exit status.
-            let _ = error.print();
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(EXIT_ERROR));
-        }
-    };
+/// Runs the checks, prints the findings and returns the exit status.
+pub(crate) async fn run(mut args: Args) -> ExitCode {
     let found = match resolve_endpoints(&mut args.globals).await {
         Ok(()) => check(&args).await,
         Err(failure) => vec![Finding::error("store", failure.one_line(), "")],
@@ -338,6 +319,6 @@ async fn read(args: &Args) -> Result<(Prefixes, u64), Failure> {
 mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
-        super::clap_command().debug_assert();
+        <super::Args as clap::Args>::augment_args(clap::Command::new("doctor")).debug_assert();
     }
 }

@@ -25,7 +25,7 @@ pub struct Args {
     registry: dns::RegistryArgs,
 }
 
-pub async fn run(args: Args) -> ExitCode {
+pub(crate) async fn run(args: Args) -> ExitCode {
     let Args {
         name,
         docker_host,

@@ -1,9 +1,81 @@
-//! muster's own commands. `doctor/` and `upgrade.rs` check a cluster, `overview/` implements `muster services`,
-//! `routes`, `agents` and `status`, and `ui/` serves the web page.
+//! muster's own commands, one file and one flag struct each, and the web page (`page.rs`).
+//! They use only the store's public protocol, so they also work with etcd.
 
-pub mod doctor;
-pub mod explain;
-pub mod overview;
+mod agents;
+mod doctor;
+mod explain;
+mod overview;
 pub mod page;
-pub mod ui;
-pub mod upgrade;
+mod routes;
+mod services;
+mod status;
+mod ui;
+mod upgrade;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use clap::error::ErrorKind;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List services and their instances, with health and age
+    Services(Box<services::Args>),
+    /// List the host names and paths that are routed to services
+    Routes(Box<routes::Args>),
+    /// List running registrators and confds, with their progress and failing files
+    Agents(Box<agents::Args>),
+    /// Summarise the store: members, leader, space, history, alarms, expiring leases
+    Status(Box<status::Args>),
+    /// Explain step by step why an address, a container or a DNS name works or fails
+    Explain(Box<explain::Args>),
+    /// Diagnose a store and its machine, and suggest fixes
+    Doctor(Box<doctor::Args>),
+    /// Check whether a rolling upgrade to this version is possible (`upgrade --check`)
+    Upgrade(Box<upgrade::Args>),
+    /// Serve a live web page of the store, services and agents on this machine
+    Ui(Box<ui::Args>),
+}
+
+impl Command {
+    /// Runs the command and reports its failure. `build` is this program's build name.
+    pub async fn run(self, build: &str) -> ExitCode {
+        let result = match self {
+            Self::Services(args) => services::run(*args).await,
+            Self::Routes(args) => routes::run(*args).await,
+            Self::Agents(args) => agents::run(*args).await,
+            Self::Status(args) => status::run(*args).await,
+            Self::Explain(args) => Ok(Box::pin(explain::run(*args)).await),
+            Self::Doctor(args) => Ok(doctor::run(*args).await),
+            Self::Upgrade(args) => Ok(upgrade::run(*args, build).await),
+            Self::Ui(args) => ui::run(*args).await,
+        };
+        result.unwrap_or_else(|failure| failure.report())
+    }
+}
+
+/// Rewrites the program's arguments for a command that takes the flags of `muster ctl`, so that it also takes their
+/// syntax: `--json=false`, repeated flags and empty values. Other command lines are returned unchanged.
+pub fn normalize(mut args: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
+    let name = args.get(1).and_then(|name| name.to_str());
+    let Some(name) = name.filter(|name| Command::has_subcommand(name) && *name != "explain") else {
+        return Ok(args);
+    };
+    let commands = Command::augment_subcommands(clap::Command::new("muster"));
+    let command = commands.find_subcommand(name).cloned().unwrap_or_default();
+    let mut command = command.bin_name(format!("muster {name}"));
+    let flags = syntax::flags::normalize(args.split_off(2), &command, &[]);
+    args.extend(flags.map_err(|bad| command.error(ErrorKind::UnknownArgument, bad))?);
+    Ok(args)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_lines_are_well_formed() {
+        Command::augment_subcommands(clap::Command::new("muster")).debug_assert();
+    }
+}

@@ -11,14 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{CommandFactory as _, Parser};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue, SET_COOKIE};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use store_ctl::cmdline;
 use store_ctl::connect::connect;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
@@ -32,11 +30,9 @@ use crate::page;
 /// Pause after a failed accept, so that closing connections can free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The command line of `muster ui`.
-#[derive(Debug, Parser)]
+/// Flags of `muster ui`.
+#[derive(Debug, clap::Args)]
 #[command(
-    name = "muster ui",
-    about = "Serve a local web page that shows the services, agents, members and keys of a store (muster or etcd)",
     after_help = "Exit statuses:\n  1  the store refused or cannot be reached, or the port is in use\n  2  login \
                   failed, or invalid usage\n\nPrints the address to open and serves until it is stopped. The address \
                   contains an access key that keeps out other users of this machine. With --user the page acts as \
@@ -45,7 +41,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
                   muster ui --endpoints https://10.0.0.5:2379 --cacert ca.pem --user me",
     max_term_width = 100
 )]
-struct Args {
+pub struct Args {
     /// Loopback address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0))]
     listen: SocketAddr,
@@ -53,25 +49,8 @@ struct Args {
     globals: Globals,
 }
 
-/// Returns the clap definition of the command.
-#[must_use]
-pub fn clap_command() -> clap::Command {
-    Args::command()
-}
-
-/// Serves until the process is stopped. The arguments exclude the program name.
-pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
-    let args = match cmdline::read::<Args>(argv) {
-        Ok(args) => args,
-        Err(error) => error.exit(),
-    };
-    match serve(args).await {
-        Ok(never) => match never {},
-        Err(failure) => failure.report(),
-    }
-}
-
-async fn serve(args: Args) -> Result<Infallible, Failure> {
+/// Serves until the process is stopped.
+pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
     let mut globals = args.globals;
     globals.ask_password()?;
     globals.validate()?;
@@ -160,6 +139,6 @@ fn text_response(status: StatusCode, line: &str) -> PageResponse {
 mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
-        super::clap_command().debug_assert();
+        <super::Args as clap::Args>::augment_args(clap::Command::new("ui")).debug_assert();
     }
 }

@@ -4,22 +4,17 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser};
-
 use crate::doctor::finding::Finding;
 use crate::doctor::members::{self, MemberProbe};
 use crate::doctor::{self, page};
-use store_ctl::cmdline;
 use store_ctl::flags::Globals;
 
 /// This program's version, the default target.
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The command line of `muster upgrade`.
-#[derive(Debug, Parser)]
+/// Flags of `muster upgrade`.
+#[derive(Debug, clap::Args)]
 #[command(
-    name = "muster upgrade",
-    about = "Check whether a rolling upgrade of a store to this program's version is possible",
     after_help = "Exit statuses:\n  0  possible\n  1  possible, with warnings\n  2  invalid usage\n  3  not \
                   possible at present\n\nMembers that are one minor version apart, up or down, can run together. \
                   Replace the program of one member, start it, wait until it is healthy, then continue with the \
@@ -28,7 +23,7 @@ const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
                   upgrade --check --to 0.2.0 --endpoints http://10.0.0.5:2379",
     max_term_width = 100
 )]
-struct Args {
+pub struct Args {
     #[command(flatten)]
     globals: Globals,
     /// Only check; this is the command's only mode
@@ -42,19 +37,9 @@ struct Args {
     json: bool,
 }
 
-/// Returns the clap definition of the command.
-#[must_use]
-pub fn clap_command() -> clap::Command {
-    Args::command()
-}
-
-/// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
+/// Runs the checks, prints the findings and returns the exit status.
 /// `build` is this program's build name.
-pub async fn run(argv: Vec<std::ffi::OsString>, build: &str) -> ExitCode {
-    let mut args = match cmdline::read::<Args>(argv) {
-        Ok(args) => args,
-        Err(error) => error.exit(),
-    };
+pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
     let examined = match doctor::resolve_endpoints(&mut args.globals).await {
         Ok(()) => doctor::probe_cluster(&args.globals).await,
         Err(failure) => Err(Finding::error("store", failure.one_line(), "")),
@@ -218,7 +203,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_well_formed() {
-        clap_command().debug_assert();
+        <Args as clap::Args>::augment_args(clap::Command::new("upgrade")).debug_assert();
     }
 
     #[test]

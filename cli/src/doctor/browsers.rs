@@ -3,8 +3,7 @@
 
 use http::header::{HOST, ORIGIN};
 use http_body_util::Full;
-use store_ctl::connect::with_timeout;
-use store_ctl::connect::{self, to_endpoints};
+use store_ctl::connect::{self, to_endpoints, with_timeout};
 use store_ctl::flags::Globals;
 use store_proto::etcdserverpb::AuthStatusRequest;
 use store_proto::etcdserverpb::auth_client::AuthClient;

@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
-use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use store_proto::etcdserverpb::{Member, RangeRequest, StatusRequest, StatusResponse};
+use store_proto::etcdserverpb::{Member, RangeRequest, StatusResponse};
 
 use super::finding::{Finding, bytes};
 use super::page::{self, Page};
-use store_ctl::connect::to_endpoints;
-use store_ctl::connect::with_timeout;
+use store_ctl::connect::{to_endpoints, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
+use store_ctl::members::find_endpoint;
 
 const CHECK: &str = "member";
 
@@ -72,47 +71,6 @@ pub(crate) async fn probe(member: Member, globals: Globals) -> MemberProbe {
         Err(failure) => examined.status = Err(failure.one_line()),
     }
     examined
-}
-
-/// Finds a working endpoint for member `id` and returns it with the member's status. Tries the configured endpoints
-/// first, because advertised URLs (container names, for example) may be unreachable or lead to another member from
-/// here.
-///
-/// # Errors
-/// The member has never started and has no URLs, or the error of its last advertised URL.
-pub(crate) async fn find_endpoint(
-    advertised: &[String],
-    id: u64,
-    globals: &Globals,
-) -> Result<(String, StatusResponse), Failure> {
-    let mut last = Failure::error("it has never started");
-    if advertised.is_empty() {
-        return Err(last);
-    }
-    let is_member = |status: &StatusResponse| {
-        let header = status.header.as_ref();
-        header.is_some_and(|header| header.member_id == id)
-    };
-    let configured = globals.endpoints.iter();
-    for endpoint in configured.filter(|configured| !advertised.contains(configured)) {
-        if let Some(status) = status(endpoint, globals).await.ok().filter(is_member) {
-            return Ok((endpoint.clone(), status));
-        }
-    }
-    for endpoint in advertised {
-        match status(endpoint, globals).await {
-            Ok(status) if is_member(&status) => return Ok((endpoint.clone(), status)),
-            Ok(_) => last = Failure::error(format!("another member answers at {endpoint}")),
-            Err(failure) => last = failure,
-        }
-    }
-    Err(last)
-}
-
-async fn status(endpoint: &str, globals: &Globals) -> Result<StatusResponse, Failure> {
-    let connection = to_endpoints(&[endpoint.to_owned()], globals).await?;
-    let mut client = MaintenanceClient::new(connection);
-    with_timeout(globals, client.status(StatusRequest {})).await
 }
 
 async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {

@@ -8,13 +8,13 @@ use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
-pub(super) struct Agents {
+pub(crate) struct Agents {
     /// Node filter; empty means all nodes.
-    pub(super) nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Row {
+pub(crate) struct Row {
     key: String,
     agent: Agent,
 }

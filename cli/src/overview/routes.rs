@@ -12,14 +12,14 @@ use super::table::{Cell, Style, Tone, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
-pub(super) struct Routes {
-    pub(super) prefix: String,
+pub(crate) struct Routes {
+    pub(crate) prefix: String,
     /// Keeps routes whose host, path or service contains one of these; empty means all routes.
-    pub(super) texts: Vec<String>,
+    pub(crate) texts: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Row {
+pub(crate) enum Row {
     /// A record that claims routes, and the revision at which its key was created.
     Claim(Box<Record>, i64),
     /// The front ends of one confd.

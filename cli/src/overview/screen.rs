@@ -23,14 +23,14 @@ enum OutputMode {
 
 /// Standard output.
 #[derive(Debug)]
-pub(super) struct Screen {
+pub(crate) struct Screen {
     mode: OutputMode,
     /// The current store error, shown below the page.
     store_error: Option<String>,
 }
 
 impl Screen {
-    pub(super) fn new(json: bool, live: bool) -> Self {
+    pub(crate) fn new(json: bool, live: bool) -> Self {
         let terminal = std::io::stdout().is_terminal();
         let style = Style::detect(terminal, |name| std::env::var(name).ok());
         let mode = match (json, live && terminal) {
@@ -45,7 +45,7 @@ impl Screen {
     }
 
     /// Prints all rows once.
-    pub(super) fn print_all<V: View>(
+    pub(crate) fn print_all<V: View>(
         &mut self,
         view: &V,
         rows: &Rows<V::Row>,
@@ -60,7 +60,7 @@ impl Screen {
     }
 
     /// Prints the changes, or redraws the live page.
-    pub(super) fn print_changes<V: View>(
+    pub(crate) fn print_changes<V: View>(
         &mut self,
         view: &V,
         rows: &Rows<V::Row>,
@@ -83,7 +83,7 @@ impl Screen {
     }
 
     /// Redraws the live page, which updates the ages. Does nothing in other modes.
-    pub(super) fn redraw<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
+    pub(crate) fn redraw<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         match self.mode {
             OutputMode::Live(style) => self.draw(&view.page(rows, now(), style)),
             OutputMode::Text(_) | OutputMode::Json => Ok(()),
@@ -91,7 +91,7 @@ impl Screen {
     }
 
     /// Reports a store error below the live page, or on stderr.
-    pub(super) fn store_error<V: View>(
+    pub(crate) fn store_error<V: View>(
         &mut self,
         view: &V,
         rows: &Rows<V::Row>,
@@ -110,7 +110,7 @@ impl Screen {
     }
 
     /// Redraws or prints a page that the caller renders.
-    pub(super) fn page(&self, text: impl FnOnce(Style) -> String) -> Result<(), Failure> {
+    pub(crate) fn page(&self, text: impl FnOnce(Style) -> String) -> Result<(), Failure> {
         match self.mode {
             OutputMode::Live(style) => self.draw(&text(style)),
             OutputMode::Text(style) => write(&text(style)),
@@ -118,11 +118,11 @@ impl Screen {
         }
     }
 
-    pub(super) fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         matches!(self.mode, OutputMode::Live(_))
     }
 
-    pub(super) fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         self.mode == OutputMode::Json
     }
 
@@ -137,7 +137,7 @@ impl Screen {
 }
 
 /// Writes to stdout and flushes.
-pub(super) fn write(text: &str) -> Result<(), Failure> {
+pub(crate) fn write(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
@@ -145,7 +145,7 @@ pub(super) fn write(text: &str) -> Result<(), Failure> {
 }
 
 /// Nanoseconds since 1970.
-pub(super) fn now() -> i64 {
+pub(crate) fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     i64::try_from(since.unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
 }

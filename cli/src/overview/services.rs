@@ -9,15 +9,15 @@ use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
-pub(super) struct Services {
-    pub(super) layouts: Vec<Layout>,
+pub(crate) struct Services {
+    pub(crate) layouts: Vec<Layout>,
     /// Service filter; empty means all services.
-    pub(super) names: Vec<String>,
+    pub(crate) names: Vec<String>,
 }
 
 /// An instance.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Row {
+pub(crate) struct Row {
     key: String,
     service: String,
     id: String,

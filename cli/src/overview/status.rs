@@ -14,39 +14,39 @@ use crate::doctor::bytes;
 const QUOTA_WARNING: u64 = 80;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ClusterStatus {
-    pub(super) cluster: u64,
-    pub(super) revision: i64,
-    pub(super) term: u64,
+pub(crate) struct ClusterStatus {
+    pub(crate) cluster: u64,
+    pub(crate) revision: i64,
+    pub(crate) term: u64,
     /// The leader's ID, or 0 if there is no leader.
-    pub(super) leader: u64,
+    pub(crate) leader: u64,
     /// The last revision removed by compaction.
-    pub(super) compacted: Result<i64, String>,
+    pub(crate) compacted: Result<i64, String>,
     /// Sorted by name, unstarted members last.
-    pub(super) members: Vec<Member>,
+    pub(crate) members: Vec<Member>,
     /// Alarm type and member ID.
-    pub(super) alarms: Result<Vec<(String, u64)>, String>,
-    pub(super) leases: Result<Leases, String>,
+    pub(crate) alarms: Result<Vec<(String, u64)>, String>,
+    pub(crate) leases: Result<Leases, String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Leases {
-    pub(super) count: usize,
+pub(crate) struct Leases {
+    pub(crate) count: usize,
     /// Number of leases whose TTL was queried.
-    pub(super) queried: usize,
+    pub(crate) queried: usize,
     /// Leases with less than half of their TTL left. A live client renews after one third.
-    pub(super) expiring: Vec<Lease>,
+    pub(crate) expiring: Vec<Lease>,
 }
 
 /// A lease that is about to expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lease {
-    pub(super) id: i64,
-    pub(super) left: i64,
-    pub(super) granted: i64,
-    pub(super) keys: usize,
+pub(crate) struct Lease {
+    pub(crate) id: i64,
+    pub(crate) left: i64,
+    pub(crate) granted: i64,
+    pub(crate) keys: usize,
     /// One of its keys, as text.
-    pub(super) key: String,
+    pub(crate) key: String,
 }
 
 fn display_name(member: &Member) -> String {
@@ -68,7 +68,7 @@ fn role(member: &Member, leader: u64) -> (&'static str, Tone) {
 
 impl ClusterStatus {
     /// Whether there is a leader, every member responds, and no alarm is active.
-    pub(super) fn is_healthy(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         let response = |member: &Member| {
             member
                 .reported
@@ -102,7 +102,7 @@ impl ClusterStatus {
         Ok(labels.join(", "))
     }
 
-    pub(super) fn page(&self, style: Style) -> String {
+    pub(crate) fn page(&self, style: Style) -> String {
         let mut lines: Vec<Vec<Cell>> = Vec::new();
         let mut line = |label: &str, text: String, tone| {
             lines.push(vec![label.into(), Cell::new(&text, tone)]);
@@ -233,7 +233,7 @@ impl ClusterStatus {
         render_table(&head, &rows, style)
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let members: Vec<Value> = self
             .members
             .iter()
@@ -294,7 +294,7 @@ impl ClusterStatus {
     }
 
     /// The values that `--watch` compares between polls, by name.
-    pub(super) fn facts(&self) -> BTreeMap<String, String> {
+    pub(crate) fn facts(&self) -> BTreeMap<String, String> {
         let mut facts = BTreeMap::new();
         for member in &self.members {
             let role = role(member, self.leader).0;
@@ -336,10 +336,10 @@ impl Leases {
 }
 
 /// A changed value: name, old value, new value.
-pub(super) type FactChange = (String, Option<String>, Option<String>);
+pub(crate) type FactChange = (String, Option<String>, Option<String>);
 
 /// Compares two results of [`ClusterStatus::facts`].
-pub(super) fn changed_facts(
+pub(crate) fn changed_facts(
     old: &BTreeMap<String, String>,
     new: &BTreeMap<String, String>,
 ) -> Vec<FactChange> {

@@ -18,8 +18,7 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 
 use super::status::{ClusterStatus, Lease, Leases};
-use store_ctl::connect::with_timeout;
-use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect};
+use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use store_ctl::members::{MEMBER_TIMEOUT, members};
@@ -33,7 +32,7 @@ const CONCURRENT_REQUESTS: usize = 16;
 const PROBE_KEY: Bytes = Bytes::from_static(b"\0muster status");
 
 /// Collects the cluster status. Fails only if the member list is unavailable.
-pub(super) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, Failure> {
+pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, Failure> {
     let connection = connect(globals).await?;
     let mut client = ClusterClient::new(connection.clone());
     // Without a leader, fall back to the contacted member's local list.

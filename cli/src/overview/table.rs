@@ -4,13 +4,13 @@
 use std::fmt::Write as _;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Style {
-    pub(super) colours: bool,
+pub(crate) struct Style {
+    pub(crate) colours: bool,
 }
 
 impl Style {
     /// Enables colours on a terminal, unless `NO_COLOR` is non-empty (no-color.org) or `TERM=dumb`.
-    pub(super) fn detect(terminal: bool, variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub(crate) fn detect(terminal: bool, variable: impl Fn(&str) -> Option<String>) -> Self {
         let refused = variable("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = variable("TERM").is_some_and(|term| term == "dumb");
         Self {
@@ -21,7 +21,7 @@ impl Style {
 
 /// Selects a cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Tone {
+pub(crate) enum Tone {
     #[default]
     Plain,
     Good,
@@ -30,14 +30,14 @@ pub(super) enum Tone {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Cell {
-    pub(super) text: String,
-    pub(super) tone: Tone,
+pub(crate) struct Cell {
+    pub(crate) text: String,
+    pub(crate) tone: Tone,
 }
 
 impl Cell {
     /// Replaces control characters with `?`, so that stored data cannot inject terminal escapes.
-    pub(super) fn new(text: &str, tone: Tone) -> Self {
+    pub(crate) fn new(text: &str, tone: Tone) -> Self {
         let printable = |char: char| if char.is_control() { '?' } else { char };
         Self {
             text: text.chars().map(printable).collect(),
@@ -59,7 +59,7 @@ impl From<String> for Cell {
 }
 
 /// Renders a table. Returns an empty string if there are no rows.
-pub(super) fn render_table(head: &[&str], rows: &[Vec<Cell>], style: Style) -> String {
+pub(crate) fn render_table(head: &[&str], rows: &[Vec<Cell>], style: Style) -> String {
     if rows.is_empty() {
         return String::new();
     }
@@ -106,7 +106,7 @@ fn push(text: &mut String, cell: &Cell, style: Style) {
 }
 
 /// Formats seconds with a single suffix: `90s`, `15m`, `30h`, `5d`.
-pub(super) fn format_seconds(seconds: i64) -> String {
+pub(crate) fn format_seconds(seconds: i64) -> String {
     match seconds.max(0) {
         seconds @ 0..120 => format!("{seconds}s"),
         seconds @ 120..7_200 => format!("{}m", seconds / 60),
@@ -116,7 +116,7 @@ pub(super) fn format_seconds(seconds: i64) -> String {
 }
 
 /// Seconds from an RFC 3339 timestamp to `now` (nanoseconds since 1970); `None` if the timestamp is invalid.
-pub(super) fn age(since: &str, now: i64) -> Option<i64> {
+pub(crate) fn age(since: &str, now: i64) -> Option<i64> {
     let since = registrator_catalog::timestamp::parse_nanos(since)?;
     Some((now - since).max(0) / 1_000_000_000)
 }

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use super::table::Style;
 
 /// The parsed rows, by key.
-pub(super) type Rows<R> = BTreeMap<Vec<u8>, R>;
+pub(crate) type Rows<R> = BTreeMap<Vec<u8>, R>;
 
 /// The value and create revision of each listed key.
-pub(super) type Listed = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+pub(crate) type Listed = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
-pub(super) trait View {
+pub(crate) trait View {
     /// The parsed form of one key.
     type Row: Clone + PartialEq;
 
@@ -38,7 +38,7 @@ pub(super) trait View {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change<R> {
+pub(crate) enum Change<R> {
     Added(R),
     Changed(R),
     /// Carries the row's last value.
@@ -46,7 +46,7 @@ pub(super) enum Change<R> {
 }
 
 impl<R> Change<R> {
-    pub(super) fn line<V: View<Row = R>>(&self, view: &V, now: i64) -> String {
+    pub(crate) fn line<V: View<Row = R>>(&self, view: &V, now: i64) -> String {
         let (mark, row) = match self {
             Self::Added(row) => ('+', row),
             Self::Changed(row) => ('~', row),
@@ -55,7 +55,7 @@ impl<R> Change<R> {
         format!("{mark} {}", view.line(row, now))
     }
 
-    pub(super) fn json<V: View<Row = R>>(&self, view: &V, now: i64) -> Value {
+    pub(crate) fn json<V: View<Row = R>>(&self, view: &V, now: i64) -> Value {
         let (label, row) = match self {
             Self::Added(row) => ("added", row),
             Self::Changed(row) => ("changed", row),
@@ -70,7 +70,7 @@ impl<R> Change<R> {
 }
 
 /// Applies a put (`Some`) or a delete (`None`) to the rows.
-pub(super) fn apply<V: View>(
+pub(crate) fn apply<V: View>(
     view: &V,
     rows: &mut Rows<V::Row>,
     key: &[u8],
@@ -88,7 +88,7 @@ pub(super) fn apply<V: View>(
 }
 
 /// Replaces the rows with a full listing and returns the differences.
-pub(super) fn replace<V: View>(
+pub(crate) fn replace<V: View>(
     view: &V,
     rows: &mut Rows<V::Row>,
     listed: &Listed,

@@ -5,7 +5,7 @@
 //! Each module imports only from those before it: `failure`, `prompt`, `cmdline`, `flags`, `connect`, `web`, `members`, `format`, `child`, `recipes`, `command`, `v2`.
 
 mod child;
-pub mod cmdline;
+mod cmdline;
 mod command;
 pub mod connect;
 pub mod failure;

@@ -1,0 +1,45 @@
+//! `muster services`: lists the instances of services.
+//! `overview/services.rs` renders the output.
+
+use std::process::ExitCode;
+
+use crate::overview::services::Services;
+use crate::overview::{OutputArgs, show};
+use registrator_catalog::layout::Layout;
+use store_ctl::failure::Failure;
+
+/// Flags of `muster services`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
+                  The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
+                  Examples:\n  muster services\n  muster services web --watch\n  \
+                  muster services --json | jq -r '.[] | select(.state == \"up\") | .address'",
+    max_term_width = 100
+)]
+pub struct Args {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    names: Vec<String>,
+    /// Key prefix of the native and registrator layouts
+    #[arg(long, value_name = "PATH", default_value = "/services")]
+    prefix: String,
+    /// Layouts to read, as in the registrator's --layout: native, registrator, skydns=<domain>, grpc, traefik
+    #[arg(long, value_name = "LAYOUTS", value_delimiter = ',', default_values = ["native", "registrator"])]
+    layout: Vec<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
+    let layouts = args
+        .layout
+        .iter()
+        .map(|text| Layout::parse(text, &args.prefix));
+    let layouts = layouts.collect::<Result<_, _>>();
+    let view = Services {
+        layouts: layouts.map_err(|reason| Failure::bad_arguments(format!("--layout: {reason}")))?,
+        names: args.names,
+    };
+    show(&view, args.output).await
+}
