@@ -147,7 +147,9 @@ pub(crate) fn command_tree(name: &str) -> Option<clap::Command> {
         };
         let tree = parts.into_iter().fold(own, with_part);
         let short = |tree: clap::Command, (name, about): (&'static str, &'static str)| {
-            tree.subcommands(registrator::declared_verb(name).map(|verb| verb.about(about)))
+            tree.subcommands(
+                registrator::declared_verb(name).map(|verb| verb.name(name).about(about)),
+            )
         };
         return Some(SHORTCUTS.iter().copied().fold(tree, short));
     }

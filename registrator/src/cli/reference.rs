@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 
+use clap::ValueEnum as _;
+
 use crate::daemon::api::ROUTES;
 use crate::daemon::metrics::metrics;
 use crate::decide::status::Status;
 use crate::rules::scheme::{CHECK_LABELS, CONTAINER_LABELS, PORT_LABELS, PREFIX};
 use crate::rules::template::{COMPOSE, SWARM};
 use crate::settings::config::FILE_KEYS;
-use crate::settings::config::verbs::VERBS;
+use crate::settings::config::verbs::Verb;
 use crate::settings::upstream::{BOOL_FLAGS, VALUE_FLAGS};
 
 /// Labels and variables of gliderlabs registrator. Any other `SERVICE_*` name becomes an attribute of the record. The
@@ -49,7 +51,9 @@ const SERVICE: &str = r#"{"name":"db","address":"10.0.0.9","port":5432,"proto":"
 /// Every entry, as its kind and its text.
 #[must_use]
 pub fn entries() -> Vec<(&'static str, String)> {
-    let verbs = VERBS.map(|(verb, ..)| ("command", format!("muster registrator {verb}")));
+    let verbs = Verb::value_variants()
+        .iter()
+        .map(|verb| ("command", format!("muster registrator {verb}")));
     let values = VALUE_FLAGS.map(|(flag, _)| ("flag", format!("muster registrator -{flag}=1")));
     let switches = BOOL_FLAGS.map(|(flag, _)| ("flag", format!("muster registrator -{flag}")));
     let registry = [(
@@ -64,7 +68,6 @@ pub fn entries() -> Vec<(&'static str, String)> {
         .into_iter()
         .map(|name| ("metric", format!("registrator {name}")));
     verbs
-        .into_iter()
         .chain(registry)
         .chain(values)
         .chain(switches)

@@ -12,9 +12,10 @@ mod show;
 
 use std::process::ExitCode;
 
+use clap::ValueEnum as _;
 use diagnostics::Failure;
 
-use crate::settings::config::verbs::{VERBS, verbs};
+use crate::settings::config::verbs::Verb;
 use crate::settings::config::{Args, Config, ConfigError};
 
 const EXIT_SUCCESS: u8 = 0;
@@ -37,22 +38,24 @@ const COMMON_FLAGS: [&str; 10] = [
 ];
 
 /// Ids of the additional flags of one verb.
-fn flags_of(verb: &str) -> &'static [&'static str] {
+fn flags_of(verb: Verb) -> &'static [&'static str] {
     match verb {
-        "drain" => &["wait", "then", "expires", "reason", "timeout"],
-        "maintenance" => &["wait", "expires", "reason", "timeout"],
-        "weight" => &["expires", "reason"],
+        Verb::Drain => &["wait", "then", "expires", "reason", "timeout"],
+        Verb::Maintenance => &["wait", "expires", "reason", "timeout"],
+        Verb::Weight => &["expires", "reason"],
         _ => &[],
     }
 }
 
 /// Returns the clap command for a verb's help, with agent-only flags hidden. `None` for `run` and unknown verbs.
 #[must_use]
-pub fn clap_command(verb: &str) -> Option<clap::Command> {
-    let verbs = VERBS.into_iter().filter(|(name, ..)| *name != "run");
-    let (name, operands, description) = verbs.into_iter().find(|(name, ..)| *name == verb)?;
-    let all = <Args as clap::Args>::augment_args(clap::Command::new(name));
-    let is_relevant = |id: &str| COMMON_FLAGS.contains(&id) || flags_of(name).contains(&id);
+pub fn clap_command(name: &str) -> Option<clap::Command> {
+    let verb = Verb::from_str(name, false)
+        .ok()
+        .filter(|verb| *verb != Verb::Run)?;
+    let operands = verb.operands();
+    let all = <Args as clap::Args>::augment_args(clap::Command::new("registrator"));
+    let is_relevant = |id: &str| COMMON_FLAGS.contains(&id) || flags_of(verb).contains(&id);
     let usage = format!("muster registrator {name} [OPTIONS] {operands}");
     let targets = match operands.contains("<target>") {
         true => {
@@ -66,16 +69,9 @@ pub fn clap_command(verb: &str) -> Option<clap::Command> {
         arg.hide(is_hidden)
     });
     let command = command
-        .about(capitalize(description))
+        .about(verb.description())
         .override_usage(usage.trim_end().to_owned());
     Some(command.after_help(format!("{targets}{rest}")))
-}
-
-/// Capitalizes the first letter.
-fn capitalize(text: &str) -> String {
-    let mut chars = text.chars();
-    let first = chars.next().into_iter().flat_map(char::to_uppercase);
-    first.chain(chars).collect()
 }
 
 /// A verb's exit status, or an error message.
@@ -89,23 +85,9 @@ pub fn main(args: &Args) -> ExitCode {
 
 /// Runs the verb among the arguments; `None` when the agent itself was asked for.
 fn run(args: &Args) -> Option<ExitCode> {
-    let (verb, operands) = args.verb.split_first()?;
-    if verb == "run" && operands.is_empty() {
-        return None;
-    }
-    let Some((_, wanted, _)) = VERBS.iter().find(|(name, ..)| name == verb) else {
-        return Some(fail(
-            2,
-            &format!("{verb:?} is not a verb or a registry URI"),
-            Some(help(verb)),
-        ));
-    };
-    // Each `<…>` in the usage is one operand.
-    let count = if wanted.is_empty() {
-        0
-    } else {
-        wanted.matches('<').count()
-    };
+    let (verb, operands) = (args.verb?, &args.operands);
+    let wanted = verb.operands();
+    let count = wanted.matches('<').count();
     if operands.len() != count {
         let usage = format!("usage: registrator {verb} {wanted}");
         return Some(fail(
@@ -114,14 +96,17 @@ fn run(args: &Args) -> Option<ExitCode> {
             Some(usage),
         ));
     }
-    if verb == "lint" && std::path::Path::new(&operands[0]).is_file() {
+    if verb == Verb::Run {
+        return None;
+    }
+    if verb == Verb::Lint && std::path::Path::new(&operands[0]).is_file() {
         return Some(exit_code(lint::file(&operands[0], args.json)));
     }
     let args = &with_etcdctl_env(args);
     let config = match Config::resolve(args) {
         Ok(config) => config,
         Err(error) => {
-            let status = if verb == "plan" { FAILED } else { 2 };
+            let status = if verb == Verb::Plan { FAILED } else { 2 };
             return Some(fail(status, &error.to_string(), ConfigError::hint(&error)));
         }
     };
@@ -133,18 +118,18 @@ fn run(args: &Args) -> Option<ExitCode> {
         Err(error) => return Some(fail(FAILED, &format!("start: {error}"), None)),
     };
     let done = runtime.block_on(async {
-        let config = match verb.as_str() {
-            "events" | "doctor" | "check-migration" => config,
+        let config = match verb {
+            Verb::Events | Verb::Doctor | Verb::CheckMigration => config,
             _ => running_agent::with_agent_settings(args, config).await,
         };
-        match verb.as_str() {
-            "explain" => show::explain(&config, &operands[0], args.json).await,
-            "plan" => show::plan(&config, args.json).await,
-            "check-migration" => migration::run(&config, args.json).await,
-            "list" => show::list(&config, args.json).await,
-            "lint" => lint::container(&config, &operands[0], args.json).await,
-            "events" => show::events(&config, args.json).await,
-            "doctor" => show::doctor(&config, args.json).await,
+        match verb {
+            Verb::Explain => show::explain(&config, &operands[0], args.json).await,
+            Verb::Plan => show::plan(&config, args.json).await,
+            Verb::CheckMigration => migration::run(&config, args.json).await,
+            Verb::List => show::list(&config, args.json).await,
+            Verb::Lint => lint::container(&config, &operands[0], args.json).await,
+            Verb::Events => show::events(&config, args.json).await,
+            Verb::Doctor => show::doctor(&config, args.json).await,
             _ => drain::run(&config, args, verb, operands).await,
         }
     });
@@ -179,14 +164,6 @@ fn exit_code(done: VerbResult) -> ExitCode {
     match done {
         Ok(status) => ExitCode::from(status),
         Err(reason) => fail(FAILED, &reason, None),
-    }
-}
-
-/// Returns the hint for an unknown verb.
-fn help(word: &str) -> String {
-    match syntax::spelling::nearest(word, VERBS.iter().map(|(name, ..)| *name)) {
-        Some(name) => format!("did you mean {name}?"),
-        None => verbs(),
     }
 }
 

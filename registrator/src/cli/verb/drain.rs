@@ -16,6 +16,7 @@ use crate::registry::OverrideStore;
 use crate::registry::override_store::read_active;
 use crate::rules::container::Container;
 use crate::rules::scheme::Scheme;
+use crate::settings::config::verbs::Verb;
 use crate::settings::config::{Args, Config, Registry};
 
 /// 50 ms between polls: an agent reacts within a few milliseconds.
@@ -33,16 +34,16 @@ const STOP_GRACE_SECONDS: u64 = 60;
 pub(super) async fn run(
     config: &Config,
     args: &Args,
-    verb: &str,
+    verb: Verb,
     operands: &[String],
 ) -> VerbResult {
     let store = override_store(config).await?;
     let store = &*store;
-    if verb == "overrides" {
+    if verb == Verb::Overrides {
         return list(store, args.json).await;
     }
     let found = target(config, &operands[0]).await;
-    if let (Err(reason), "undrain") = (&found, verb) {
+    if let (Err(reason), Verb::Undrain) = (&found, verb) {
         return delete_stale_overrides(store, &operands[0], args.json)
             .await?
             .ok_or_else(|| reason.clone());
@@ -55,7 +56,7 @@ pub(super) async fn run(
     {
         return Err("--then accepts only stop, and only for a container".to_owned());
     }
-    if verb == "undrain" {
+    if verb == Verb::Undrain {
         store.delete(&target.key()).await?;
         print(
             args.json,
@@ -82,8 +83,10 @@ pub(super) async fn run(
     }
     match verb {
         // A drain is bound to the container's id, so that a replacement with the same name gets traffic.
-        "drain" => (override_value.state, override_value.container) = (Some(State::Draining), id),
-        "maintenance" => {
+        Verb::Drain => {
+            (override_value.state, override_value.container) = (Some(State::Draining), id);
+        }
+        Verb::Maintenance => {
             (override_value.state, override_value.container) = (Some(State::Maintenance), None);
         }
         _ => {

@@ -3,13 +3,18 @@
 
 use std::path::PathBuf;
 
+use super::verbs::Verb;
+
 /// Flags of `muster registrator`.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(after_help = super::verbs::verbs())]
 pub struct Args {
     /// Command to run instead of the agent; see below
-    #[arg(value_name = "VERB")]
-    pub verb: Vec<String>,
+    #[arg(value_enum, hide_possible_values = true)]
+    pub verb: Option<Verb>,
+    /// What the verb acts on
+    #[arg(value_name = "OPERAND")]
+    pub operands: Vec<String>,
     /// YAML file with the same names as the flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,

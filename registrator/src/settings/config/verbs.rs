@@ -1,73 +1,72 @@
-//! The table of verbs,
-//! used for the help text and to validate the command line.
+//! The registrator's verbs, with their operands and help texts.
+//! `cli/verb.rs` runs them.
 
-/// Every verb, with its operands and what it does.
-pub(crate) const VERBS: [(&str, &str, &str); 13] = [
-    (
-        "explain",
-        "<container>",
-        "explain why a container is or is not registered",
-    ),
-    (
-        "plan",
-        "",
-        "show what an agent would change in the store; exit status 2 if there are changes",
-    ),
-    (
-        "check-migration",
-        "",
-        "compare another registrator's keys with those this one would write; exit status 2 if there are changes",
-    ),
-    ("list", "", "list this node's registrations"),
-    (
-        "lint",
-        "<compose file or container>",
-        "check labels; exit status 1 if there are problems",
-    ),
-    (
-        "events",
-        "",
-        "follow the engine's events as the agent sees them",
-    ),
-    (
-        "doctor",
-        "",
-        "check the engine, the store and this host's addresses",
-    ),
-    (
-        "drain",
-        "<target>",
-        "take out of traffic; --wait, --then stop, --for, --reason",
-    ),
-    (
-        "undrain",
-        "<target>",
-        "remove a drain, maintenance or weight override",
-    ),
-    (
-        "maintenance",
-        "<target>",
-        "put into maintenance; --for, --reason",
-    ),
-    (
-        "weight",
-        "<target> <0-65535>",
-        "change its share of traffic; --for, --reason",
-    ),
-    (
-        "overrides",
-        "",
-        "list all drain, maintenance and weight overrides",
-    ),
-    ("run", "", "run the agent (the default)"),
-];
+use clap::ValueEnum;
+
+/// A command to run instead of the agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Verb {
+    /// Explain why a container is or is not registered
+    Explain,
+    /// Show what an agent would change in the store; exit status 2 if there are changes
+    Plan,
+    /// Compare another registrator's keys with those this one would write; exit status 2 if there are changes
+    CheckMigration,
+    /// List this node's registrations
+    List,
+    /// Check labels; exit status 1 if there are problems
+    Lint,
+    /// Follow the engine's events as the agent sees them
+    Events,
+    /// Check the engine, the store and this host's addresses
+    Doctor,
+    /// Take out of traffic; --wait, --then stop, --for, --reason
+    Drain,
+    /// Remove a drain, maintenance or weight override
+    Undrain,
+    /// Put into maintenance; --for, --reason
+    Maintenance,
+    /// Change its share of traffic; --for, --reason
+    Weight,
+    /// List all drain, maintenance and weight overrides
+    Overrides,
+    /// Run the agent (the default)
+    Run,
+}
+
+impl Verb {
+    /// The usage of its operands, with one `<…>` for each.
+    pub(crate) const fn operands(self) -> &'static str {
+        match self {
+            Self::Explain => "<container>",
+            Self::Lint => "<compose file or container>",
+            Self::Weight => "<target> <0-65535>",
+            Self::Drain | Self::Undrain | Self::Maintenance => "<target>",
+            _ => "",
+        }
+    }
+
+    pub(crate) fn description(self) -> String {
+        let value = self.to_possible_value().unwrap_or_default();
+        value
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default()
+    }
+}
+
+impl std::fmt::Display for Verb {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.to_possible_value().unwrap_or_default().get_name())
+    }
+}
 
 /// All verbs, for `--help`.
 pub(crate) fn verbs() -> String {
     let mut text = "verbs:".to_owned();
-    for (name, operands, description) in VERBS {
-        let call = format!("{name} {operands}");
-        text.push_str(&format!("\n  {call:<36} {description}"));
+    for verb in Verb::value_variants() {
+        let call = format!("{verb} {}", verb.operands());
+        text.push_str(&format!("\n  {call:<36} {}", verb.description()));
     }
     text.push_str(
         "\nA target is a container of this node (see --node), or service/<name>, or node/<name>.",
