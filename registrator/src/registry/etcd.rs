@@ -11,16 +11,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{
-    Client, Compare, CompareOp, GetOptions, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse,
-    WatchOptions, WatchStream,
-};
+use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Overrides};
 use store_client::connect::Connector;
 use store_client::failure::{self, Class};
 use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};
+use store_client::mirror::{Event, Follow};
+use tokio::sync::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +28,7 @@ use super::override_store::{keys_denied, overrides_denied};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{OPS_MAX, StoredKey, Txn};
-use call::call;
+use call::{call, follow};
 use leftovers::Leftovers;
 use locks::LockKeeper;
 pub(crate) use locks::LockTable;
@@ -106,7 +105,7 @@ impl Etcd {
             stored => stored?,
         };
         let stored = leased(&taken, stored);
-        let (overrides, seen) = read_overrides(&client).await?;
+        let (overrides, changes) = follow_overrides(&client).await?;
         // Load the locks before the first write, or a route that another service owns would be served briefly.
         if let Some(locks) = &self.locks {
             locks.begin(&client).await?;
@@ -118,7 +117,7 @@ impl Etcd {
             spec,
             presence: self.presence.clone(),
             presence_revision,
-            overrides: seen,
+            overrides: Mutex::new(changes),
         };
         Ok(OpenedSession {
             session: Arc::new(session),
@@ -224,8 +223,8 @@ struct EtcdSession {
     presence: Presence,
     /// Revision of the presence key; `None` if this user may not access it.
     presence_revision: Option<i64>,
-    /// Revision at which the overrides were read; `None` when this user may not read them.
-    overrides: Option<i64>,
+    /// Changes of the overrides; `None` when this user may not read them. Only `keep_alive` locks it.
+    overrides: Mutex<Option<Follow>>,
 }
 
 impl Session for EtcdSession {
@@ -258,13 +257,7 @@ impl Session for EtcdSession {
         inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
         async {
-            let mut watching = match self.overrides {
-                None => None,
-                Some(revision) => match watch(&self.client, revision).await {
-                    Ok(stream) => Some(stream),
-                    Err(reason) => return reason,
-                },
-            };
+            let mut watching = self.overrides.lock().await;
             // Ends with the session.
             let mut tasks = tokio::task::JoinSet::new();
             if let Some(locks) = self.locks.clone() {
@@ -272,26 +265,20 @@ impl Session for EtcdSession {
             }
             let mut hold = std::pin::pin!(self.lease.keep_alive(&self.client, |remaining| expiry.renewed(remaining)));
             loop {
+                let is_denied = watching.is_none();
                 tokio::select! {
-                    // Safe to cancel: `message` loses no item.
-                    Some(change) = next(&mut watching) => {
-                        if change.is_err() {
-                            return RegistryError::Failed("the watch on overrides failed".to_owned());
-                        }
-                        match read_overrides(&self.client).await {
-                            // Fails only during shutdown.
-                            Ok((input, _)) => drop(inputs.send(input)),
-                            Err(reason) => return reason,
-                        }
-                    }
+                    // Safe to cancel: `next` loses no event.
+                    Some(event) = async { Some(watching.as_mut()?.next().await) } => match event {
+                        Ok(event) if event.changes().is_empty() => {}
+                        // Fails only during shutdown.
+                        Ok(event) => drop(inputs.send(overrides_of(&event))),
+                        Err(error) => return RegistryError::Failed(format!("the watch on overrides failed: {error}")),
+                    },
                     // Safe to cancel: it only waits.
-                    () = sleep(DENIED_RETRY), if watching.is_none() => {
-                        if let Ok((input, Some(revision))) = read_overrides(&self.client).await {
+                    () = sleep(DENIED_RETRY), if is_denied => {
+                        if let Ok((input, Some(changes))) = follow_overrides(&self.client).await {
                             drop(inputs.send(input));
-                            match watch(&self.client, revision).await {
-                                Ok(stream) => watching = Some(stream),
-                                Err(reason) => return reason,
-                            }
+                            *watching = Some(changes);
                         }
                     }
                     // Safe to cancel: it is polled to its end, or dropped with the session.
@@ -330,33 +317,21 @@ fn leased(taken: &Acquired, stored: Vec<(String, StoredKey)>) -> Input {
     }
 }
 
-/// Reads the overrides and their revision; [`Input::ReadDenied`] if access is denied. A successful response is complete:
-/// the store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
-async fn read_overrides(client: &Client) -> Result<(Input, Option<i64>), RegistryError> {
-    let options = GetOptions::new().with_prefix();
-    let mut kv = client.kv_client();
-    let found = match call(kv.get(overrides::PREFIX, Some(options))).await {
-        Err(RegistryError::Denied(reason)) => return Ok((overrides_denied(reason), None)),
-        found => found?,
-    };
-    let entries = found
-        .kvs()
-        .iter()
-        .filter_map(|kv| Some((kv.key_str().ok()?, kv.value())));
-    let input = Input::Overrides(Overrides::read(entries));
-    let revision = found
-        .header()
-        .map_or(0, etcd_client::ResponseHeader::revision);
-    Ok((input, Some(revision)))
+/// Reads and follows the overrides; [`Input::ReadDenied`] if access is denied. A successful response is complete: the
+/// store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
+async fn follow_overrides(client: &Client) -> Result<(Input, Option<Follow>), RegistryError> {
+    match follow(client, overrides::PREFIX).await {
+        Ok((listed, changes)) => Ok((overrides_of(&listed), Some(changes))),
+        Err(RegistryError::Denied(reason)) => Ok((overrides_denied(reason), None)),
+        Err(error) => Err(error),
+    }
 }
 
-/// Changes of the overrides after `revision`.
-async fn watch(client: &Client, revision: i64) -> Result<WatchStream, RegistryError> {
-    let options = WatchOptions::new()
-        .with_prefix()
-        .with_start_revision(revision + 1);
-    let mut watcher = client.watch_client();
-    call(watcher.watch(overrides::PREFIX, Some(options))).await
+fn overrides_of(event: &Event) -> Input {
+    let entries = event.snapshot().iter();
+    let entries =
+        entries.filter_map(|(key, state)| Some((str::from_utf8(key).ok()?, &state.value[..])));
+    Input::Overrides(Overrides::read(entries))
 }
 
 impl EtcdSession {
@@ -372,17 +347,6 @@ impl EtcdSession {
             .kvs()
             .first()
             .is_none_or(|kv| kv.mod_revision() != revision)
-    }
-}
-
-/// Waits for the next change of the overrides; `None` without a stream.
-async fn next(watching: &mut Option<WatchStream>) -> Option<Result<(), ()>> {
-    match watching {
-        None => None,
-        Some(stream) => Some(match stream.message().await {
-            Ok(Some(response)) if !response.canceled() => Ok(()),
-            _ => Err(()),
-        }),
     }
 }
 

@@ -26,6 +26,8 @@ pub enum Kind {
     Failed,
     /// A retry may succeed.
     Transient,
+    /// The user lacks a permission.
+    Forbidden,
     /// The options are invalid.
     Settings,
     /// The store refused the login or did not answer it.
@@ -84,9 +86,11 @@ impl From<etcd_client::Error> for Error {
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let mut failure = Self::failed(status.message());
-        if FailureKind::from_status(&status).may_resume() {
-            failure.kind = Kind::Transient;
-        }
+        failure.kind = match FailureKind::from_status(&status) {
+            FailureKind::Forbidden => Kind::Forbidden,
+            kind if kind.may_resume() => Kind::Transient,
+            _ => Kind::Failed,
+        };
         match std::error::Error::source(&status).and_then(|source| source.downcast_ref::<Outcome>())
         {
             Some(Outcome::NotApplied(reason)) => return failure.hint(reason),

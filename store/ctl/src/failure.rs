@@ -124,7 +124,7 @@ impl From<diagnostics::Failure> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let exit = match error.kind {
-            Kind::Failed | Kind::Transient | Kind::Held => Exit::Error,
+            Kind::Failed | Kind::Forbidden | Kind::Transient | Kind::Held => Exit::Error,
             Kind::Settings => Exit::BadArguments,
             Kind::Login => Exit::BadConnection,
         };

@@ -1,7 +1,9 @@
-//! Runs one etcd request with a timeout.
+//! Runs one etcd request with a timeout, or follows a prefix.
 //! A denied permission is distinguished from other failures.
 
+use store_client::error::{Error, Kind};
 use store_client::failure;
+use store_client::mirror::{Event, Follow, KeyRange};
 use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
@@ -17,7 +19,26 @@ pub(super) async fn call<T>(
     }
 }
 
-pub(super) fn classify(error: &etcd_client::Error) -> RegistryError {
+/// Returns the keys below `prefix`, and their later changes.
+pub(super) async fn follow(
+    client: &etcd_client::Client,
+    prefix: &str,
+) -> Result<(Event, Follow), RegistryError> {
+    let range = KeyRange::prefix(prefix.as_bytes());
+    let mut changes = Follow::until_error(client, vec![range], CALL_TIMEOUT);
+    Ok((changes.next().await?, changes))
+}
+
+impl From<Error> for RegistryError {
+    fn from(error: Error) -> Self {
+        match error.kind {
+            Kind::Forbidden => Self::Denied(error.message),
+            _ => Self::Failed(error.message),
+        }
+    }
+}
+
+fn classify(error: &etcd_client::Error) -> RegistryError {
     match is_permission_denied(error) {
         true => RegistryError::Denied(failure::describe(error)),
         false => RegistryError::Failed(failure::describe(error)),

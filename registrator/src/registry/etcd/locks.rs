@@ -5,16 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use etcd_client::{
-    Client, Compare, CompareOp, EventType, GetOptions, KeyValue, PutOptions, Txn, TxnOp,
-    WatchOptions,
-};
+use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp};
 use registrator_catalog::layout::Layout;
 use registrator_catalog::route::lock::{self, Lock, Owners};
+use store_client::mirror::{Event, Follow};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::DENIED_RETRY;
-use super::call::{call, classify};
+use super::call::{call, follow};
 use super::override_store::EtcdOverrides;
 use crate::registry::{RegistryError, RouteOwners};
 use crate::rules::routes::ownership::{Claimant, acquisitions};
@@ -33,26 +31,27 @@ pub(crate) struct LockTable {
 
 struct StoredLock {
     lock: Lock,
-    lease: i64,
+    /// Revision of its last write.
+    revision: i64,
+    /// Looked up at the first renewal, because the mirror does not keep leases.
+    lease: Option<i64>,
 }
 
 impl LockTable {
     pub(crate) async fn read(client: &Client, layout: &Layout) -> Result<Self, RegistryError> {
+        Ok(Self::follow(client, layout).await?.0)
+    }
+
+    async fn follow(client: &Client, layout: &Layout) -> Result<(Self, Follow), RegistryError> {
         let prefix = lock::prefix(layout);
-        let all = Some(GetOptions::new().with_prefix());
-        let found = call(client.kv_client().get(prefix.as_str(), all)).await?;
-        let revision = found
-            .header()
-            .map_or(0, etcd_client::ResponseHeader::revision);
+        let (listed, changes) = follow(client, &prefix).await?;
         let mut table = Self {
             prefix,
-            revision,
+            revision: 0,
             locks: BTreeMap::new(),
         };
-        for pair in found.kvs() {
-            table.apply(EventType::Put, pair);
-        }
-        Ok(table)
+        table.apply(&listed);
+        Ok((table, changes))
     }
 
     pub(crate) fn owners(&self) -> Owners {
@@ -62,35 +61,51 @@ impl LockTable {
             .collect()
     }
 
-    fn apply(&mut self, event: EventType, pair: &KeyValue) {
-        let Some(name) = pair
-            .key_str()
-            .ok()
-            .and_then(|key| key.strip_prefix(&self.prefix))
-        else {
-            return;
-        };
-        self.revision = self.revision.max(pair.mod_revision());
-        if event == EventType::Delete {
-            self.locks.remove(name);
-        } else if let Ok(lock) = serde_json::from_slice(pair.value()) {
-            let stored = StoredLock {
-                lock,
-                lease: pair.lease(),
+    fn apply(&mut self, event: &Event) {
+        self.revision = event.snapshot().revision();
+        for change in event.changes() {
+            let key = str::from_utf8(&change.key).ok();
+            let Some(name) = key.and_then(|key| key.strip_prefix(&self.prefix)) else {
+                continue;
             };
-            self.locks.insert(name.to_owned(), stored);
+            let Some(state) = &change.after else {
+                self.locks.remove(name);
+                continue;
+            };
+            if let Ok(lock) = serde_json::from_slice(&state.value) {
+                let stored = StoredLock {
+                    lock,
+                    revision: state.mod_revision,
+                    lease: None,
+                };
+                self.locks.insert(name.to_owned(), stored);
+            }
         }
     }
 
     /// Renews the locks that these claimants own.
-    async fn renew(&self, client: &Client, claimants: Vec<&Claimant>) -> Result<(), RegistryError> {
-        for one in claimants {
-            let stored = self.locks.get(&one.lock);
-            if let Some(stored) =
-                stored.filter(|stored| stored.lock.service == one.service && stored.lease != 0)
-            {
+    async fn renew(
+        &mut self,
+        client: &Client,
+        claimants: Vec<&Claimant>,
+    ) -> Result<(), RegistryError> {
+        for claimant in claimants {
+            let stored = self.locks.get_mut(&claimant.lock);
+            let Some(stored) = stored.filter(|stored| stored.lock.service == claimant.service)
+            else {
+                continue;
+            };
+            if stored.lease.is_none() {
+                let key = format!("{}{}", self.prefix, claimant.lock);
+                let found = call(client.kv_client().get(key, None)).await?;
+                let mut pairs = found.kvs().iter();
+                stored.lease = pairs
+                    .find(|pair| pair.mod_revision() == stored.revision)
+                    .map(KeyValue::lease);
+            }
+            if let Some(lease) = stored.lease.filter(|lease| *lease != 0) {
                 // Opening the stream sends one renewal and waits for its answer.
-                call(client.lease_client().keep_alive(stored.lease)).await?;
+                call(client.lease_client().keep_alive(lease)).await?;
             }
         }
         Ok(())
@@ -114,22 +129,22 @@ impl LockKeeper {
         }
     }
 
-    /// Reads the locks. Fails unless this user may also write them.
-    async fn load(&self, client: &Client) -> Result<LockTable, RegistryError> {
-        let table = LockTable::read(client, &self.0.layout).await;
+    /// Reads and follows the locks. Fails unless this user may also write them.
+    async fn load(&self, client: &Client) -> Result<(LockTable, Follow), RegistryError> {
+        let table = LockTable::follow(client, &self.0.layout).await;
         if let Err(RegistryError::Denied(_)) = table
             && !self.0.observed().is_empty()
         {
             // The records have taken over; locks read earlier would never expire.
             self.0.set_locked(Owners::new());
         }
-        let table = table?;
+        let (table, changes) = table?;
         self.0.set_locked(table.owners());
         // The store checks the permission for a branch that it does not take.
         let probe = Txn::new().or_else([TxnOp::delete(table.prefix.as_str(), None)]);
         match call(client.kv_client().txn(probe)).await {
             Err(denied @ RegistryError::Denied(_)) => Err(denied),
-            _ => Ok(table),
+            _ => Ok((table, changes)),
         }
     }
 
@@ -161,18 +176,9 @@ impl LockKeeper {
     }
 
     async fn follow(&self, client: &Client) -> Result<Infallible, RegistryError> {
-        let mut table = self.load(client).await?;
+        let (mut table, mut changes) = self.load(client).await?;
         // After the permission was granted, the observed owners need time to take their locks.
         let handover = Instant::now() + DENIED_RETRY + RETRY;
-        let from = WatchOptions::new()
-            .with_prefix()
-            .with_start_revision(table.revision + 1);
-        let mut changes = call(
-            client
-                .watch_client()
-                .watch(table.prefix.as_str(), Some(from)),
-        )
-        .await?;
         let period = (self.0.hold / 3).min(RENEWAL_MAX);
         let mut renewal = Instant::now() + period;
         let mut claimants: Vec<Claimant> = Vec::new();
@@ -187,14 +193,8 @@ impl LockKeeper {
             };
             tokio::select! {
                 // Safe to cancel: each loses no item.
-                response = changes.message() => {
-                    let response = response.map_err(|error| classify(&error))?.filter(|response| !response.canceled());
-                    let response = response.ok_or_else(|| RegistryError::Failed("the watch ended".to_owned()))?;
-                    for event in response.events() {
-                        if let Some(pair) = event.kv() {
-                            table.apply(event.event_type(), pair);
-                        }
-                    }
+                event = changes.next() => {
+                    table.apply(&event?);
                     if table.revision >= written {
                         self.0.set_locked(table.owners());
                     }

@@ -109,7 +109,7 @@ impl From<Disconnect> for Error {
             Disconnect::Call(error) => (*error).into(),
             Disconnect::Refused(reason) if EtcdError::PermissionDenied.matches(&reason) => Self {
                 cause: Some(EtcdError::PermissionDenied),
-                ..Self::failed(reason)
+                ..Self::new(Kind::Forbidden, reason)
             },
             other => Self::new(Kind::Transient, other.to_string()),
         }
