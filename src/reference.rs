@@ -181,11 +181,8 @@ fn add_command_tree(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static
             if !spellings.is_empty() {
                 all.push(("flag", format!("{target} {}", spellings.join(" "))));
             }
-            if let Some(variable) = arg.get_env() {
-                all.push((
-                    "variable",
-                    format!("{target} {}", variable.to_string_lossy()),
-                ));
+            for variable in variables(arg) {
+                all.push(("variable", format!("{target} {variable}")));
             }
             // Each store flag is also an environment variable and a configuration file key.
             let setting = arg
@@ -213,6 +210,20 @@ fn add_command_tree(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static
             }
         }
     }
+}
+
+/// A flag's own variable, and the shared ones that its help names as `$MUSTER_…`.
+fn variables(arg: &Arg) -> Vec<String> {
+    let own = arg
+        .get_env()
+        .map(|name| name.to_string_lossy().into_owned());
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    let words = help.split([' ', ',', ']']);
+    let shared = words.filter_map(|word| {
+        word.strip_prefix('$')
+            .filter(|name| name.starts_with("MUSTER_"))
+    });
+    own.into_iter().chain(shared.map(str::to_owned)).collect()
 }
 
 /// Every spelling of a flag, with a valid value.

@@ -12,6 +12,7 @@ mod confd_faults;
 mod confd_pace;
 mod confd_reloads;
 mod confd_verbs;
+mod connection;
 mod ctl;
 mod demo;
 mod deploy;

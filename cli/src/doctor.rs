@@ -17,6 +17,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use store_client::connect::clock_hint;
+use store_ctl::connect::{connect, with_timeout};
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{Member, MemberListRequest, RangeRequest};
@@ -26,9 +29,6 @@ pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};
 use self::members::MemberProbe;
 use self::prefixes::Prefixes;
-use store_ctl::connect::{connect, with_timeout};
-use store_ctl::failure::Failure;
-use store_ctl::flags::Globals;
 
 /// Exit status for warnings without errors.
 const EXIT_WARNING: u8 = 1;
@@ -134,8 +134,7 @@ pub(crate) fn print_findings(found: &[Finding], as_json: bool) -> ExitCode {
 
 /// Validates the global flags and resolves the endpoints from SRV records if requested.
 pub(crate) async fn resolve_endpoints(globals: &mut Globals) -> Result<(), Failure> {
-    globals.validate()?;
-    *globals = globals.resolve_endpoints().await?;
+    *globals = globals.resolve().await?;
     Ok(())
 }
 
@@ -200,8 +199,11 @@ async fn check_host(args: &Args) -> Vec<Finding> {
             "authorities of the store for peers",
             args.peer_trusted_ca_file.as_ref(),
         ),
-        ("of this client", globals.cert.as_ref()),
-        ("authorities of this client", globals.cacert.as_ref()),
+        ("of this client", globals.connection.cert.as_ref()),
+        (
+            "authorities of this client",
+            globals.connection.cacert.as_ref(),
+        ),
     ]);
     found.extend(
         files

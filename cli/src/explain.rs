@@ -11,7 +11,8 @@ Examples:
   muster explain shop-web-1              a container of this host, and each of its routes
   muster explain shop.muster.internal    a DNS name; `shop` is enough if no container has that name
 
-An address is checked with one GET through each front end. Without --endpoints, the ETCDCTL_… variables apply.
+An address is checked with one GET through each front end.
+Without --endpoints, the ETCDCTL_… variables apply, and then the MUSTER_… ones.
 
 Exit statuses: 0 all steps pass, 1 a step fails or the store is unreachable, 2 usage error.")]
 pub struct Args {
@@ -35,13 +36,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     let flags = registrator::with_client_variables(&registrator::Args {
         docker_host,
         prefix: registry.prefix,
-        endpoints: registry.endpoints,
-        // A password without a user is ignored: the environment may set it for another program.
-        password: registry.password.filter(|_| registry.user.is_some()),
-        user: registry.user,
-        cacert: registry.cacert,
-        cert: registry.cert,
-        key: registry.key,
+        connection: registry.connection.without_stray_password(),
         ..registrator::Args::default()
     });
     if !is_dns_name
@@ -52,12 +47,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     let registry = dns::RegistryArgs {
         domain: registry.domain,
         prefix: flags.prefix,
-        endpoints: flags.endpoints,
-        user: flags.user,
-        password: flags.password,
-        cacert: flags.cacert,
-        cert: flags.cert,
-        key: flags.key,
+        connection: flags.connection,
     };
     dns::explain(&registry, &name).await
 }

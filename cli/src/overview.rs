@@ -35,10 +35,7 @@ pub(crate) struct OutputArgs {
 
 impl OutputArgs {
     pub(crate) async fn ready(self) -> Result<(Globals, Screen, bool), Failure> {
-        let mut globals = self.globals;
-        globals.ask_password()?;
-        globals.validate()?;
-        let globals = globals.resolve_endpoints().await?;
+        let globals = self.globals.ready().await?;
         let json = self.json || globals.write_out == "json";
         Ok((globals, Screen::new(json, self.watch), self.watch))
     }

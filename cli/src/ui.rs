@@ -51,10 +51,7 @@ pub struct Args {
 
 /// Serves until the process is stopped.
 pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
-    let mut globals = args.globals;
-    globals.ask_password()?;
-    globals.validate()?;
-    let globals = globals.resolve_endpoints().await?;
+    let globals = args.globals.ready().await?;
     let listener = listen(args.listen).await?;
     let address = listener
         .local_addr()

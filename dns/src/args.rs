@@ -1,7 +1,7 @@
 //! Flags of `muster dns` and `muster explain`.
 //! `config.rs` validates them.
 
-use std::path::PathBuf;
+use store_client::access::ConnectionArgs;
 
 /// Flags of `muster dns`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -63,6 +63,7 @@ pub struct Args {
 
 /// The registry to serve, and its domains.
 #[derive(Clone, Debug, Default, clap::Args)]
+#[command(mut_arg("endpoints", |flag| flag.env("MUSTER_DNS_ENDPOINTS")))]
 pub struct RegistryArgs {
     /// Domains to serve services under, comma-separated [default: muster.internal]
     #[arg(long, value_name = "DOMAINS", env = "MUSTER_DNS_DOMAIN")]
@@ -70,27 +71,7 @@ pub struct RegistryArgs {
     /// Key prefix of the registrations [default: /services]
     #[arg(long, value_name = "PATH", env = "MUSTER_DNS_PREFIX")]
     pub prefix: Option<String>,
-    /// Store members, comma-separated [default: http://127.0.0.1:2379]
-    #[arg(long, value_name = "URLS", env = "MUSTER_DNS_ENDPOINTS")]
-    pub endpoints: Option<String>,
-    /// User of the store, as NAME or NAME:PASSWORD
-    #[arg(long, value_name = "NAME")]
-    pub user: Option<String>,
-    /// Password of that user
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "MUSTER_PASSWORD",
-        hide_env_values = true
-    )]
-    pub password: Option<String>,
-    /// CA certificates to verify the store with (PEM)
-    #[arg(long, value_name = "FILE")]
-    pub cacert: Option<PathBuf>,
-    /// Client certificate for the store (PEM)
-    #[arg(long, value_name = "FILE", requires = "key")]
-    pub cert: Option<PathBuf>,
-    /// Key of that certificate (PEM)
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    pub key: Option<PathBuf>,
+    /// The connection to the store
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
 }

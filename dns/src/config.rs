@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
-use store_client::access::{Access, AccessError};
+use store_client::access::AccessError;
 use store_client::connect::Options;
-use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint, EndpointError};
+use store_client::endpoint::EndpointError;
 
 use crate::args::{Args, RegistryArgs};
 use crate::forward::Servers;
@@ -216,15 +216,9 @@ fn host_name() -> String {
 }
 
 fn store(args: &RegistryArgs) -> Result<Options, ConfigError> {
-    let endpoints = args.endpoints.as_deref().unwrap_or(ENDPOINTS_DEFAULT);
-    let access = Access {
-        user: args.user.clone(),
-        password: args.password.clone(),
-        cacert: args.cacert.clone(),
-        cert: args.cert.clone(),
-        key: args.key.clone(),
-    };
-    Ok(access.load(Endpoint::parse_list(endpoints)?)?)
+    let flags = args.connection.clone().with_variables();
+    let endpoints = flags.parse_endpoints()?;
+    Ok(flags.load(endpoints)?)
 }
 
 #[cfg(test)]
@@ -320,7 +314,7 @@ mod tests {
                 "--stale-max long: expected a time such as 30s",
             ),
             (
-                |args, text| args.registry.user = text,
+                |args, text| args.registry.connection.user = text,
                 "root",
                 "--user root: expected NAME:PASSWORD, or a separate --password",
             ),

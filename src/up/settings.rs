@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgAction, Args as _, FromArgMatches as _, ValueEnum};
 use diagnostics::Failure;
 use registrator::settings::config::Config as RegistratorConfig;
+use store_client::access::ConnectionArgs;
 use store_server::config::Config as StoreConfig;
 use store_server::config::args::Args as StoreArgs;
 
@@ -13,6 +14,9 @@ use store_server::config::args::Args as StoreArgs;
 const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";
 /// The original confd's default folder.
 const CONFDIR_DEFAULT: &str = "/etc/confd";
+
+const ENDPOINTS_HELP: &str = "Members of an external store to use instead of the embedded one, comma-separated \
+                              [default with --without store: $MUSTER_ENDPOINTS]";
 
 /// Flags of `muster up`.
 #[derive(clap::Args, Clone, Debug)]
@@ -32,6 +36,7 @@ Once it runs:
 
 SIGTERM or Ctrl-C stops confd, then the registrator, then the store; registrations stay for their time to live, so that a
 quick restart does not affect clients. To run one component: muster store, muster registrator, muster confd.")]
+#[command(mut_arg("endpoints", |flag| flag.help(ENDPOINTS_HELP)))]
 pub(crate) struct Args {
     /// Folder for all persistent data [default: /var/lib/muster as root, else ~/.local/share/muster]
     #[arg(long, value_name = "FOLDER")]
@@ -51,35 +56,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOSTS")]
     pub(crate) host_whitelist: Option<String>,
 
-    /// Members of an external store to use instead of the embedded one, comma-separated
-    #[arg(long, value_name = "URLS")]
-    pub(crate) endpoints: Option<String>,
-
-    /// User of that store, as NAME or NAME:PASSWORD
-    #[arg(long, value_name = "NAME", requires = "endpoints")]
-    pub(crate) user: Option<String>,
-
-    /// Password of that user
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "MUSTER_PASSWORD",
-        hide_env_values = true
-    )]
-    pub(crate) password: Option<String>,
-
-    /// CA certificates to verify that store with (PEM)
-    #[arg(long, value_name = "FILE", requires = "endpoints")]
-    pub(crate) cacert: Option<PathBuf>,
-
-    /// Client certificate for that store (PEM)
-    #[arg(long, value_name = "FILE", requires = "key")]
-    pub(crate) cert: Option<PathBuf>,
-
-    /// Key of that certificate (PEM)
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    pub(crate) key: Option<PathBuf>,
-
+    /// The connection to an external store
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// The container engine: unix:///path, tcp://host:port or http://host:port [default: unix:///var/run/docker.sock]
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     pub(crate) docker_host: Option<String>,
@@ -147,9 +126,27 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// A password without a user is ignored: the environment may set it for another program.
-    fn effective_password(&self) -> Option<String> {
-        self.user.as_ref().and(self.password.clone())
+    /// The connection to an external store; `None` for the embedded one. `MUSTER_ENDPOINTS` alone does not replace the
+    /// embedded store, because it may be set for other commands.
+    fn external_store(&self) -> Result<Option<ConnectionArgs>, Failure> {
+        let given = &self.connection;
+        if given.endpoints.is_empty() && !self.without.contains(&Kind::Store) {
+            if given.user.is_some() || given.cacert.is_some() {
+                return Err(
+                    Failure::usage("--user and --cacert are for an external store")
+                        .hint("set one with --endpoints"),
+                );
+            }
+            return Ok(None);
+        }
+        let connection = given.clone().with_variables().without_stray_password();
+        if connection.endpoints.is_empty() {
+            return Err(Failure::usage(
+                "--without store leaves registrator and confd without a store",
+            )
+            .hint("set an external store with --endpoints, or remove --without store"));
+        }
+        Ok(Some(connection))
     }
 }
 
@@ -198,34 +195,38 @@ impl Settings {
     pub(crate) fn validate(args: &Args) -> Result<Self, Failure> {
         let wanted = |kind| !args.without.contains(&kind);
         let data_dir = args.data_dir.clone().map_or_else(default_data_dir, Ok)?;
-        let store = match (&args.endpoints, wanted(Kind::Store)) {
-            (Some(_), _) => None,
-            (None, true) => Some(store(args, &data_dir)?),
-            (None, false) => {
-                return Err(Failure::usage(
-                    "--without store leaves registrator and confd without a store",
-                )
-                .hint("set an external store with --endpoints, or remove --without store"));
+        let mut notes = Vec::new();
+        let (store, connection) = match args.external_store()? {
+            Some(connection) => (None, connection),
+            None => {
+                if args.connection.variables.endpoints.is_some() {
+                    notes.push(
+                        "MUSTER_ENDPOINTS is ignored: add --without store to use that store"
+                            .to_owned(),
+                    );
+                }
+                let store = store(args, &data_dir)?;
+                let connection = ConnectionArgs {
+                    endpoints: store.advertise_client_urls.clone(),
+                    cert: args.connection.cert.clone(),
+                    key: args.connection.key.clone(),
+                    ..ConnectionArgs::default()
+                };
+                (Some(store), connection)
             }
         };
-        let endpoints = match (&args.endpoints, &store) {
-            (Some(endpoints), _) => endpoints.clone(),
-            (None, Some(store)) => store.advertise_client_urls.join(","),
-            (None, None) => LISTEN_DEFAULT.to_owned(),
-        };
         let registrator = if wanted(Kind::Registrator) {
-            Some(registrator(args, &endpoints)?)
+            Some(registrator(args, &connection)?)
         } else {
             None
         };
-        let mut notes = Vec::new();
         let confd = if wanted(Kind::Confd) {
-            confd(args, &data_dir, &endpoints, &mut notes)?
+            confd(args, &data_dir, &connection, &mut notes)?
         } else {
             None
         };
         let dns = match &args.dns {
-            Some(listen) => Some(dns(args, listen, &endpoints)?),
+            Some(listen) => Some(dns(args, listen, &connection)?),
             None => None,
         };
         Ok(Self {
@@ -261,15 +262,10 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     Ok(config)
 }
 
-fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failure> {
+fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorConfig, Failure> {
     let flags = registrator::Args {
         docker_host: args.docker_host.clone(),
-        endpoints: Some(endpoints.to_owned()),
-        user: args.user.clone(),
-        password: args.effective_password(),
-        cacert: args.cacert.clone(),
-        cert: args.cert.clone(),
-        key: args.key.clone(),
+        connection: connection.clone(),
         ttl: args.ttl.clone(),
         layout: args.layout.iter().cloned().collect(),
         ip: args.ip.clone(),
@@ -288,7 +284,7 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
 fn confd(
     args: &Args,
     data_dir: &Path,
-    endpoints: &str,
+    connection: &ConnectionArgs,
     notes: &mut Vec<String>,
 ) -> Result<Option<confd::Config>, Failure> {
     if !args.confdir.is_dir()
@@ -309,12 +305,7 @@ fn confd(
         ));
     }
     let flags = confd::Args {
-        endpoints: Some(endpoints.to_owned()),
-        user: args.user.clone(),
-        password: args.effective_password(),
-        cacert: args.cacert.clone(),
-        cert: args.cert.clone(),
-        key: args.key.clone(),
+        connection: connection.clone(),
         confdir: Some(args.confdir.clone()),
         state_dir: Some(data_dir.join("confd")),
         front: confd::settings::config::FrontArgs {
@@ -340,19 +331,14 @@ fn confd(
 }
 
 /// Settings that `muster up` has no flag for come from the environment variables of `muster dns`.
-fn dns(args: &Args, listen: &str, endpoints: &str) -> Result<dns::Config, Failure> {
+fn dns(args: &Args, listen: &str, connection: &ConnectionArgs) -> Result<dns::Config, Failure> {
     let declared = dns::Args::augment_args(clap::Command::new("dns"));
     let parsed = declared.try_get_matches_from(["dns"]);
     let parsed = parsed.and_then(|parsed| dns::Args::from_arg_matches(&parsed));
     let mut flags = parsed.map_err(|error| Failure::usage_error(&error).maybe_hint(help()))?;
     flags.listen = Some(listen.to_owned());
     flags.registry = dns::RegistryArgs {
-        endpoints: Some(endpoints.to_owned()),
-        user: args.user.clone(),
-        password: args.effective_password(),
-        cacert: args.cacert.clone(),
-        cert: args.cert.clone(),
-        key: args.key.clone(),
+        connection: connection.clone(),
         ..flags.registry
     };
     flags.docker_host.clone_from(&args.docker_host);

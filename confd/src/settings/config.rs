@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use store_client::access::ConnectionArgs;
 use store_client::connect;
 use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 
@@ -52,7 +53,7 @@ pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
 
 /// confd's command line. If a flag is repeated, the last value wins, as in Go programs.
 #[derive(Debug, Clone, Default, clap::Args)]
-#[command(args_override_self = true)]
+#[command(args_override_self = true, mut_args(as_in_confd))]
 pub struct Args {
     /// A command to run instead of the agent
     #[arg(value_enum)]
@@ -69,15 +70,9 @@ pub struct Args {
     /// With rollback: the generation to restore, as listed by history [default: the one before]
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<u64>,
-    /// Store members, separated by commas [default: http://127.0.0.1:2379]
-    #[arg(
-        long,
-        short = 'n',
-        visible_alias = "node",
-        value_name = "URLS",
-        env = "MUSTER_ENDPOINTS"
-    )]
-    pub endpoints: Option<String>,
+    /// The connection to the store
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// Where keys come from: store (muster or etcd), consul, redis, vault, zookeeper, file or env [default: store]
     #[arg(long, value_name = "NAME", env = "CONFD_BACKEND")]
     pub backend: Option<String>,
@@ -177,26 +172,6 @@ pub struct Args {
     /// Host name in the status key [default: the host's name]
     #[arg(long, value_name = "NAME", env = "CONFD_STATUS_NAME")]
     pub status_name: Option<String>,
-    /// User of the store
-    #[arg(long, value_name = "NAME", env = "CONFD_USERNAME")]
-    pub user: Option<String>,
-    /// Password of the user
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "CONFD_PASSWORD",
-        hide_env_values = true
-    )]
-    pub password: Option<String>,
-    /// CA certificates that sign the store's certificate (PEM)
-    #[arg(long, value_name = "FILE", env = "CONFD_CLIENT_CAKEYS")]
-    pub cacert: Option<PathBuf>,
-    /// Client certificate (PEM)
-    #[arg(long, value_name = "FILE", env = "CONFD_CLIENT_CERT")]
-    pub cert: Option<PathBuf>,
-    /// Key of the client certificate (PEM); for redis without a certificate, the password, as in confd
-    #[arg(long, value_name = "FILE", env = "CONFD_CLIENT_KEY")]
-    pub key: Option<PathBuf>,
     /// The supervised service
     #[command(flatten)]
     pub exec: Exec,
@@ -512,7 +487,7 @@ impl Args {
             Some(nodes) => Some(nodes),
             None => file.list("nodes")?,
         };
-        let mut endpoints = flag_or_file(&self.endpoints, nodes)
+        let mut endpoints = flag_or_file(&self.connection.endpoint_list(), nodes)
             .or(self.peers(file)?)
             .unwrap_or_else(|| ENDPOINTS_DEFAULT.to_owned());
         if let Some(scheme) = flag_or_file(&self.scheme, file.text("scheme")?) {
@@ -526,15 +501,35 @@ impl Args {
         let endpoints = Endpoint::parse_list(&endpoints)?;
         let (user, password) = self.user(file)?.unzip();
         let (cert, key) = self.identity(file)?.unzip();
-        let cacert = self.file_of(&self.cacert, file, "client_cakeys")?;
-        let access = store_client::access::Access {
+        let cacert = self.file_of(&self.connection.cacert, file, "client_cakeys")?;
+        let given = ConnectionArgs {
             user,
-            password,
+            password: password.filter(|password| !password.is_empty()),
             cacert,
             cert,
             key,
+            ..self.connection.clone()
         };
+        let mut access = given.with_variables();
+        // As in the original, a missing password is an empty one.
+        access.password.get_or_insert_default();
         Ok(access.load(endpoints)?)
+    }
+}
+
+/// Gives the connection flags the names and variables of the original confd.
+fn as_in_confd(flag: clap::Arg) -> clap::Arg {
+    match flag.get_id().as_str() {
+        "endpoints" => flag.short('n').visible_alias("node").env("MUSTER_ENDPOINTS"),
+        "user" => flag.env("CONFD_USERNAME"),
+        "password" => flag.env("CONFD_PASSWORD"),
+        "cacert" => flag.env("CONFD_CLIENT_CAKEYS"),
+        "cert" => flag.env("CONFD_CLIENT_CERT"),
+        "key" => flag.env("CONFD_CLIENT_KEY").help(
+            "Key of that certificate (PEM); for redis without a certificate, the password, as in confd [default: \
+             $MUSTER_TLS_KEY]",
+        ),
+        _ => flag,
     }
 }
 

@@ -50,10 +50,14 @@ fn the_file_of_the_original_is_read_and_the_command_line_wins() {
     };
     assert_eq!(options.user, Some(("u".to_owned(), "p".to_owned())));
     let given = Args {
-        endpoints: Some("c:3".to_owned()),
+        connection: ConnectionArgs {
+            endpoints: vec!["c:3".to_owned()],
+            user: Some("x:y".to_owned()),
+            ..ConnectionArgs::default()
+        },
         prefix: Some("/flag".to_owned()),
         interval: Some("5s".to_owned()),
-        user: Some("x:y".to_owned()),
+
         ..args(home.path())
     };
     let config = given.resolve().unwrap();
@@ -73,8 +77,12 @@ fn a_name_may_contain_a_colon_if_the_password_is_separate() {
     let home = tempfile::tempdir().unwrap();
     for (password, login) in [("c", ("a:b", "c")), ("", ("a", "b"))] {
         let given = Args {
-            user: Some("a:b".to_owned()),
-            password: Some(password.to_owned()),
+            connection: ConnectionArgs {
+                user: Some("a:b".to_owned()),
+                password: Some(password.to_owned()),
+                ..ConnectionArgs::default()
+            },
+
             ..args(home.path())
         };
         let BackendKind::Store(options) = given.resolve().unwrap().backend else {
@@ -242,7 +250,7 @@ fn the_environment_of_both_confds_counts() {
         ("etcdv3", None, ENDPOINTS_DEFAULT),
     ] {
         args.backend = Some(backend.to_owned());
-        args.endpoints = node.map(str::to_owned);
+        args.connection.endpoints = node.map(str::to_owned).into_iter().collect();
         assert_eq!(endpoints(&args.resolve().unwrap())[0], first, "{backend}");
     }
     let config = with(|args| args.access.metrics_addr = Some(":9100".to_owned()));

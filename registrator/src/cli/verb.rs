@@ -141,21 +141,22 @@ fn run(args: &Args) -> Option<ExitCode> {
 #[must_use]
 pub fn with_etcdctl_env(args: &Args) -> Args {
     let mut args = args.clone();
-    if args.endpoints.is_some() || args.registry.is_some() || args.config.is_some() {
+    let flags = &mut args.connection;
+    if !flags.endpoints.is_empty() || args.registry.is_some() || args.config.is_some() {
         return args;
     }
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    args.endpoints = variable("ETCDCTL_ENDPOINTS");
-    if args.endpoints.is_some() {
-        args.user = args.user.or_else(|| variable("ETCDCTL_USER"));
-        args.password = args.password.or_else(|| variable("ETCDCTL_PASSWORD"));
-        args.cacert = args
-            .cacert
-            .or_else(|| variable("ETCDCTL_CACERT").map(Into::into));
-        args.cert = args
-            .cert
-            .or_else(|| variable("ETCDCTL_CERT").map(Into::into));
-        args.key = args.key.or_else(|| variable("ETCDCTL_KEY").map(Into::into));
+    if let Some(endpoints) = variable("ETCDCTL_ENDPOINTS") {
+        let file = |name| variable(name).map(Into::into);
+        flags.endpoints = vec![endpoints];
+        flags.user = flags.user.take().or_else(|| variable("ETCDCTL_USER"));
+        flags.password = flags
+            .password
+            .take()
+            .or_else(|| variable("ETCDCTL_PASSWORD"));
+        flags.cacert = flags.cacert.take().or_else(|| file("ETCDCTL_CACERT"));
+        flags.cert = flags.cert.take().or_else(|| file("ETCDCTL_CERT"));
+        flags.key = flags.key.take().or_else(|| file("ETCDCTL_KEY"));
     }
     args
 }

@@ -21,14 +21,6 @@ use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
 use store_transport::dial::Target;
 
-pub use args::Args;
-pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls};
-pub use error::ConfigError;
-pub(crate) use file::NAMES as FILE_KEYS;
-use file::read_file;
-pub(crate) use rule_settings::apply;
-use uri::Location;
-
 use crate::registry::{consul, zookeeper};
 use crate::rules::address::{Families, Preference};
 use crate::rules::custom_layout::CustomLayout;
@@ -37,6 +29,13 @@ use crate::rules::go_tags::GoTags;
 use crate::rules::labels::split_tags;
 use crate::rules::routes::AllowedRoutes;
 use crate::rules::template::{self, Filter};
+pub use args::Args;
+pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls};
+pub use error::ConfigError;
+pub(crate) use file::NAMES as FILE_KEYS;
+use file::read_file;
+pub(crate) use rule_settings::apply;
+use uri::Location;
 
 /// 5 min: longer than a reboot of the owner's host.
 const ROUTE_HOLD_DEFAULT: Duration = Duration::from_secs(300);
@@ -396,8 +395,12 @@ fn other_registry(
     let options = |target: &Target| consul::Options {
         target: target.clone(),
         token: args.consul_token.clone().filter(|token| !token.is_empty()),
-        ca_file: args.cacert.clone().or_else(|| args.consul_cacert.clone()),
-        identity: match (&args.cert, &args.key) {
+        ca_file: args
+            .connection
+            .cacert
+            .clone()
+            .or_else(|| args.consul_cacert.clone()),
+        identity: match (&args.connection.cert, &args.connection.key) {
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
             _ => args.consul_cert.clone().zip(args.consul_key.clone()),
         },
@@ -408,7 +411,12 @@ fn other_registry(
         Location::Consul(target) => Registry::Consul(options(target)),
         Location::ConsulKv(target) => Registry::ConsulKv(options(target)),
         Location::ZooKeeper(servers) => {
-            if let Some(file) = args.cacert.as_ref().or(args.cert.as_ref()) {
+            if let Some(file) = args
+                .connection
+                .cacert
+                .as_ref()
+                .or(args.connection.cert.as_ref())
+            {
                 let expected =
                     "supported: the ZooKeeper client has no TLS, so put a tunnel in front of it";
                 return Err(invalid("cacert", &file.display().to_string(), expected));

@@ -8,6 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use store_client::access::ConnectionArgs;
 
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::consul::Consul;
@@ -159,9 +160,13 @@ fn a_consul_that_lets_in_whom_it_knows() {
     let with = |scheme: &str, token: &str| {
         let args = Args {
             consul_token: Some(token.to_owned()),
-            cacert: Some(ca.clone()),
-            cert: Some(client.certificate.clone()),
-            key: Some(client.key.clone()),
+            connection: ConnectionArgs {
+                cacert: Some(ca.clone()),
+                cert: Some(client.certificate.clone()),
+                key: Some(client.key.clone()),
+                ..ConnectionArgs::default()
+            },
+
             ..scene.args_for(&format!("{scheme}://{}", consul.secure_address()))
         };
         Config::resolve(&args).unwrap()

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
 use std::time::Duration;
+use store_client::access::ConnectionArgs;
 
 use end_to_end::wait;
 use end_to_end::zookeeper::ZooKeeper;
@@ -174,7 +175,10 @@ fn nodes_of_an_agent_with_a_password_are_its_own() {
     let registry = format!("zookeeper://{}/base", server.address());
     let with = |user: &str, node: &str| {
         let args = Args {
-            user: Some(user.to_owned()),
+            connection: ConnectionArgs {
+                user: Some(user.to_owned()),
+                ..ConnectionArgs::default()
+            },
             node: Some(format!("{}-{node}", scene.service)),
             ..scene.args_for(&registry)
         };

@@ -1,20 +1,75 @@
-//! The meaning of `--user`, `--password`, `--cacert`, `--cert` and `--key` for every agent.
-//! Each agent collects the values from its own flags, variables and files.
+//! The connection flags of every part and command, and the `MUSTER_…` variables that they share.
+//! A part adds its own variables with clap's `mut_arg`. Flags, those variables and its configuration file win over the
+//! shared ones, so it calls [`ConnectionArgs::with_variables`] last.
 
 use std::path::PathBuf;
 
-use crate::connect::{Files, Options, Tls};
-use crate::endpoint::Endpoint;
+use clap::ArgAction;
 
-#[derive(Default)]
-pub struct Access {
-    /// `NAME` or `NAME:PASSWORD`.
+use crate::connect::{Files, Options, Tls};
+use crate::endpoint::{ENDPOINTS_DEFAULT, Endpoint, EndpointError};
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ConnectionArgs {
+    /// Store members, comma-separated [default: $MUSTER_ENDPOINTS, else http://127.0.0.1:2379]
+    #[arg(long, value_name = "URLS", value_delimiter = ',', action = ArgAction::Set)]
+    pub endpoints: Vec<String>,
+    /// User of the store, as NAME or NAME:PASSWORD [default: $MUSTER_USER]
+    #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Ignored without a user.
+    /// Password of that user [default: $MUSTER_PASSWORD]
+    #[arg(long, value_name = "PASSWORD", env = password_of_any_user(), hide_env_values = true)]
     pub password: Option<String>,
+    /// CA certificates to verify the store with (PEM) [default: $MUSTER_TLS_CACERT, else the system's]
+    #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
+    /// Client certificate for the store (PEM) [default: $MUSTER_TLS_CERT]
+    #[arg(long, value_name = "FILE")]
     pub cert: Option<PathBuf>,
+    /// Key of that certificate (PEM) [default: $MUSTER_TLS_KEY]
+    #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
+    /// Read with the command line. Empty in settings that a program builds, such as those of the parts of `muster up`.
+    #[arg(skip = Variables::read())]
+    pub variables: Variables,
+}
+
+/// The shared variables. Those for TLS have an infix, because `subscribe` sets `MUSTER_KEY` for its command.
+#[derive(Clone, Debug, Default)]
+pub struct Variables {
+    pub endpoints: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+    cacert: Option<PathBuf>,
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+}
+
+impl Variables {
+    #[must_use]
+    pub fn read() -> Self {
+        let text = |name| Some(variable(name)?.to_string_lossy().into_owned());
+        Self {
+            endpoints: text("MUSTER_ENDPOINTS"),
+            user: text("MUSTER_USER"),
+            password: text("MUSTER_PASSWORD"),
+            cacert: variable("MUSTER_TLS_CACERT").map(PathBuf::from),
+            cert: variable("MUSTER_TLS_CERT").map(PathBuf::from),
+            key: variable("MUSTER_TLS_KEY").map(PathBuf::from),
+        }
+    }
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// Without `MUSTER_USER`, `MUSTER_PASSWORD` stands for `--password`, for any user.
+fn password_of_any_user() -> Option<&'static str> {
+    variable("MUSTER_USER")
+        .is_none()
+        .then_some("MUSTER_PASSWORD")
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +96,52 @@ impl AccessError {
     }
 }
 
-impl Access {
+impl ConnectionArgs {
+    /// Fills the unset flags from the shared variables. A password is never lent to another user than `MUSTER_USER`,
+    /// and certificate and key are taken only together.
+    #[must_use]
+    pub fn with_variables(mut self) -> Self {
+        let shared = std::mem::take(&mut self.variables);
+        if let Some(list) = shared.endpoints.filter(|_| self.endpoints.is_empty()) {
+            // As URLs, so that etcdctl's parser reads them as the agents do. The caller reports an invalid list.
+            self.endpoints = match Endpoint::parse_list(&list) {
+                Ok(parsed) => parsed.iter().map(ToString::to_string).collect(),
+                Err(_) => list.split(',').map(str::to_owned).collect(),
+            };
+        }
+        let is_shared_user =
+            self.user.is_none() || shared.user.is_none() || self.user == shared.user;
+        self.user = self.user.or(shared.user);
+        if is_shared_user && self.user.as_ref().is_some_and(|user| !user.contains(':')) {
+            self.password = self.password.or(shared.password);
+        }
+        self.cacert = self.cacert.or(shared.cacert);
+        if self.cert.is_none() && self.key.is_none() {
+            (self.cert, self.key) = (shared.cert, shared.key);
+        }
+        self
+    }
+
+    /// Drops a password that has no user: the environment may set it for another program.
+    #[must_use]
+    pub fn without_stray_password(mut self) -> Self {
+        if self.user.is_none() && self.variables.user.is_none() {
+            self.password = None;
+        }
+        self
+    }
+
+    /// The endpoints as one list; `None` if there are none.
+    #[must_use]
+    pub fn endpoint_list(&self) -> Option<String> {
+        (!self.endpoints.is_empty()).then(|| self.endpoints.join(","))
+    }
+
+    /// Parses the endpoints, or the default one.
+    pub fn parse_endpoints(&self) -> Result<Vec<Endpoint>, EndpointError> {
+        Endpoint::parse_list(self.endpoint_list().as_deref().unwrap_or(ENDPOINTS_DEFAULT))
+    }
+
     /// Validates the settings and reads the TLS files.
     pub fn load(self, endpoints: Vec<Endpoint>) -> Result<Options, AccessError> {
         let mut options = Options::new(endpoints);

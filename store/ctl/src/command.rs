@@ -98,8 +98,7 @@ pub enum Command {
 }
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
-    globals.validate()?;
-    let globals = &globals.resolve_endpoints().await?;
+    let globals = &globals.ready().await?;
     let printer = Printer::new(globals)?;
     match command {
         Command::Get(get) => get.run(globals, &printer).await,

@@ -72,8 +72,12 @@ pub(crate) fn target(endpoint: &str, globals: &Globals) -> Result<(Target, Optio
 /// The options without credentials.
 fn options(endpoints: &[String], globals: &Globals) -> Result<Options, Failure> {
     let files = Files {
-        ca: globals.cacert.clone(),
-        identity: globals.cert.clone().zip(globals.key.clone()),
+        ca: globals.connection.cacert.clone(),
+        identity: globals
+            .connection
+            .cert
+            .clone()
+            .zip(globals.connection.key.clone()),
     };
     let tls_default = !globals.insecure_transport || files != Files::default();
     let endpoints = endpoints.iter().map(|name| {

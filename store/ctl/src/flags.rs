@@ -2,10 +2,10 @@
 //! `doctor`, `upgrade`, `ui` and the overview commands take the same flags.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Args, Parser};
+use clap::{Arg, ArgAction, Args, Parser};
+use store_client::access::ConnectionArgs;
 use store_client::channel::RESPONSE_BYTES_MAX;
 use store_discovery::srv::{Domain, Role, SrvEndpoint};
 use syntax::duration::ParseDurationError;
@@ -15,18 +15,17 @@ use crate::cmdline;
 use crate::failure::Failure;
 use crate::prompt;
 
+const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
+
 /// Global flags. A flag takes precedence over its environment variable.
 #[derive(Clone, Debug, Args)]
+#[command(mut_args(as_in_etcdctl))]
 pub struct Globals {
-    /// Comma-separated member endpoints; the first reachable one is used
-    #[arg(
-        long,
-        global = true,
-        env = "ETCDCTL_ENDPOINTS",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:2379",
-        value_parser = trimmed
-    )]
+    /// The connection to the store
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+    /// The members to use; set by [`Globals::resolve`].
+    #[arg(skip)]
     pub endpoints: Vec<String>,
     /// Timeout for connecting; 0s = limited only by the command timeout
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", value_parser = syntax::duration::limit, default_value = "2s")]
@@ -69,12 +68,6 @@ pub struct Globals {
         default_value_t = 0
     )]
     max_recv_bytes: usize,
-    /// User for authentication, as `name` or `name:password`
-    #[arg(long, global = true, env = "ETCDCTL_USER")]
-    pub(crate) user: Option<String>,
-    /// Password of the user
-    #[arg(long, global = true, env = "ETCDCTL_PASSWORD")]
-    pub(crate) password: Option<String>,
     /// JWT to authenticate with instead of a user and password
     #[arg(
         long,
@@ -88,15 +81,6 @@ pub struct Globals {
     #[arg(long, global = true, env = "ETCDCTL_DEBUG", value_name = "BOOL", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     debug: bool,
-    /// Certificate authorities to trust (PEM) [default: the system's]
-    #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
-    pub cacert: Option<PathBuf>,
-    /// Client certificate (PEM)
-    #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
-    pub cert: Option<PathBuf>,
-    /// Private key for --cert (PEM)
-    #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
-    pub(crate) key: Option<PathBuf>,
     /// Connect without TLS to endpoints that have no scheme, unless certificates are given
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", value_name = "BOOL", default_value = "true",
           num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
@@ -182,7 +166,7 @@ impl Globals {
 
     /// Returns the user name and password, if a user is set. Fails if the password is missing.
     pub fn credentials(&self) -> Result<Option<(&str, &str)>, Failure> {
-        match (&self.user, &self.password) {
+        match (&self.connection.user, &self.connection.password) {
             (None, _) => Ok(None),
             (Some(user), Some(password)) => Ok(Some((user, password))),
             (Some(user), None) => user.split_once(':').map(Some).ok_or_else(|| {
@@ -193,24 +177,43 @@ impl Globals {
     }
 
     /// Prompts for a missing password if stdin is a terminal.
-    pub fn ask_password(&mut self) -> Result<(), Failure> {
+    pub(crate) fn ask_password(&mut self) -> Result<(), Failure> {
         if self.credentials().is_err() && prompt::is_interactive() {
-            self.password = Some(prompt::read_hidden("Password: ")?);
+            self.connection.password = Some(prompt::read_hidden("Password: ")?);
         }
         Ok(())
     }
 
     /// Rejects inconsistent flags.
-    pub fn validate(&self) -> Result<(), Failure> {
-        match (&self.cert, &self.key) {
+    pub(crate) fn validate(&self) -> Result<(), Failure> {
+        match (&self.connection.cert, &self.connection.key) {
             (Some(_), None) => Err(Failure::bad_arguments("--cert is given without --key")),
             (None, Some(_)) => Err(Failure::bad_arguments("--key is given without --cert")),
             _ => Ok(()),
         }
     }
 
+    /// Like [`Self::resolve`], and prompts for a missing password.
+    pub async fn ready(&self) -> Result<Self, Failure> {
+        let mut globals = self.resolve().await?;
+        globals.ask_password()?;
+        Ok(globals)
+    }
+
+    /// Returns a validated copy with the `MUSTER_…` variables applied and the endpoints set.
+    pub async fn resolve(&self) -> Result<Self, Failure> {
+        let mut globals = self.clone();
+        globals.connection = globals.connection.with_variables();
+        // Allows spaces in a list such as `a:1, b:1`.
+        let list = globals.connection.endpoint_list();
+        let names = list.as_deref().unwrap_or(ENDPOINT_DEFAULT).split(',');
+        globals.endpoints = names.map(|name| name.trim().to_owned()).collect();
+        globals.validate()?;
+        globals.discover().await
+    }
+
     /// Returns a copy with the endpoints resolved from SRV records, if `--discovery-srv` is set.
-    pub async fn resolve_endpoints(&self) -> Result<Self, Failure> {
+    pub(crate) async fn discover(&self) -> Result<Self, Failure> {
         let mut located = self.clone();
         let Some(domain) = self.discovery_srv.as_ref().filter(|name| !name.is_empty()) else {
             return Ok(located);
@@ -246,10 +249,18 @@ pub(crate) fn show_options() {
     print!("{}", command.clone().render_help());
 }
 
-/// Allows spaces in a list such as `a:1, b:1`.
-#[allow(clippy::unnecessary_wraps, reason = "clap requires this signature")]
-fn trimmed(text: &str) -> Result<String, std::convert::Infallible> {
-    Ok(text.trim().to_owned())
+/// Makes the connection flags global and gives them etcdctl's variables. `--endpoints` may be repeated.
+fn as_in_etcdctl(flag: Arg) -> Arg {
+    let flag = match flag.get_id().as_str() {
+        "endpoints" => flag.env("ETCDCTL_ENDPOINTS").action(ArgAction::Append),
+        "user" => flag.env("ETCDCTL_USER"),
+        "password" => flag.env("ETCDCTL_PASSWORD"),
+        "cacert" => flag.env("ETCDCTL_CACERT"),
+        "cert" => flag.env("ETCDCTL_CERT"),
+        "key" => flag.env("ETCDCTL_KEY"),
+        _ => return flag,
+    };
+    flag.global(true)
 }
 
 /// Parses a duration in Go's syntax: `5s`, `1h30m`, `300ms`.

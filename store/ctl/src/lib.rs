@@ -47,14 +47,11 @@ pub async fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     if std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") {
         return v2::run(args).await;
     }
-    let mut cli = match cmdline::read::<Cli>(args) {
+    let cli = match cmdline::read::<Cli>(args) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
         Err(error) => return Failure::error(syntax::flags::first_line(&error)).report(),
     };
-    if let Err(failure) = cli.globals.ask_password() {
-        return failure.report();
-    }
     match command::run(cli.command, &cli.globals).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

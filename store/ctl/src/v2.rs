@@ -17,6 +17,7 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use diagnostics::shutdown;
+use store_client::access::{ConnectionArgs, Variables};
 use store_utl::Exit;
 
 use self::client::Client;
@@ -55,7 +56,7 @@ struct Flags {
     /// Output format: simple, extended or json
     #[arg(short, long, global = true, default_value = "simple")]
     output: String,
-    /// Comma-separated member endpoints [default: http://127.0.0.1:2379,http://127.0.0.1:4001]
+    /// Comma-separated member endpoints [default: $MUSTER_ENDPOINTS, else http://127.0.0.1:2379,http://127.0.0.1:4001]
     #[arg(
         long,
         global = true,
@@ -76,16 +77,17 @@ struct Flags {
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool)]
     insecure_discovery: bool,
-    /// Client certificate (PEM)
+    /// Client certificate (PEM) [default: $MUSTER_TLS_CERT]
     #[arg(long, global = true, env = "ETCDCTL_CERT_FILE")]
     cert_file: Option<PathBuf>,
-    /// Private key for --cert-file (PEM)
+    /// Private key for --cert-file (PEM) [default: $MUSTER_TLS_KEY]
     #[arg(long, global = true, env = "ETCDCTL_KEY_FILE")]
     key_file: Option<PathBuf>,
-    /// Certificate authorities to trust (PEM)
+    /// Certificate authorities to trust (PEM) [default: $MUSTER_TLS_CACERT]
     #[arg(long, global = true, env = "ETCDCTL_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// User for authentication, as `name` (prompts for the password) or `name:password`
+    /// User for authentication, as `name` (prompts for the password) or `name:password` [default: $MUSTER_USER, with
+    /// $MUSTER_PASSWORD]
     #[arg(short, long, global = true, env = "ETCDCTL_USERNAME")]
     username: Option<String>,
     /// Timeout for connecting
@@ -184,7 +186,7 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
         return Ok(backup.run()?);
     }
     let output = Output::parse(&cli.flags.output)?;
-    let client = Client::new(&cli.flags).await?;
+    let client = Client::new(&cli.flags.with_variables()).await?;
     match cli.command {
         Command::Mk(write) => write.mk(&client, output).await,
         Command::Mkdir(write) => write.dir(&client, output, Some(false)).await,
@@ -223,15 +225,40 @@ async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> R
 }
 
 impl Flags {
-    /// Returns the endpoints, falling back to the variables of older releases.
-    fn endpoints(&self) -> Vec<String> {
-        let older = || {
-            let of = |name| std::env::var(name).ok().filter(|list| !list.is_empty());
-            let list = of("ETCDCTL_ENDPOINT").or_else(|| of("ETCDCTL_PEERS"));
-            let list = list.unwrap_or_else(|| DEFAULT_ENDPOINTS.to_owned());
-            list.split(',').map(str::to_owned).collect()
+    /// Fills the unset flags from the variables of older releases, then from the `MUSTER_…` variables.
+    fn with_variables(self) -> Self {
+        let split = |list: &str| list.split(',').map(str::to_owned).collect();
+        let of = |name| std::env::var(name).ok().filter(|list| !list.is_empty());
+        let older = of("ETCDCTL_ENDPOINT").or_else(|| of("ETCDCTL_PEERS"));
+        let given = ConnectionArgs {
+            endpoints: self
+                .endpoints
+                .or_else(|| older.as_deref().map(split))
+                .unwrap_or_default(),
+            user: self.username,
+            password: None,
+            cacert: self.ca_file,
+            cert: self.cert_file,
+            key: self.key_file,
+            variables: Variables::read(),
         };
-        self.endpoints.clone().unwrap_or_else(older)
+        let filled = given.with_variables();
+        Self {
+            endpoints: Some(split(
+                filled
+                    .endpoint_list()
+                    .as_deref()
+                    .unwrap_or(DEFAULT_ENDPOINTS),
+            )),
+            username: match (filled.user, filled.password) {
+                (Some(user), Some(password)) => Some(format!("{user}:{password}")),
+                (user, _) => user,
+            },
+            ca_file: filled.cacert,
+            cert_file: filled.cert,
+            key_file: filled.key,
+            ..self
+        }
     }
 
     /// Returns `name:password`, prompting for the password if necessary.

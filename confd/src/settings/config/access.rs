@@ -281,7 +281,7 @@ impl Args {
             Some(nodes) => Some(nodes),
             None => file.list("nodes")?,
         };
-        let nodes = flag_or_file(&self.endpoints, listed).unwrap_or_default();
+        let nodes = flag_or_file(&self.connection.endpoint_list(), listed).unwrap_or_default();
         let nodes: Vec<String> = nodes
             .split(',')
             .map(|node| node.trim().to_owned())
@@ -346,8 +346,8 @@ impl Args {
     }
 
     fn pair(&self, file: &File) -> Result<Option<(PathBuf, PathBuf)>, ConfigError> {
-        let cert = self.file_of(&self.cert, file, "client_cert")?;
-        let key = self.file_of(&self.key, file, "client_key")?;
+        let cert = self.file_of(&self.connection.cert, file, "client_cert")?;
+        let key = self.file_of(&self.connection.key, file, "client_key")?;
         match (cert, key) {
             (Some(cert), Some(key)) => Ok(Some((cert, key))),
             (None, None) => Ok(None),
@@ -366,18 +366,19 @@ impl Args {
 
     fn tls_files(&self, file: &File) -> Result<TlsFiles, ConfigError> {
         Ok(TlsFiles {
-            ca_file: self.file_of(&self.cacert, file, "client_cakeys")?,
+            ca_file: self.file_of(&self.connection.cacert, file, "client_cakeys")?,
             identity: self.identity(file)?,
         })
     }
 
     /// The user and password, from two settings or from `NAME:PASSWORD`.
     pub(super) fn user(&self, file: &File) -> Result<Option<(String, String)>, ConfigError> {
-        let user = flag_or_file(&self.user, file.text("username")?).filter(|user| !user.is_empty());
+        let user = flag_or_file(&self.connection.user, file.text("username")?)
+            .filter(|user| !user.is_empty());
         // `--user NAME:PASSWORD` wins over the file, like every flag.
-        let password = match &self.user {
-            Some(user) if user.contains(':') => self.password.clone(),
-            _ => flag_or_file(&self.password, file.text("password")?),
+        let password = match &self.connection.user {
+            Some(user) if user.contains(':') => self.connection.password.clone(),
+            _ => flag_or_file(&self.connection.password, file.text("password")?),
         };
         Ok(user.map(|user| login(&user, password.as_deref()).unwrap_or((user, String::new()))))
     }
@@ -456,9 +457,9 @@ impl Args {
     }
 
     pub(super) fn redis(&self, file: &File) -> Result<Redis, ConfigError> {
-        let key = self.file_of(&self.key, file, "client_key")?;
-        let cert = self.file_of(&self.cert, file, "client_cert")?;
-        let password = flag_or_file(&self.password, file.text("password")?);
+        let key = self.file_of(&self.connection.key, file, "client_key")?;
+        let cert = self.file_of(&self.connection.cert, file, "client_cert")?;
+        let password = flag_or_file(&self.connection.password, file.text("password")?);
         let user = self.user(file)?;
         // The original takes the password from `-client-key`.
         let (password, identity) = match (key, cert) {
@@ -471,7 +472,7 @@ impl Args {
             .map(|(_, own)| own.clone())
             .filter(|own| !own.is_empty())
             .or(password);
-        let ca = self.file_of(&self.cacert, file, "client_cakeys")?;
+        let ca = self.file_of(&self.connection.cacert, file, "client_cakeys")?;
         let certificates = Certificates { ca, identity };
         let client = |node: &String| {
             let info = redis_address::server(node)?;

@@ -53,10 +53,8 @@ impl Args {
                 false => found.address(),
             };
             let nodes: Vec<String> = found.iter().map(node).collect();
-            let args = Self {
-                endpoints: Some(nodes.join(",")),
-                ..args.clone()
-            };
+            let mut args = args.clone();
+            args.connection.endpoints = nodes;
             args.with_servers(&file, &backend)
                 .map_err(|error| diagnostics::chain(&error))
         };

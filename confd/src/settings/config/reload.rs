@@ -82,7 +82,13 @@ impl Args {
 
     /// See [`Config::fingerprint`].
     pub(super) fn fingerprint(&self, file: &File) -> ContentHash {
-        let given = [&self.cacert, &self.cert, &self.key].into_iter().flatten();
+        let given = [
+            &self.connection.cacert,
+            &self.connection.cert,
+            &self.connection.key,
+        ]
+        .into_iter()
+        .flatten();
         let mut all = file.fingerprint().into_bytes();
         for path in given.cloned().chain(file.certificates()) {
             // An unreadable file has been reported already, or the value is a Redis password.

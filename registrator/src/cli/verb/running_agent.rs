@@ -39,7 +39,7 @@ async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     let applied = apply(&mut args, &stored.settings);
     // Keep the endpoints just used, even if the agent's registry URI names others.
     let endpoints = config.store.endpoints.iter().map(ToString::to_string);
-    args.endpoints = Some(endpoints.collect::<Vec<_>>().join(","));
+    args.connection.endpoints = endpoints.collect();
     let with_agent_settings = Config::resolve(&args)
         .ok()
         .filter(|_| !applied.is_empty())?;

@@ -1,35 +1,31 @@
 //! Collects the settings of the store connection from the flags, the registry URI and the fork's variables.
 //! `store_client::access` validates and loads them.
 
-use store_client::access::Access;
 use store_client::connect::Options;
-use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 
 use super::uri::Location;
 use super::{Args, ConfigError, fork, invalid};
 
 pub(super) fn store(args: &Args, registry: Option<&Location>) -> Result<Options, ConfigError> {
-    let endpoints = match (&args.endpoints, registry) {
-        (Some(text), _) => Endpoint::parse_list(text)?,
-        (None, Some(Location::Etcd(endpoints))) => fork::members(endpoints, args)?,
-        (None, _) => Endpoint::parse_list(ENDPOINTS_DEFAULT)?,
-    };
-    if args.user.is_none() && args.password.is_some() {
-        return Err(invalid("password", "(hidden)", "allowed without --user"));
-    }
-    let mut access = Access {
-        user: args.user.clone(),
-        password: args.password.clone(),
-        cacert: args.cacert.clone(),
-        cert: args.cert.clone(),
-        key: args.key.clone(),
-    };
-    if let Some(Location::Etcd(_)) = registry {
+    let mut flags = args.connection.clone();
+    let mut members = None;
+    if let Some(Location::Etcd(endpoints)) = registry {
+        if flags.endpoints.is_empty() {
+            members = Some(fork::members(endpoints, args)?);
+        }
         let variables = fork::Certificates::from_args(args);
-        access.cacert = access.cacert.or(variables.ca_file);
-        if access.cert.is_none() && access.key.is_none() {
-            (access.cert, access.key) = (variables.cert, variables.key);
+        flags.cacert = flags.cacert.or(variables.ca_file);
+        if flags.cert.is_none() && flags.key.is_none() {
+            (flags.cert, flags.key) = (variables.cert, variables.key);
         }
     }
-    Ok(access.load(endpoints)?)
+    // The shared variables describe the store, so Consul and ZooKeeper must not receive its credentials.
+    if matches!(registry, None | Some(Location::Etcd(_))) {
+        flags = flags.with_variables();
+    }
+    if flags.user.is_none() && flags.password.is_some() {
+        return Err(invalid("password", "(hidden)", "allowed without --user"));
+    }
+    let endpoints = members.map_or_else(|| flags.parse_endpoints(), Ok)?;
+    Ok(flags.load(endpoints)?)
 }

@@ -3,6 +3,8 @@
 
 use std::path::PathBuf;
 
+use store_client::access::ConnectionArgs;
+
 use super::verbs::Verb;
 
 /// Flags of `muster registrator`.
@@ -42,29 +44,9 @@ pub struct Args {
     /// ssh(1) configuration file for ssh:// engines, passed with -F [default: the user's]
     #[arg(long, value_name = "FILE")]
     pub docker_ssh_config: Option<PathBuf>,
-    /// Store endpoints, comma-separated [default: http://127.0.0.1:2379]
-    #[arg(long, value_name = "URLS")]
-    pub endpoints: Option<String>,
-    /// User of the store, as NAME or NAME:PASSWORD
-    #[arg(long, value_name = "NAME")]
-    pub user: Option<String>,
-    /// Password for --user
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "MUSTER_PASSWORD",
-        hide_env_values = true
-    )]
-    pub password: Option<String>,
-    /// CA certificates to verify the store (PEM)
-    #[arg(long, value_name = "FILE")]
-    pub cacert: Option<PathBuf>,
-    /// Client certificate for the store (PEM)
-    #[arg(long, value_name = "FILE", requires = "key")]
-    pub cert: Option<PathBuf>,
-    /// Private key for --cert (PEM)
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    pub key: Option<PathBuf>,
+    /// The connection to the store
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// How long keys outlive an agent that died, such as 15s [default: 30s]
     #[arg(long, value_name = "TIME")]
     pub ttl: Option<String>,

@@ -21,7 +21,7 @@ const TYPED: [&str; 7] = [
 
 /// Declares each option of the file once: its key, the field of [`Args`] that it fills, and its type.
 macro_rules! options {
-    ($($key:literal => $field:ident: $type:ty,)*) => {
+    ($($key:literal => $field:ident $(in $group:ident)?: $type:ty,)*) => {
         #[derive(Debug, Default, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub(super) struct File {
@@ -33,7 +33,7 @@ macro_rules! options {
         impl File {
             /// Returns `args` with the file's values in the flags that were not given.
             pub(super) fn merge_into(self, mut args: Args) -> Args {
-                $(self.$field.fill(&mut args.$field);)*
+                $(self.$field.fill(&mut args$(.$group)?.$field);)*
                 args
             }
         }
@@ -43,12 +43,12 @@ macro_rules! options {
 options! {
     "docker-host" => docker_host: Option<Text>,
     "docker-ssh-config" => docker_ssh_config: Option<PathBuf>,
-    "endpoints" => endpoints: Option<Text>,
-    "user" => user: Option<Text>,
-    "password" => password: Option<Text>,
-    "cacert" => cacert: Option<PathBuf>,
-    "cert" => cert: Option<PathBuf>,
-    "key" => key: Option<PathBuf>,
+    "endpoints" => endpoints in connection: Option<Text>,
+    "user" => user in connection: Option<Text>,
+    "password" => password in connection: Option<Text>,
+    "cacert" => cacert in connection: Option<PathBuf>,
+    "cert" => cert in connection: Option<PathBuf>,
+    "key" => key in connection: Option<PathBuf>,
     "ttl" => ttl: Option<Text>,
     "layout" => layout: Option<Text>,
     "prefix" => prefix: Option<Text>,
@@ -102,7 +102,7 @@ impl Fill<bool> for Option<bool> {
     }
 }
 
-/// `--layout` replaces the file's layouts.
+/// `--layout` and `--endpoints` replace the file's list.
 impl Fill<Vec<String>> for Option<Text> {
     fn fill(self, flag: &mut Vec<String>) {
         if flag.is_empty() {

@@ -94,6 +94,8 @@ pub(crate) fn apply(args: &mut Args, all: &RuleSettings) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use store_client::access::ConnectionArgs;
+
     use super::super::file::File;
     use super::*;
 
@@ -103,7 +105,10 @@ mod tests {
             internal: true,
             ttl: Some("5".to_owned()),
             layout: vec!["native".to_owned(), "grpc".to_owned()],
-            password: Some("secret".to_owned()),
+            connection: ConnectionArgs {
+                password: Some("secret".to_owned()),
+                ..ConnectionArgs::default()
+            },
             ..Args::default()
         };
         let file: File =

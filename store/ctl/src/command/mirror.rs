@@ -90,12 +90,15 @@ impl MakeMirror {
         }
         let mut dest_flags = globals.clone();
         dest_flags.endpoints = vec![destination.clone()];
-        dest_flags.cacert.clone_from(&self.dest_cacert);
-        dest_flags.cert.clone_from(&self.dest_cert);
-        dest_flags.key.clone_from(&self.dest_key);
+        dest_flags.connection.cacert.clone_from(&self.dest_cacert);
+        dest_flags.connection.cert.clone_from(&self.dest_cert);
+        dest_flags.connection.key.clone_from(&self.dest_key);
         dest_flags.insecure_transport = self.dest_insecure_transport;
-        dest_flags.user.clone_from(&self.dest_user);
-        dest_flags.password.clone_from(&self.dest_password);
+        dest_flags.connection.user.clone_from(&self.dest_user);
+        dest_flags
+            .connection
+            .password
+            .clone_from(&self.dest_password);
         dest_flags.validate()?;
         dest_flags.ask_password()?;
         let mut copying = Copier {

@@ -42,13 +42,13 @@ impl Client {
             flags.discovery_srv_name.clone(),
             flags.insecure_discovery,
         );
-        globals.endpoints = flags.endpoints();
-        globals.cert.clone_from(&flags.cert_file);
-        globals.key.clone_from(&flags.key_file);
-        globals.cacert.clone_from(&flags.ca_file);
+        globals.endpoints = flags.endpoints.clone().unwrap_or_default();
+        globals.connection.cert.clone_from(&flags.cert_file);
+        globals.connection.key.clone_from(&flags.key_file);
+        globals.connection.cacert.clone_from(&flags.ca_file);
         globals.dial_timeout = flags.timeout;
         Ok(Self {
-            globals: globals.resolve_endpoints().await?,
+            globals: globals.discover().await?,
             user: flags.credentials()?,
             limit: flags.total_timeout,
             debug: flags.debug,
