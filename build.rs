@@ -11,6 +11,7 @@ const SOURCES: &[&str] = &[
     "confd",
     "diagnostics",
     "dns",
+    "front",
     "http-client",
     "registrator",
     "src",

@@ -2,6 +2,7 @@
 //! Each component is a separate crate; `up.rs` runs them together.
 
 mod broken_pipe;
+mod confd_command;
 mod failure;
 mod health;
 mod logging;
@@ -55,7 +56,7 @@ enum Command {
     /// Run the registrator, which registers this host's containers in a store
     Registrator(Box<registrator::Args>),
     /// Run confd, which renders configuration files from a store's keys
-    Confd(Box<confd::Args>),
+    Confd(Box<confd_command::Args>),
     /// Run the DNS server, which resolves service names such as shop.muster.internal
     Dns(Box<dns::Args>),
     /// Commands of the crate `cli`
@@ -197,18 +198,7 @@ fn run(
             logging.start("info");
             Ok(registrator::main(&args))
         }
-        Command::Confd(args) => {
-            let config = args
-                .resolve()
-                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
-            // confd's configuration file may set the log level and format.
-            let logging = logging.or_json(config.log_json);
-            logging.start(&config.log_level);
-            for note in notes {
-                tracing::warn!("{note}");
-            }
-            Ok(runtime()?.block_on(confd::run_config(config)))
-        }
+        Command::Confd(args) => confd_command::run(&args, logging, notes),
         Command::Dns(args) => {
             logging.start("info");
             Ok(dns::main(&args))

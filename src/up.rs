@@ -36,8 +36,8 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
         () = signals.requested() => Ok(None),
     };
     let Ok(Some(mut parts)) = started else {
-        if let Some(config) = &settings.confd {
-            confd::abandon_front(config);
+        if let Some(front) = &settings.front {
+            front::abandon(front);
         }
         return started.map(|_| ExitCode::SUCCESS);
     };

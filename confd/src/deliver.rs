@@ -1,6 +1,6 @@
 //! Puts files in place, runs checks, reloads services, and stores what was applied.
 
-pub(crate) mod accounts;
+pub mod accounts;
 pub mod command;
 pub mod disk;
 pub(crate) mod drivers;

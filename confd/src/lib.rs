@@ -17,8 +17,8 @@ pub mod render;
 pub mod settings;
 pub mod system;
 
-pub use cli::program::{main, run as run_config};
+pub use cli::program::run as run_config;
 pub use daemon::run::{Agent, StartError};
 pub use daemon::status::Status;
+pub use settings::built_in::BuiltIn;
 pub use settings::config::{Args, BackendKind, Config, ConfigError};
-pub use settings::front::setup::{FrontError, abandon_front, with_front};

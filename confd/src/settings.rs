@@ -1,8 +1,8 @@
 //! Reads flags, configuration files and the folder of resources.
 
+pub(crate) mod built_in;
 pub mod confdir;
 pub mod config;
 pub mod dialect;
-pub mod front;
 mod language;
 pub(crate) mod layers;

@@ -2,6 +2,7 @@
 //! starts. Also defines the default data and resource folders.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{ArgAction, Args as _, FromArgMatches as _, ValueEnum};
 use diagnostics::Failure;
@@ -166,6 +167,8 @@ pub(crate) struct Settings {
     pub(crate) store: Option<StoreConfig>,
     pub(crate) registrator: Option<RegistratorConfig>,
     pub(crate) confd: Option<confd::Config>,
+    /// The proxy that confd runs.
+    pub(crate) front: Option<Arc<front::Front>>,
     pub(crate) dns: Option<dns::Config>,
     /// Informational messages for the status block.
     pub(crate) notes: Vec<String>,
@@ -174,8 +177,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Port of the proxy that confd runs.
     pub(crate) fn front_port(&self) -> Option<u16> {
-        let front = self.confd.as_ref()?.front.as_ref()?;
-        Some(front.listen().port())
+        Some(self.front.as_ref()?.listen().port())
     }
 
     /// An example command that starts a first service.
@@ -225,6 +227,16 @@ impl Settings {
         } else {
             None
         };
+        let front = confd
+            .as_ref()
+            .map(|config| front(args, config))
+            .transpose()?
+            .flatten();
+        notes.extend(front.as_ref().map(|front| front.summary()));
+        let confd = match &front {
+            Some(front) => confd.map(|config| config.with_built_in(front.clone())),
+            None => confd,
+        };
         let dns = match &args.dns {
             Some(listen) => Some(dns(args, listen, &connection)?),
             None => None,
@@ -233,6 +245,7 @@ impl Settings {
             store,
             registrator,
             confd,
+            front,
             dns,
             notes,
         })
@@ -280,6 +293,23 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
 }
 
+/// Resolves the proxy for confd with this configuration, if one is requested.
+fn front(args: &Args, config: &confd::Config) -> Result<Option<Arc<front::Front>>, Failure> {
+    let flags = front::FrontArgs {
+        proxy: args.proxy.clone(),
+        proxy_listen: args.proxy_listen.clone(),
+        proxy_certs: args.proxy_certs.clone(),
+        trusted_proxies: args.trusted_proxies.clone(),
+    };
+    let options = flags
+        .proxy_options(config.onetime)
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    let front = options.map(|options| front::resolve(&options, config).map(Arc::new));
+    front
+        .transpose()
+        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))
+}
+
 /// Returns `None` if the default folder does not exist and no proxy was requested.
 fn confd(
     args: &Args,
@@ -308,25 +338,11 @@ fn confd(
         connection: connection.clone(),
         confdir: Some(args.confdir.clone()),
         state_dir: Some(data_dir.join("confd")),
-        front: confd::settings::config::FrontArgs {
-            proxy: args.proxy.clone(),
-            proxy_listen: args.proxy_listen.clone(),
-            proxy_certs: args.proxy_certs.clone(),
-            trusted_proxies: args.trusted_proxies.clone(),
-        },
         ..confd::Args::default()
     };
     let config = flags
         .resolve()
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
-    let config = confd::with_front(config)
-        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
-    notes.extend(
-        config
-            .front
-            .as_ref()
-            .map(confd::settings::front::Front::summary),
-    );
     Ok(Some(config))
 }
 

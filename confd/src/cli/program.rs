@@ -20,30 +20,21 @@ use crate::decide::agent::Phase;
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
 use crate::settings::confdir;
-use crate::settings::config::Verb;
-use crate::settings::config::{Args, Config};
-use crate::settings::front::setup::with_front;
+use crate::settings::config::{Config, Verb};
 
 /// Exit code for a failed start or check.
 const FAILED: u8 = 1;
-/// Exit code for invalid settings, the same as clap's.
-const EXIT_USAGE: u8 = 2;
 
 /// Runs confd until a signal arrives or, with `--onetime`, until every resource has had its pass. Requires a tokio
 /// runtime; the caller sets up logging (see [`Config::log_level`]).
 ///
 /// Exit codes: 0 after a requested shutdown or a successful `--onetime` run; 1 if the start or a `--onetime` resource
-/// failed; 2 for invalid settings; 130 if a second signal forced the exit.
-pub async fn main(args: Args) -> ExitCode {
-    let config = match args.resolve() {
-        Ok(config) => config,
-        Err(error) => return fail(EXIT_USAGE, &error, error.hint().as_deref()),
-    };
-    run(config).await
-}
-
-/// Like [`main`], with a validated configuration.
-pub async fn run(config: Config) -> ExitCode {
+/// failed; 130 if a second signal forced the exit. `prepare` runs only if the agent is about to start, and may add a
+/// built-in service.
+pub async fn run(
+    config: Config,
+    prepare: impl FnOnce(Config) -> Result<Config, Failure>,
+) -> ExitCode {
     for note in &config.notes {
         tracing::warn!("{note}");
     }
@@ -58,9 +49,9 @@ pub async fn run(config: Config) -> ExitCode {
     if let Some(error) = confdir::missing(&config.confdir).filter(|_| config.onetime) {
         return fail(FAILED, &error, error.hint().as_deref());
     }
-    let config = match with_proxy(config) {
+    let config = match prepare(config) {
         Ok(config) => config,
-        Err(code) => return code,
+        Err(failure) => return failure.report(),
     };
     let (onetime, timeout) = (config.onetime, config.startup_timeout);
     let connect_timeout = config.connect_timeout;
@@ -104,16 +95,6 @@ pub async fn run(config: Config) -> ExitCode {
         // A second signal skips the graceful shutdown.
         () = signals.shutdown.requested() => ExitCode::from(FORCED),
     }
-}
-
-/// Adds the built-in proxy, if requested, to the configuration and logs its address.
-fn with_proxy(config: Config) -> Result<Config, ExitCode> {
-    let config =
-        with_front(config).map_err(|error| fail(FAILED, &error, error.hint().as_deref()))?;
-    if let Some(front) = &config.front {
-        tracing::info!("{}", front.summary());
-    }
-    Ok(config)
 }
 
 /// Validates resources and templates. With `--preflight`, also checks that their keys can be read.

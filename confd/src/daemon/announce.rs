@@ -69,7 +69,7 @@ impl Announcement {
         };
         let first = summarizer.summary(&status.borrow_and_update());
         let (sender, summary) = watch::channel(first);
-        let proxies = Proxies::new(config.front.clone(), connect.endpoints.first().cloned());
+        let proxies = Proxies::new(config.built_in.clone(), connect.endpoints.first().cloned());
         let updater = tokio::spawn(async move {
             summarizer.proxies = proxies.await;
             loop {

@@ -15,7 +15,6 @@ mod jobs;
 pub(crate) mod preview;
 mod publish;
 pub(crate) mod redact_output;
-mod refusals;
 pub(crate) mod requests;
 pub(crate) mod services;
 mod settings;
@@ -52,9 +51,9 @@ use crate::deliver::disk;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
+use crate::settings::built_in::{self, BuiltIn};
 use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
-use crate::settings::front::{Front, setup};
 use crate::settings::layers;
 
 /// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
@@ -69,8 +68,7 @@ pub struct Agent {
     ended: oneshot::Receiver<()>,
     /// The `--exec` service, if this handle supervises it.
     service: Option<ExecService>,
-    /// The built-in proxy, whose folder [`Agent::stop`] removes.
-    front: Option<Front>,
+    built_in: Option<Arc<dyn BuiltIn>>,
 }
 
 /// A request from the handle to the task.
@@ -123,7 +121,7 @@ impl Agent {
         let address = listener
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
-        let front = config.front.clone();
+        let built_in = config.built_in.clone();
         let (status_tx, status) = watch::channel(Status::default());
         // Capacity 2, so that sending a stop does not wait for a queued reload.
         let (control, receive) = mpsc::channel(2);
@@ -137,7 +135,10 @@ impl Agent {
                     false => ConfigWatcher::watch(
                         &config.confdir,
                         config.config_file(),
-                        config.certificates(),
+                        config
+                            .built_in
+                            .as_ref()
+                            .and_then(|built_in| built_in.inputs()),
                     ),
                 };
                 let compiled_resources = match load(&config) {
@@ -145,8 +146,8 @@ impl Agent {
                     // Fails only if the caller has stopped waiting.
                     Err(error) => return drop(started_tx.send(Err(error))),
                 };
-                if let Some(socket) = config.front.as_ref().and_then(Front::refusal_socket) {
-                    tokio::spawn(refusals::log(socket));
+                if let Some(built_in) = &config.built_in {
+                    built_in.started();
                 }
                 let status = status_tx.subscribe();
                 let started = unix_time();
@@ -187,7 +188,7 @@ impl Agent {
             address,
             ended,
             service: None,
-            front,
+            built_in,
         })
     }
 
@@ -221,9 +222,9 @@ impl Agent {
         // Both fail only if the task has already ended.
         let _ = self.control.send(Request::Stop).await;
         let _ = self.ended.await;
-        // Last, because a running step would create the folder again.
-        if let Some(front) = &self.front {
-            setup::clear(front);
+        // Last, because a running step would create its files again.
+        if let Some(built_in) = &self.built_in {
+            built_in.stopped();
         }
     }
 }
@@ -231,7 +232,7 @@ impl Agent {
 /// Loads the configured resources.
 pub(crate) fn load(config: &Config) -> Result<CompiledResources, confdir::ConfdirError> {
     let mut compiled_resources = confdir::load(&config.confdir, &config.defaults)?;
-    exec::add_front(&mut compiled_resources, config);
+    built_in::add_resource(&mut compiled_resources, config);
     if let Some(only) = &config.only {
         confdir::retain_only(&mut compiled_resources, only);
     }

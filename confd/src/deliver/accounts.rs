@@ -10,7 +10,7 @@ const PASSWD: &str = "/etc/passwd";
 const GROUP: &str = "/etc/group";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AccountError {
+pub enum AccountError {
     #[error("{kind} {name:?} does not exist in {file}")]
     Unknown {
         kind: &'static str,
@@ -26,12 +26,12 @@ pub(crate) enum AccountError {
 }
 
 /// The id of a user.
-pub(crate) fn user(account: &Account) -> Result<u32, AccountError> {
+pub fn user(account: &Account) -> Result<u32, AccountError> {
     lookup(account, "user", PASSWD)
 }
 
 /// The id of a group.
-pub(crate) fn group(account: &Account) -> Result<u32, AccountError> {
+pub fn group(account: &Account) -> Result<u32, AccountError> {
     lookup(account, "group", GROUP)
 }
 

@@ -19,7 +19,8 @@ use jiff::ZonedDateTime;
 
 pub use self::gotmpl::GoTemplates;
 pub use self::host::{EmptyHost, Host, SrvRecord};
-pub(crate) use self::quote::{encoded_forms, shell_quote};
+pub(crate) use self::quote::encoded_forms;
+pub use self::quote::shell_quote;
 pub use self::tera::Tera;
 use crate::render::reads::ReadSet;
 use crate::render::tree::{ReadLog, Reader};

@@ -6,7 +6,6 @@ mod discovery;
 mod error;
 mod exec;
 mod file;
-mod front;
 mod redis_address;
 mod reload;
 mod report;
@@ -29,7 +28,6 @@ pub use self::error::ConfigError;
 pub use self::exec::Exec;
 use self::file::File;
 pub(crate) use self::file::accepts_key;
-pub use self::front::FrontArgs;
 pub use self::reload::Origin;
 pub use self::request::{Request, Verb};
 use self::resources::duration;
@@ -40,8 +38,8 @@ use crate::decide::defaults::Defaults;
 use crate::decide::resource;
 use crate::render::glob::Glob;
 use crate::render::hash::ContentHash;
+use crate::settings::built_in::BuiltIn;
 use crate::settings::dialect;
-use crate::settings::front::{Front, ProxyOptions};
 
 pub const CONFDIR_DEFAULT: &str = "/etc/confd";
 /// Where the state of applied files is kept.
@@ -175,9 +173,6 @@ pub struct Args {
     /// The supervised service
     #[command(flatten)]
     pub exec: Exec,
-    /// The built-in proxy
-    #[command(flatten)]
-    pub front: FrontArgs,
     /// Backend-specific flags
     #[command(flatten)]
     pub access: Access,
@@ -231,10 +226,8 @@ pub struct Config {
     pub state_dir: Option<PathBuf>,
     /// The service to start after the first render and then supervise.
     pub child: Option<crate::decide::child::Settings>,
-    /// The proxy requested with `--proxy`.
-    pub proxy_options: Option<ProxyOptions>,
-    /// That proxy with its program, folder and ports resolved; see [`crate::with_front`].
-    pub front: Option<Front>,
+    /// The service whose resource the program generates; see [`Config::with_built_in`].
+    pub built_in: Option<Arc<dyn BuiltIn>>,
     /// Where the status is served.
     pub listen: Option<SocketAddr>,
     /// How long a file may be stale before the agent is no longer ready; `None` for no limit.
@@ -278,8 +271,7 @@ impl Config {
             connect_timeout: Duration::from_secs(30),
             state_dir: None,
             child: None,
-            proxy_options: None,
-            front: None,
+            built_in: None,
             listen: None,
             stale_max: None,
             log_level: "info".to_owned(),
@@ -364,10 +356,7 @@ impl Args {
             connect_timeout,
             state_dir: Some(state_dir.unwrap_or_else(|| STATE_DIR_DEFAULT.into())),
             child: self.exec.settings(&file)?,
-            proxy_options: self
-                .front
-                .proxy_options(self.onetime || file.flag("onetime")?)?,
-            front: None,
+            built_in: None,
             listen,
             stale_max: self.stale_max(&file)?,
             log_level: flag_or_file(&self.log_level, file.text("log-level")?)

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 
 use registrator_catalog::agent::Proxy;
 use store_client::endpoint::Endpoint;
@@ -10,19 +11,19 @@ use store_client::endpoint::Endpoint;
 use crate::daemon::status::Status;
 use crate::decide::agent::Routing;
 use crate::deliver::drivers;
-use crate::settings::front::{self, Front};
+use crate::settings::built_in::BuiltIn;
 
 #[derive(Default)]
 pub(super) struct Proxies {
-    /// The built-in proxy.
-    builtin: Proxy,
+    /// The built-in proxy, with the name of its resource.
+    built_in: Option<(&'static str, Proxy)>,
     /// By resource name.
     pub(super) by_resource: BTreeMap<String, Proxy>,
 }
 
 impl Proxies {
-    pub(super) async fn new(front: Option<Front>, store: Option<Endpoint>) -> Self {
-        let (Some(front), Some(store)) = (front, store) else {
+    pub(super) async fn new(built_in: Option<Arc<dyn BuiltIn>>, store: Option<Endpoint>) -> Self {
+        let (Some(built_in), Some(store)) = (built_in, store) else {
             return Self::default();
         };
         let local_ip = local_address_for(&store).await;
@@ -32,13 +33,14 @@ impl Proxies {
             }
             _ => listen,
         };
-        let local_ip = Proxy {
-            http: Some(reachable_address(front.listen)),
-            https: front.tls.map(|(listen, _)| reachable_address(listen)),
+        let (http, https) = built_in.addresses();
+        let proxy = Proxy {
+            http: Some(reachable_address(http)),
+            https: https.map(reachable_address),
             ..Proxy::default()
         };
         Self {
-            builtin: local_ip,
+            built_in: Some((built_in.name(), proxy)),
             by_resource: BTreeMap::new(),
         }
     }
@@ -47,10 +49,12 @@ impl Proxies {
     pub(super) async fn update(&mut self, routings: Vec<(String, Routing)>) {
         let mut before = std::mem::take(&mut self.by_resource);
         for (name, routing) in routings {
-            let mut proxy = before.remove(&name).unwrap_or_else(|| match name.as_str() {
-                front::NAME => self.builtin.clone(),
-                _ => Proxy::default(),
-            });
+            let mut proxy = before
+                .remove(&name)
+                .unwrap_or_else(|| match &self.built_in {
+                    Some((own, proxy)) if *own == name => proxy.clone(),
+                    _ => Proxy::default(),
+                });
             proxy.registry.clone_from(&routing.read.registry);
             let drained = &routing.read.drained;
             proxy.drained.retain(|address, _| drained.contains(address));

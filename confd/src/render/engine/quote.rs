@@ -107,7 +107,8 @@ pub(super) fn shell(text: &str) -> Result {
 }
 
 /// Quotes a word for a POSIX shell. Returns `None` if it contains NUL, which arguments cannot.
-pub(crate) fn shell_quote(text: &str) -> Option<String> {
+#[must_use]
+pub fn shell_quote(text: &str) -> Option<String> {
     if text.contains('\0') {
         return None;
     }

@@ -22,14 +22,10 @@ impl Config {
     /// Resolves the configuration again with the current file; `None` if it did not come from a command line.
     pub fn reread(&self) -> Option<Result<Self, ConfigError>> {
         let new = self.origin.as_ref()?.0.resolve();
-        // Keep the proxy as it was resolved at startup, since it now occupies its ports.
-        Some(new.map(|new| match &self.front {
+        // Keep the built-in service as it was resolved at startup, since it now occupies its ports.
+        Some(new.map(|new| match &self.built_in {
             None => new,
-            Some(front) => Self {
-                child: self.child.clone(),
-                front: Some(front.clone()),
-                ..new
-            },
+            Some(built_in) => new.with_built_in(built_in.clone()),
         }))
     }
 
@@ -37,12 +33,6 @@ impl Config {
     pub fn config_file(&self) -> Option<&Path> {
         let origin = self.origin.as_ref()?;
         origin.0.config_file.as_deref()
-    }
-
-    /// The certificate folder of the built-in proxy.
-    pub fn certificates(&self) -> Option<&Path> {
-        let (_, folder) = self.front.as_ref()?.tls.as_ref()?;
-        Some(folder)
     }
 
     /// The path of the configuration file: `--config-file`, or the default next to `conf.d/`. The file need not exist.

@@ -6,12 +6,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use confd::render::hash::ContentHash;
 use serde_json::{Value, json};
 use store_transport::tls::certificate::Certificate;
 use store_transport::tls::rustls::pki_types::pem::PemObject as _;
 use store_transport::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-use crate::render::hash::ContentHash;
 
 /// Depth of subfolders to search. certbot keeps one folder per name.
 const DEPTH_MAX: usize = 2;

@@ -14,7 +14,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(60);
 const LINE_BYTES_MAX: usize = 400;
 
 /// Receives at `path` until the runtime ends.
-pub(super) async fn log(path: PathBuf) {
+pub(crate) async fn log(path: PathBuf) {
     // A killed confd leaves its socket behind.
     let _ = std::fs::remove_file(&path);
     let bound = UnixDatagram::bind(&path).and_then(|socket| {

@@ -1,19 +1,16 @@
 //! Pure: The built-in proxy for the routes that containers claim. Derives its resource from the shipped one and builds
-//! its command line, so the user configures nothing. `front/setup.rs` finds its program, folder and ports.
-
-pub(crate) mod certificates;
-pub(crate) mod setup;
+//! its command line, so the user configures nothing. `setup.rs` finds its program, folder and ports.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use confd::decide::child::Settings;
+use confd::render::engine::{Sources, shell_quote};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-use self::certificates::Certificates;
-use crate::decide::child::Settings;
-use crate::render::engine::{Sources, shell_quote};
+use crate::certificates::Certificates;
 
 /// Name of the resource.
 pub(crate) const NAME: &str = "proxy";
@@ -152,7 +149,7 @@ impl Front {
     }
 
     /// The supervisor settings for starting and stopping the proxy. Its resource handles reloads.
-    pub(crate) fn service(&self) -> Settings {
+    pub(crate) fn process(&self) -> Settings {
         let (program, file) = (self.program(), Self::quote_path(&self.file()));
         let (command, stop_signal) = match self.proxy {
             Proxy::Nginx => (format!("{program} -c {file} -g 'daemon off;'"), "QUIT"),
@@ -176,17 +173,17 @@ impl Front {
     }
 
     /// Generates the text of the resource file, and returns it with its templates.
-    pub(crate) fn resource(&self, certificates: Option<&Certificates>) -> (String, Sources) {
+    pub(crate) fn resource_with(&self, certificates: Option<&Certificates>) -> (String, Sources) {
         let (shipped, name, template) = match self.proxy {
             Proxy::Nginx => (
-                include_str!("../../../templates/nginx/nginx.yaml"),
+                include_str!("../../templates/nginx/nginx.yaml"),
                 "nginx.conf.tera",
-                include_str!("../../../templates/nginx/nginx.conf.tera"),
+                include_str!("../../templates/nginx/nginx.conf.tera"),
             ),
             Proxy::Haproxy => (
-                include_str!("../../../templates/haproxy/haproxy.yaml"),
+                include_str!("../../templates/haproxy/haproxy.yaml"),
                 "haproxy.cfg.tera",
-                include_str!("../../../templates/haproxy/haproxy.cfg.tera"),
+                include_str!("../../templates/haproxy/haproxy.cfg.tera"),
             ),
         };
         // Cannot fail: a test parses both shipped resources.
@@ -259,9 +256,9 @@ impl Front {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::defaults::Defaults;
-    use crate::decide::reload::Driver;
-    use crate::decide::resource;
+    use confd::decide::defaults::Defaults;
+    use confd::decide::reload::Driver;
+    use confd::decide::resource;
 
     #[test]
     fn the_resource_of_each_proxy_is_good() {
@@ -278,7 +275,7 @@ mod tests {
                 trusted_proxies: Vec::new(),
                 fallback_reason: Some("port 80 is taken".to_owned()),
             };
-            let (text, sources) = front.resource(None);
+            let (text, sources) = front.resource_with(None);
             let resource = resource::parse("proxy.yaml", &text, &Defaults::default()).unwrap();
             assert_eq!(resource.warnings, [""; 0]);
             assert!(sources.contains_key(&resource.src));
@@ -288,7 +285,7 @@ mod tests {
                 _ => resource.check_cmd.unwrap(),
             };
             assert!(check.starts_with("'/usr/sbin/x y' "));
-            assert!(front.service().command.contains("'/run/a b"));
+            assert!(front.process().command.contains("'/run/a b"));
             let summary = format!(
                 "{} serves routes at http://127.0.0.1:8080 (port 80 is taken)",
                 proxy.name()

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use confd::Config;
+use confd::decide::resource::Account;
+use confd::deliver::accounts;
+use confd::render::hash::ContentHash;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use super::{Front, Proxy, ProxyOptions};
-use crate::decide::resource::Account;
-use crate::deliver::accounts;
-use crate::render::hash::ContentHash;
-use crate::settings::config::Config;
+use crate::proxy::{Front, Proxy, ProxyOptions};
 
 const PORT: u16 = 80;
 /// The HTTP ports to try if port 80 is unavailable.
@@ -72,24 +72,11 @@ impl FrontError {
     }
 }
 
-/// Resolves the requested proxy, if any, and adds it to the configuration as the supervised service. Blocks briefly to
-/// check the program's version.
-pub fn with_front(config: Config) -> Result<Config, FrontError> {
-    let Some(options) = &config.proxy_options else {
-        return Ok(config);
-    };
+/// Resolves the requested proxy for a confd with this configuration. Blocks briefly to check the program's version.
+pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Front, FrontError> {
     if config.child.is_some() {
         return Err(FrontError::Exec);
     }
-    let front = resolve_front(options, config.state_dir.as_deref())?;
-    Ok(Config {
-        child: Some(front.service()),
-        front: Some(front),
-        ..config
-    })
-}
-
-fn resolve_front(options: &ProxyOptions, state_dir: Option<&Path>) -> Result<Front, FrontError> {
     let wanted = options
         .proxy
         .as_ref()
@@ -101,7 +88,7 @@ fn resolve_front(options: &ProxyOptions, state_dir: Option<&Path>) -> Result<Fro
     let (proxy, program) = known.next().ok_or_else(missing)?;
     let mut front = Front {
         proxy,
-        folder: folder(state_dir)?,
+        folder: folder(config.state_dir.as_deref())?,
         listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)),
         has_error_flag: proxy == Proxy::Nginx && succeeds(&program, &["-e", "stderr", "-v"]),
         has_http_client: proxy == Proxy::Haproxy
@@ -241,11 +228,9 @@ pub(crate) fn clear(front: &Front) {
 
 /// Removes the proxy's folder after a start that did not complete. Keeps a folder with files, which may be those of a
 /// running instance.
-pub fn abandon_front(config: &Config) {
-    if let Some(front) = &config.front {
-        // Fails if it has files.
-        let _ = std::fs::remove_dir(&front.folder);
-    }
+pub fn abandon(front: &Front) {
+    // Fails if it has files.
+    let _ = std::fs::remove_dir(&front.folder);
 }
 
 /// Stops a proxy that outlived a killed confd and still holds the port. It is identified by the PID file and by our

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use confd::ConfigError;
 use ipnet::IpNet;
 
-use super::ConfigError;
-use crate::settings::front::{Proxy, ProxyOptions};
+use crate::proxy::{Proxy, ProxyOptions};
 
 /// Flags of the built-in proxy.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -32,7 +32,7 @@ pub struct FrontArgs {
 
 impl FrontArgs {
     /// Validates the flags. Returns `None` without `--proxy`.
-    pub(super) fn proxy_options(&self, onetime: bool) -> Result<Option<ProxyOptions>, ConfigError> {
+    pub fn proxy_options(&self, onetime: bool) -> Result<Option<ProxyOptions>, ConfigError> {
         let bad = |option, value: &str, problem| {
             Err(ConfigError::Value {
                 option,

@@ -1,0 +1,64 @@
+//! The hook for a service whose resource the program generates, and whose process confd supervises.
+//! confd knows nothing else about it; the crate `front` implements it for the built-in proxy.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::decide::agent::Fault;
+use crate::decide::child::Settings;
+use crate::render::engine::Sources;
+use crate::settings::confdir::{self, CompiledResources};
+use crate::settings::config::Config;
+
+pub trait BuiltIn: std::fmt::Debug + Send + Sync {
+    /// The name of its resource.
+    fn name(&self) -> &'static str;
+
+    /// How to start and stop its process.
+    fn service(&self) -> Settings;
+
+    /// The text of its resource file, and its templates. Called whenever the configuration is loaded.
+    fn resource(&self) -> Result<(String, Sources), String>;
+
+    /// A folder whose changes load the configuration again.
+    fn inputs(&self) -> Option<&Path>;
+
+    /// Its HTTP and HTTPS addresses, for the published status.
+    fn addresses(&self) -> (SocketAddr, Option<SocketAddr>);
+
+    /// Called on the agent's runtime before the first render. Tasks that it spawns end with the agent.
+    fn started(&self);
+
+    /// Called after the process and all steps have ended.
+    fn stopped(&self);
+}
+
+impl Config {
+    /// Makes `built_in` the supervised service.
+    #[must_use]
+    pub fn with_built_in(self, built_in: Arc<dyn BuiltIn>) -> Self {
+        Self {
+            child: Some(built_in.service()),
+            built_in: Some(built_in),
+            ..self
+        }
+    }
+}
+
+/// Adds the resource of the built-in service, if there is one.
+pub(crate) fn add_resource(resources: &mut CompiledResources, config: &Config) {
+    let Some(built_in) = &config.built_in else {
+        return;
+    };
+    let name = built_in.name();
+    let generated = built_in.resource().map_err(Fault::new);
+    let compiled = generated
+        .and_then(|(text, sources)| confdir::built_in(name, &text, &sources, &config.defaults));
+    if resources.insert(name.to_owned(), compiled).is_some() {
+        let folder = config.confdir.display();
+        tracing::warn!(
+            "ignoring resource {name} in {folder}: --proxy uses this name; rename the resource"
+        );
+    }
+}
