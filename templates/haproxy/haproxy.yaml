@@ -7,7 +7,8 @@ vars:
   listen: "*:80"
   # Addresses or networks of proxies in front of this one. Only their X-Forwarded-… headers are passed on.
   trusted_proxies: []
-  # Maps hosts and paths to services; the first match wins. The host "_" matches every host.
+  # Maps hosts and paths to services; the first match wins. The host "_" matches every host; with the path / it gets
+  # only the requests that no other route takes.
   routes:
     - {host: _, path: /, service: web}
   # Hosts with a certificate are served over HTTPS, and HTTP redirects to it. Each file holds a certificate and its key, and

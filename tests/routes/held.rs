@@ -40,6 +40,7 @@ fn a_restart_gives_503(proxy: &str) {
     scene.answers(&host, "/", &site, "/");
     api.does(&["kill"]);
     becomes(scene.proxy, &host, "/api/x", 503);
+    assert_eq!(scene.get(&host, "/API/x").expect("a response").status, 400);
     scene.answers(&host, "/apix", &site, "/apix");
     scene.prints(
         &["explain", &format!("{host}/api")],

@@ -268,6 +268,15 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
                     "/v1/api",
                 ];
                 assert_eq!(forwarding_headers(scene.proxy, &sent), expected, "{proxy}");
+                let lines = forwarding_headers(
+                    scene.proxy,
+                    &["X-Forwarded-For: 192.0.2.1", "X-Forwarded-For: 192.0.2.2"],
+                );
+                assert_eq!(
+                    lines[1].replace('|', ", "),
+                    "192.0.2.1, 192.0.2.2, 127.0.0.1",
+                    "{proxy}"
+                );
                 assert_own_headers(scene.proxy, &["Proxy", "X_Forwarded_For"]);
             }
             scene.stop();

@@ -234,6 +234,18 @@ fn variables_of_nginx_proxy() {
             &["no route from VIRTUAL_PROTO: uwsgi is not supported, only http and https are"],
         ),
         (
+            &[
+                "muster.route=a.test",
+                "VIRTUAL_HOST=~^a.*",
+                "NETWORK_ACCESS=internal",
+            ],
+            &[
+                "80 a.test (closed)",
+                "label NETWORK_ACCESS closes the route: …",
+                "no route from VIRTUAL_HOST: …",
+            ],
+        ),
+        (
             &["VIRTUAL_HOST=a.test", "NETWORK_ACCESS=internal"],
             &[
                 "80 a.test (closed)",
@@ -656,6 +668,15 @@ fn tls_and_headers_from_labels_of_each_kind() {
         (
             format!("{own}|muster.route.auth=b"),
             r#"{"auth":{"users":{},"reason":"muster.route.auth: entry 1 is not user:hash with a name of letters, digits and ._@+-"}}"#,
+        ),
+        (
+            format!("{router}|{headers}.customRequestHeaders.X-Role={{guest}}"),
+            r#"{"request_headers":{"x-role":""}}"#,
+        ),
+        (
+            "caddy=a.test|caddy.reverse_proxy={{upstreams}}|caddy.reverse_proxy.header_up=-X-A|caddy.request_header=X-B 1\
+             |caddy.reverse_proxy.header_up_1=X-Real-IP {remote_host}|caddy.request_header_1=+X-C 1".to_owned(),
+            r#"{"request_headers":{"x-a":"","x-b":""}}"#,
         ),
         (
             "VIRTUAL_HOST=a.test|VIRTUAL_PROTO=https|HTTPS_METHOD=noredirect".to_owned(),

@@ -299,7 +299,8 @@ fn add_path_rules(all: &mut [TemplateRoute]) {
         known.extend(places.map(|place| Place {
             path: place["path"].as_str().unwrap_or_default(),
             exact: place["exact"] == true,
-            is_protected: !fields["auth"].is_null(),
+            // A lock does not say whether its route has a password.
+            is_protected: !fields["auth"].is_null() || fields["held"] == true,
         }));
     }
     let divided = hosts

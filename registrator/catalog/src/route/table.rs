@@ -81,6 +81,23 @@ impl<'a> Table<'a> {
                 .iter()
                 .map(|(_, route)| *route)
                 .max_by_key(|route| route.protection());
+            // Another instance's password does not stand in for the protection that closed this one.
+            let is_served = |route: &Route| {
+                route.closed_reason().is_none()
+                    || latest.is_some_and(|latest| latest.closed_reason().is_some())
+            };
+            let (own, closed): (Vec<_>, Vec<_>) =
+                own.iter().partition(|(_, route)| is_served(route));
+            table.rejected.extend(closed.into_iter().map(
+                |&(claim, route): &(Claim<'a>, &'a Route)| RejectedClaim {
+                    route,
+                    record: claim.record,
+                    reason: format!(
+                        "this instance is closed: {}",
+                        route.closed_reason().unwrap_or_default()
+                    ),
+                },
+            ));
             let mut instances: Vec<&Record> = own.iter().map(|(claim, _)| claim.record).collect();
             instances.sort_by_key(|record| &record.instance);
             table.routes.extend(latest.map(|route| ServedRoute {
@@ -208,6 +225,11 @@ mod tests {
             let claims = [(1, &ranked[old]), (2, &ranked[new])];
             let table = Table::new(claims.map(|(since, record)| Claim { since, record }));
             assert_eq!(*table.routes[0].route, ranked[old.max(new)].routes[0]);
+            let is_closed_beside_password = old + new == 3;
+            assert_eq!(
+                table.routes[0].instances.len(),
+                2 - usize::from(is_closed_beside_password)
+            );
         }
     }
 

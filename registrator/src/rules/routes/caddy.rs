@@ -3,13 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::route::Route;
+use registrator_catalog::route::{Route, add_header};
 
 use super::settings::Settings;
 use super::{Claims, PLAIN_HTTP, PortSelector, host, number};
 
 /// Directives that are safe to ignore with everything below them: they affect neither access nor content.
-const IGNORABLE: [&str; 4] = ["encode", "header", "log", "request_header"];
+const IGNORABLE: [&str; 6] = [
+    "encode",
+    "handle_errors",
+    "header",
+    "log",
+    "request_body",
+    "request_header",
+];
 /// Beginnings of the settings of `tls` that are safe to ignore: they obtain the certificate or tune the handshake.
 const IGNORABLE_TLS: [&str; 14] = [
     "alpn",
@@ -76,11 +83,12 @@ fn claim(label: &str, addresses: &str, directives: &BTreeMap<&str, &str>, found:
     found.notes.insert(NOTE);
     let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
     let (proxies, unknown) = proxies(directives, found, label);
-    if directives.keys().any(|key| key.contains("auth")) && proxies.is_err() {
-        let routes = texts
+    if unknown.iter().any(|key| strip_order(key) != "redir") {
+        // An address without a route must not fall to a wider site of the container.
+        let unserved = texts
             .clone()
-            .filter_map(|text| Route::parse(text.rsplit("://").next()?).ok());
-        found.restricted.extend(routes);
+            .filter(|text| proxies.is_err() || host(without_scheme(text)).is_err());
+        found.restricted.extend(unserved.filter_map(covering_route));
     }
     let reason = match unknown.as_slice() {
         [] => None,
@@ -105,10 +113,10 @@ fn claim(label: &str, addresses: &str, directives: &BTreeMap<&str, &str>, found:
     };
     let auth = reason.map(|reason| found.closed(label, reason));
     for text in texts {
-        let secure = text
-            .strip_prefix("https://")
-            .inspect(|_| found.ignore(label, PLAIN_HTTP));
-        let name = match host(secure.or(text.strip_prefix("http://")).unwrap_or(text)) {
+        if text.starts_with("https://") {
+            found.ignore(label, PLAIN_HTTP);
+        }
+        let name = match host(without_scheme(text)) {
             Ok(name) => name,
             Err(reason) => {
                 found.reject(label, format!("{text:?} {reason}"));
@@ -119,12 +127,54 @@ fn claim(label: &str, addresses: &str, directives: &BTreeMap<&str, &str>, found:
             match proxy.route(&name) {
                 Ok(mut route) => {
                     route.options.auth.clone_from(&auth);
+                    for name in directives
+                        .iter()
+                        .filter_map(|(key, value)| replaced_header(key, value))
+                    {
+                        // An invalid name is reported with its directive.
+                        let _ = add_header(&mut route.options.request_headers, name, "");
+                    }
                     found.claim(route, proxy.port.clone(), label);
                 }
                 Err(reason) => found.reject(label, reason),
             }
         }
     }
+}
+
+fn without_scheme(address: &str) -> &str {
+    let rest = address.strip_prefix("http://");
+    rest.or(address.strip_prefix("https://")).unwrap_or(address)
+}
+
+/// A route that matches all requests of a site's address; `None` for another port than the proxy's.
+fn covering_route(address: &str) -> Option<Route> {
+    let address = without_scheme(address);
+    let (name, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+    let name = match name.split_once(':') {
+        Some((name, "80" | "443")) => name,
+        Some(_) => return None,
+        None => name,
+    };
+    let path = path.split('*').next().unwrap_or_default();
+    let mut candidates = [(name, path), (name, "/"), ("", "/")].into_iter();
+    candidates.find_map(|(name, path)| Route::new(name, path).ok())
+}
+
+/// The request header that a directive removes or overwrites. The service trusts it, so the client's value is dropped.
+/// The proxies set the forwarding headers themselves.
+fn replaced_header<'a>(key: &str, value: &'a str) -> Option<&'a str> {
+    let directive = strip_order(key.rsplit('.').next()?);
+    let (name, rest) = value.split_once(' ').unwrap_or((value, ""));
+    let (lower, rest) = (name.to_ascii_lowercase(), rest.trim().to_ascii_lowercase());
+    let is_one_value =
+        !rest.contains(' ') || (rest.starts_with('"') && rest.matches('"').count() == 2);
+    let is_forwarding = lower.contains("x-forwarded-") || lower.ends_with("x-real-ip");
+    (["header_up", "request_header"].contains(&directive)
+        && is_one_value
+        && !is_forwarding
+        && !rest.contains(&lower))
+    .then(|| name.trim_start_matches('-'))
 }
 
 fn is_number(text: &str) -> bool {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::route::{Auth, Options, add_header};
 
-use super::Claims;
 use super::settings::Settings;
+use super::{Claims, PLAIN_HTTP};
 use crate::rules::labels::boolean;
 
 /// Middlewares that are safe to ignore: they affect neither access nor content.
@@ -33,6 +33,8 @@ pub(super) struct Effects {
     /// Path prefixes to strip.
     pub(super) prefixes: BTreeSet<String>,
     pub(super) options: Options,
+    /// Whether the router redirects to HTTPS.
+    pub(super) redirects: bool,
 }
 
 /// The name of a middleware or service as the labels of the same container define it.
@@ -89,7 +91,10 @@ pub(super) fn apply(
                     }
                 }
                 // Every host with a certificate is redirected, with a 301.
-                ("redirectscheme", "scheme") if value == "https" => {}
+                ("redirectscheme", "scheme") if value == "https" => {
+                    effects.redirects = true;
+                    found.ignore(setting.name, PLAIN_HTTP);
+                }
                 ("redirectscheme", "permanent") if boolean(value) == Some(true) => {}
                 ("chain", "middlewares") => apply(value, settings, effects, found, depth + 1)?,
                 (kind, _) if IGNORABLE.contains(&kind) => {
@@ -143,8 +148,13 @@ fn header(
     };
     let (name, value) = match field.split_once('.').unwrap_or((field, "")) {
         ("customrequestheaders", name) => {
-            return add_header(&mut options.request_headers, name, value)
-                .map_err(|reason| reason.to_string());
+            return add_header(&mut options.request_headers, name, value).map_err(|reason| {
+                // The service trusts this header, so the client's value must not take its place.
+                match add_header(&mut options.request_headers, name, "") {
+                    Ok(()) => format!("{reason}; the header is removed instead"),
+                    Err(_) => reason.to_string(),
+                }
+            });
         }
         ("customresponseheaders", name) => (name, value),
         ("framedeny" | "contenttypenosniff" | "browserxssfilter", _) if !is_on(field) => {

@@ -83,11 +83,16 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
     found.notes.insert(NOTE);
     let auth = restriction(settings)
         .map(|name| found.closed(name, "it is not supported and may restrict access"));
+    // A restricted route that cannot be expressed may overlap any other route of the container.
+    let reject = |found: &mut Claims, name: &str, reason: String| {
+        found.default_auth = auth.clone().or(found.default_auth.take());
+        found.reject(name, reason);
+    };
     let mut parsed = match host_options(settings) {
         Ok(parsed) => parsed,
-        Err((name, reason)) => return found.reject(name, reason),
+        Err((name, reason)) => return reject(found, name, reason),
     };
-    parsed.options.auth = auth;
+    parsed.options.auth.clone_from(&auth);
     for text in hosts.split(',').filter(|text| !text.trim().is_empty()) {
         match host(text).and_then(|host| Route::new(&host, parsed.path)) {
             Ok(mut route) => {
@@ -98,7 +103,7 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
                 }
                 found.claim(route, parsed.port.clone(), "VIRTUAL_HOST");
             }
-            Err(reason) => found.reject("VIRTUAL_HOST", format!("{text:?} {reason}")),
+            Err(reason) => reject(found, "VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
 }

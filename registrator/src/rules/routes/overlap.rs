@@ -172,6 +172,16 @@ mod tests {
             R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.realm=x -> a.test (closed)
             R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.users=USER; M.m.basicauth.headerField=X-U -> a.test (closed)
             R.a.rule=Host(`a.test`); R.a.middlewares=m,n; M.m.basicauth.users=USER; M.n.basicauth.users=jo.USER -> a.test (closed)
+            R.a.rule=Host(`a.test`); traefik.http.services.s.middlewares=m; M.m.basicauth.users=USER -> a.test (password)
+            R.a.rule=Host(`a.test`); traefik.http.services.s.middlewares=m; M.m.ipallowlist.sourcerange=x -> a.test (closed)
+            R.a.rule=Host(`a.test`); traefik.http.services.s.invented=x -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.service=noop@internal -> a.test, a.test/x (closed)
+            R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.service=noop@internal; R.b.entrypoints=web -> a.test
+            muster.route=a.test; caddy=a.test/x*; caddy.reverse_proxy={{upstreams}}; caddy.forward_auth=x -> a.test, a.test/x (closed)
+            muster.route=a.test; caddy=a.test/x; caddy.respond=403 -> a.test, a.test/x (closed)
+            muster.route=*.a.test; caddy=x.a.test:443; caddy.abort= -> *.a.test, x.a.test (closed)
+            muster.route=a.test; caddy=a.test:9000; caddy.abort= -> a.test
+            muster.route=a.test; caddy=http://a.test; caddy.redir=https://a.test -> a.test
             muster.route=a.test; caddy=a.test; caddy.basic_auth.ann=x -> a.test (closed)",
         );
     }

@@ -107,10 +107,36 @@ impl<'s> Router<'s> {
         let mut effects = Effects::default();
         let names = self.take("middlewares").unwrap_or_default();
         let applied = middlewares::apply(names, self.settings, &mut effects, found, 0);
-        let (public, service, priority) =
-            (self.require_public(), self.service(), self.priority(rule));
+        let service = self.service_name();
+        // From Traefik 3.7 on, a service has middlewares too.
+        let of_service = service.iter().flatten().find_map(|name| {
+            self.settings
+                .take(&format!("http.services.{name}.middlewares"))
+        });
+        let applied = applied.and(middlewares::apply(
+            of_service.unwrap_or_default(),
+            self.settings,
+            &mut effects,
+            found,
+            0,
+        ));
+        let (public, priority) = (self.require_public(), self.priority(rule));
+        // Traefik keeps these requests from the container. A router that only redirects HTTP does not count.
+        if public.is_ok()
+            && service.is_err()
+            && !effects.redirects
+            && !self.is_only_on(PLAIN_POINTS)
+        {
+            found
+                .restricted
+                .extend(rule::routes(rule).unwrap_or_default());
+        }
+        let own_service = service.clone().unwrap_or_default();
+        let service = service.and_then(|name| self.service(name.as_deref()));
         self.report_tls(found);
-        let mut restriction = self.unknown_restriction().or(applied.err());
+        let mut restriction = self
+            .unknown_restriction(own_service.as_deref())
+            .or(applied.err());
         // The HTTP router of such a pair usually redirects, and the other one decides on access.
         let redirect = restriction.take_if(|_| self.has_https_twin());
         if let Some(reason) = restriction {
@@ -146,7 +172,7 @@ impl<'s> Router<'s> {
 
     /// Names a setting that was not read and may restrict access. Traefik itself rejects all labels of a container with
     /// an unknown section.
-    fn unknown_restriction(&self) -> Option<String> {
+    fn unknown_restriction(&self, service: Option<&str>) -> Option<String> {
         if matches!(self.peek("tls.options"), Some("" | "default")) {
             self.take("tls.options");
         }
@@ -166,6 +192,10 @@ impl<'s> Router<'s> {
         let sections = self.settings.below("http.").into_iter();
         let sections = sections.filter(|(key, _)| !is_known(key));
         let tls = self.settings.below("tls.options");
+        let of_service = service
+            .into_iter()
+            .flat_map(|name| self.settings.unread(&format!("http.services.{name}.")));
+        let own = own.chain(of_service.filter(|(key, _)| !key.starts_with("loadbalancer.")));
         let (_, setting) = own.chain(sections).chain(tls).next()?;
         Some(format!(
             "{} is not supported and may restrict access",
@@ -235,23 +265,27 @@ impl<'s> Router<'s> {
         }
     }
 
-    /// Returns the port of the router's service and whether it speaks HTTPS. The default is the container's only service.
-    fn service(&self) -> Result<(PortSelector, bool), String> {
+    /// The name of the router's service, which defaults to the container's only one. `None` if it defines none.
+    fn service_name(&self) -> Result<Option<String>, String> {
         let services = self.settings.groups("http.services.");
-        let name = match (self.take("service"), services.first()) {
-            (Some(name), _) if services.contains(local_name(name).as_str()) => local_name(name),
-            (Some(name), _) => {
-                return Err(format!(
-                    "its service {name} is not defined on this container"
-                ));
+        match self.take("service") {
+            Some(name) if services.contains(local_name(name).as_str()) => {
+                Ok(Some(local_name(name)))
             }
-            (None, None) => return Ok((PortSelector::Lowest, false)),
-            (None, Some(only)) if services.len() == 1 => (*only).to_owned(),
-            (None, Some(_)) => {
-                return Err(
-                    "the container has several services, and the router names none".to_owned(),
-                );
+            Some(name) => Err(format!(
+                "its service {name} is not defined on this container"
+            )),
+            None if services.len() > 1 => {
+                Err("the container has several services, and the router names none".to_owned())
             }
+            None => Ok(services.first().map(|only| (*only).to_owned())),
+        }
+    }
+
+    /// Returns the port of a service, and whether it speaks HTTPS.
+    fn service(&self, name: Option<&str>) -> Result<(PortSelector, bool), String> {
+        let Some(name) = name else {
+            return Ok((PortSelector::Lowest, false));
         };
         let key = |option: &str| format!("http.services.{name}.loadbalancer.{option}");
         let take = |option: &str| self.settings.take(&key(option));
