@@ -32,8 +32,6 @@ case $target in
 esac
 link=()
 if [ "$target" = x86_64-unknown-linux-gnu ]; then
-    # Keeps the registrator's functions together, which lowers its resident memory. See scripts/text-order.sh.
-    link+=(-C "link-arg=-Wl,-T,scripts/text-order.ld")
     # Packed relocations save about 1 MB. The startup code of glibc applies them from 2.36 on.
     if printf 'glibc 2.36\n%s\n' "$(getconf GNU_LIBC_VERSION)" | sort --check=quiet --version-sort; then
         link+=(-C "link-arg=-Wl,-z,pack-relative-relocs")

@@ -14,8 +14,6 @@ mod up;
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::os::unix::process::CommandExt as _;
-use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -104,9 +102,6 @@ struct RawArgs {
 
 fn main() -> ExitCode {
     broken_pipe::install_hook();
-    if is_registrator() {
-        disable_huge_pages();
-    }
     store_server::process::version::set_build(BUILD);
     let args: Vec<OsString> = std::env::args_os().collect();
     let invoked_as = name::invoked_as(&args);
@@ -132,45 +127,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// Detects the registrator before any long-lived allocation is made.
-fn is_registrator() -> bool {
-    let mut first = std::env::args_os().take(2);
-    first.any(|arg| Path::new(&arg).file_name() == Some("registrator".as_ref()))
-}
-
-/// Disables transparent huge pages. The allocator requests them, which suits the store but wastes memory in a
-/// registrator of a few megabytes. Two pages (4 MiB) are already allocated before `main`, so the process executes
-/// itself again: the setting survives `exec` (prctl(2), `PR_SET_THP_DISABLE`) and the pages do not.
-fn disable_huge_pages() {
-    let mut args = std::env::args_os();
-    let name = args.next().unwrap_or_default();
-    // A kernel without that setting has nothing to switch off.
-    if let Ok(false) = rustix::thread::transparent_huge_pages_are_disabled()
-        && rustix::thread::disable_transparent_huge_pages(true).is_ok()
-    {
-        let mut reexec = std::process::Command::new(SELF_EXE);
-        reexec.arg0(name).args(args);
-        if std::env::var_os(PURGE_DELAY).is_none() {
-            reexec.env(PURGE_DELAY, "0");
-        }
-        // `exec` returns only on failure. Continue in this process then.
-        let _ = reexec.exec();
-        return;
-    }
-    // Restore the process name, which the kernel took from `/proc/self/exe`.
-    let name = Path::new(&name).file_name().unwrap_or_default();
-    if let Ok(name) = std::ffi::CString::new(name.as_encoded_bytes()) {
-        let _ = rustix::thread::set_name(&name);
-    }
-}
-
-/// How long the allocator keeps freed memory, in milliseconds. 0 costs the registrator no measurable time, and saves 2
-/// MiB while it idles with a thousand containers.
-const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
-
-/// The running executable, even if its file has been replaced (proc(5)).
-const SELF_EXE: &str = "/proc/self/exe";
-
 fn run(
     command: Command,
     invoked_as: InvokedAs,
@@ -195,6 +151,9 @@ fn run(
             )
         }
         Command::Registrator(args) => {
+            // The allocator asks for huge pages, which suit the store and waste memory in this small process. A kernel
+            // without the setting has none.
+            let _ = rustix::thread::disable_transparent_huge_pages(true);
             logging.start("info");
             Ok(registrator::main(&args))
         }
