@@ -101,7 +101,7 @@ fuzz: deps ## fuzz the parsers of external input (MINUTES=60 for each target, in
 	scripts/fuzz.sh run $(or $(MINUTES),60)
 
 .PHONY: fuzz-keep
-fuzz-keep: ## merge the fuzzer's new inputs into fuzz/corpus
+fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
@@ -130,7 +130,7 @@ fmt: ## format the code
 
 # Measures the program as it is published.
 BENCH := program=$$(scripts/dist.sh) && cargo run --release -p bench -- --muster "$$program" \
-	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json docs/benchmarks.json
+	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: failover
 failover: deps ## measure the write outage after a leader failure, compared with etcd (ETCD=PROGRAM); writes docs/failover.md
@@ -141,5 +141,5 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 	$(BENCH) --document docs/benchmarks.md
 
 .PHONY: instructions
-instructions: deps ## compare the instruction counts of the hot paths with docs/instructions.json (KEEP=1: record them)
+instructions: deps ## compare the instruction counts of the hot paths with dev/bench/instructions/counts.json (KEEP=1: record them)
 	cargo run --release -p instructions -- $(if $(KEEP),--keep)

@@ -8,21 +8,20 @@ use std::path::{Path, PathBuf};
 const SOURCES: &[&str] = &[
     "Cargo.lock",
     "Cargo.toml",
+    "catalog",
+    "cli",
     "confd",
-    "diagnostics",
     "dns",
     "front",
-    "http-client",
+    "lib",
     "registrator",
     "src",
     "store",
-    "syntax",
     "templates",
-    "zookeeper",
 ];
 
 /// Folders that only tests use.
-const TEST_FOLDERS: &[&str] = &["checker", "sim", "target", "testdata", "tests"];
+const TEST_FOLDERS: &[&str] = &["target", "testdata", "tests"];
 
 /// Extensions of the files that are compiled or embedded. Other files, such as an editor's backups, do not count.
 const EXTENSIONS: &[&str] = &[

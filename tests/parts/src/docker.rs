@@ -169,7 +169,7 @@ impl Engine {
             )?;
         }
         place(
-            &programs::source().join("deploy/demo/Dockerfile"),
+            &programs::source().join("dev/demo/Dockerfile"),
             Path::new("Dockerfile"),
         )?;
         let folder = context.path().display().to_string();

@@ -213,7 +213,7 @@ pub fn demo_web() -> PathBuf {
 
 fn build_demo_web() -> PathBuf {
     let binary = target_folder().join("debug/demo-web");
-    if is_newer(&binary, &source().join("deploy/demo/web")) {
+    if is_newer(&binary, &source().join("dev/demo/web")) {
         // Asking cargo would wait for whoever builds something else.
         return binary;
     }

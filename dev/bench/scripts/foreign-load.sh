@@ -2,7 +2,7 @@
 # Cross-checks `bench` with etcd's own load generator (`go build ./tools/benchmark` in etcd's source tree).
 # The server runs on one core and the generator on another. Prints the medians of alternating rounds.
 #
-#   [SHARE=PERCENT] scripts/foreign-load.sh BENCHMARK ETCD [MUSTER]
+#   [SHARE=PERCENT] dev/bench/scripts/foreign-load.sh BENCHMARK ETCD [MUSTER]
 #
 # On one core, the generator cannot saturate a fast server. SHARE limits both servers to that part of their core, so that
 # the rates are those of the servers. It needs root, to create a control group.

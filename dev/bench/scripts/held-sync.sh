@@ -2,8 +2,8 @@
 # Checks whether a store acknowledges a put before syncing it: delays each fdatasync by 200 ms (strace) and times six
 # puts.
 #
-#   scripts/held-sync.sh etcd
-#   scripts/held-sync.sh target/release/muster store
+#   dev/bench/scripts/held-sync.sh etcd
+#   dev/bench/scripts/held-sync.sh target/release/muster store
 set -euo pipefail
 
 [ $# -gt 0 ] || { echo "usage: $0 PROGRAM [ARGUMENT...]" >&2; exit 2; }

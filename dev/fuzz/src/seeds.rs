@@ -14,7 +14,7 @@ use store_member::input::Read;
 use store_member::peer::admission::{AdmissionMessage, AdmissionState, Promise};
 use store_member::peer::{Forward, Incarnation, LeaseQuery, PeerMessage, SnapshotAck};
 
-/// The names of the targets, as of the modules and of the folders in `fuzz/corpus/`.
+/// The names of the targets, as of the modules and of the folders in `dev/fuzz/corpus/`.
 pub const TARGETS: [&str; 10] = [
     "command",
     "etcd_file",

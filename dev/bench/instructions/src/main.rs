@@ -27,7 +27,11 @@ struct Args {
     #[arg(long, value_name = "NAME", value_parser = named)]
     path: Vec<&'static Path>,
     /// Compare with the counts in this file
-    #[arg(long, value_name = "FILE", default_value = "docs/instructions.json")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        default_value = "dev/bench/instructions/counts.json"
+    )]
     against: PathBuf,
     /// Keep the counts in that file, for later comparisons
     #[arg(long, conflicts_with = "path")]

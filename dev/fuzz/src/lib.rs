@@ -1,7 +1,7 @@
 //! What the fuzzer feeds with bytes: one function for each place where bytes come in that nobody vouches for.
 //!
 //! Each panics when a promise breaks. Without a fuzzer, `tests/corpus.rs` runs them over what is kept in
-//! `fuzz/corpus/`.
+//! `dev/fuzz/corpus/`.
 
 pub mod command;
 pub mod etcd_file;

@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn kept_counts_are_of_paths_there_are() {
-        let file = File::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/instructions.json");
+        let file = File::new(env!("CARGO_MANIFEST_DIR")).join("counts.json");
         let kept: Vec<_> = read(&file).unwrap().into_keys().collect();
         let mut names: Vec<_> = PATHS.iter().map(|path| path.name.to_owned()).collect();
         names.sort();
