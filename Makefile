@@ -93,7 +93,7 @@ book: deps ## build the guides as a book: target/book/index.html
 # Selects muster's features too, so that the build of the tests is reused.
 .PHONY: simulate
 simulate: ## run the fault simulation with 100 seeds (more: SEEDS=600, or target/debug/simulate --minutes 60)
-	cargo build --quiet -p muster -p store-sim --bin simulate
+	cargo build --quiet -p muster -p sim --bin simulate
 	target/debug/simulate --seeds $(or $(SEEDS),100)
 
 .PHONY: fuzz

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use diagnostics::Failure;
+use agent::Failure;
 
 use crate::logging::Logging;
 

@@ -1,8 +1,8 @@
 //! The program's exit statuses, which scripts can rely on.
 //! `muster --help` prints the table [`STATUSES`].
 
-use diagnostics::failure::{FAILED, USAGE};
-use diagnostics::shutdown::FORCED;
+use agent::failure::{FAILED, USAGE};
+use agent::shutdown::FORCED;
 use store_server::process::fatal::Exit;
 
 pub(crate) const SUCCESS: u8 = 0;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use diagnostics::Failure;
+use agent::Failure;
 use http_client::Client;
 use tokio::net::TcpStream;
 

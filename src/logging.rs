@@ -7,7 +7,7 @@ use std::io::{IsTerminal as _, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use diagnostics::Failure;
+use agent::Failure;
 use tracing_subscriber::EnvFilter;
 
 const FORMAT: &str = "log-format";

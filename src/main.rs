@@ -16,8 +16,8 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use agent::Failure;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use diagnostics::Failure;
 use store_server::lifecycle::program::InvokedAs;
 use tokio::runtime::{Builder, Runtime};
 

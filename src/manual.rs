@@ -6,9 +6,9 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use agent::Failure;
 use clap::{CommandFactory as _, Subcommand as _};
 use clap_complete::Shell;
-use diagnostics::Failure;
 
 use crate::name::ALIASES;
 

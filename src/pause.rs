@@ -3,8 +3,8 @@
 
 use std::process::ExitCode;
 
-use diagnostics::Failure;
-use diagnostics::shutdown::Shutdown;
+use agent::Failure;
+use agent::shutdown::Shutdown;
 use rustix::process::{WaitOptions, wait};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};

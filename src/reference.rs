@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use agent::Failure;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction};
-use diagnostics::Failure;
 use store_utl::Exit;
 
 use crate::failure::STATUSES;

@@ -9,8 +9,8 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use diagnostics::Failure;
-use diagnostics::shutdown::{FORCED, Shutdown};
+use agent::Failure;
+use agent::shutdown::{FORCED, Shutdown};
 
 use crate::up::board::{StatusBoard, changes};
 use crate::up::parts::Parts;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use crate::overview::services::Services;
 use crate::overview::{OutputArgs, show};
-use registrator_catalog::layout::Layout;
+use catalog::layout::Layout;
 use store_ctl::failure::Failure;
 
 /// Flags of `muster services`.

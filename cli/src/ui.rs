@@ -20,8 +20,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use store_ctl::connect::connect;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
-use store_transport::port_owner;
 use tokio::net::TcpListener;
+use transport::port_owner;
 
 use self::forward::Members;
 use self::gate::Gate;

@@ -11,6 +11,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
+use catalog::route::{Options, Route};
 use confd::decide::resource::{self, Resource};
 use confd::render::engine::{self, CompileOptions, Globals, Rendered, Sources};
 use confd::render::tree::{Reader, Scope};
@@ -18,10 +20,6 @@ use end_to_end::authority::{Authority, Holder};
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::string::string_regex;
 use proptest::test_runner::TestRunner;
-use registrator_catalog::record::{
-    PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT,
-};
-use registrator_catalog::route::{Options, Route};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use store_client::mirror::{KeyState, Snapshot};

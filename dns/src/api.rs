@@ -1,9 +1,9 @@
 //! The DNS server's status API: liveness, readiness, metrics and the latest status.
-//! The HTTP server itself is in `diagnostics`.
+//! The HTTP server itself is in `agent`.
 
 use std::sync::Arc;
 
-use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
+use agent::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
+use catalog::record::State;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use registrator_catalog::record::State;
 
 use crate::lookup::Question;
 use crate::table::{Member, Table};

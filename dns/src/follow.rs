@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use registrator_catalog::overrides;
+use catalog::overrides;
 use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange};
 use tokio::sync::watch;

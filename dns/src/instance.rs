@@ -3,10 +3,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use registrator_catalog::instance::{LABEL_BYTES_MAX, label};
-use registrator_catalog::layout::{Kind, Layout, ParsedInstance};
-use registrator_catalog::overrides::Overrides;
-use registrator_catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
+use catalog::instance::{LABEL_BYTES_MAX, label};
+use catalog::layout::{Kind, Layout, ParsedInstance};
+use catalog::overrides::Overrides;
+use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
 
 use crate::spelling::dns_labels;
 

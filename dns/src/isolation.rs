@@ -124,7 +124,7 @@ impl Isolation {
         let response = http_client::Client::with_tls(target, None)
             .get("/networks", ENGINE_TIMEOUT)
             .await;
-        let response = response.map_err(|error| diagnostics::chain(&error).to_string())?;
+        let response = response.map_err(|error| agent::chain(&error).to_string())?;
         let networks: Vec<Value> =
             serde_json::from_slice(&response.body).map_err(|_| response.excerpt())?;
         let subnets = networks.iter().flat_map(|network| {

@@ -15,11 +15,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use catalog::record::Proto;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::{A, AAAA, HINFO, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use rand::rngs::SmallRng;
-use registrator_catalog::record::Proto;
 
 use crate::order::{Distance, first};
 use crate::table::{Member, Owner, Service, Table};

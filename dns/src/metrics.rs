@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 
 use crate::counts::{BOUNDS_US, Counts};
 use crate::status::Status;

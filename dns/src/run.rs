@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diagnostics::Failure;
-use diagnostics::shutdown::{FORCED, Shutdown};
+use agent::Failure;
+use agent::shutdown::{FORCED, Shutdown};
 use store_client::mirror::FeedStatus;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

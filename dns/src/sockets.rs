@@ -40,7 +40,7 @@ pub struct BindError {
 /// Names the process that holds the port, if known.
 fn port_owner(error: &BindError) -> String {
     let is_in_use = error.source.kind() == ErrorKind::AddrInUse;
-    let found = is_in_use.then(|| store_transport::port_owner::find(error.address.port()));
+    let found = is_in_use.then(|| transport::port_owner::find(error.address.port()));
     found
         .flatten()
         .map(|program| format!(", by {program}"))

@@ -7,8 +7,8 @@
 //!
 //! Names are never truncated, because two long names could then collide.
 
+use catalog::instance::{LABEL_BYTES_MAX, label};
 use hickory_proto::rr::Name;
-use registrator_catalog::instance::{LABEL_BYTES_MAX, label};
 
 /// How closely a label matches its name. If several names share a label, the closest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

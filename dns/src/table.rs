@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use catalog::agent::Agent;
+use catalog::overrides::{self, Overrides};
+use catalog::record::State;
 use hickory_proto::rr::Name;
-use registrator_catalog::agent::Agent;
-use registrator_catalog::overrides::{self, Overrides};
-use registrator_catalog::record::State;
 
 use crate::instance::Instance;
 use crate::order::Distance;

@@ -4,9 +4,9 @@
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use diagnostics::Failure;
+use agent::Failure;
+use catalog::overrides;
 use hickory_proto::rr::Name;
-use registrator_catalog::overrides;
 use store_client::mirror::{Event, Feed, FeedOptions, KeyRange, may_read};
 use tokio::time::timeout;
 

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use confd::render::hash::ContentHash;
 use serde_json::{Value, json};
-use store_transport::tls::certificate::Certificate;
-use store_transport::tls::rustls::pki_types::pem::PemObject as _;
-use store_transport::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use transport::tls::certificate::Certificate;
+use transport::tls::rustls::pki_types::pem::PemObject as _;
+use transport::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Depth of subfolders to search. certbot keeps one folder per name.
 const DEPTH_MAX: usize = 2;

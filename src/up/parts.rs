@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent::Failure;
 use confd::decide::agent::Phase;
-use diagnostics::Failure;
 use registrator::decide::status::ANY_HOST;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use store_server::lifecycle::server::Server;

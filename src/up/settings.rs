@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use agent::Failure;
 use clap::{ArgAction, Args as _, FromArgMatches as _, ValueEnum};
-use diagnostics::Failure;
 use registrator::settings::config::Config as RegistratorConfig;
 use store_client::access::ConnectionArgs;
 use store_server::config::Config as StoreConfig;

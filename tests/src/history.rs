@@ -1,12 +1,12 @@
 //! What real clients asked and were told, written down as it happens, and held against the store's promises at the end
-//! (`store_checker::recorded`, the checker of the simulated world).
+//! (`checker::recorded`, the checker of the simulated world).
 
 pub(crate) mod wire;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use store_checker::recorded::{
+use checker::recorded::{
     Account, Answer, Asked, Batch, Body, Event, Failure, Header, Recorded, WatchSpec, Watched, What,
 };
 

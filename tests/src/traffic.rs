@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use checker::recorded::Account;
 use etcd_client::{Client, ConnectOptions};
-use store_checker::recorded::Account;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

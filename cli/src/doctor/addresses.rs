@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs as _};
 
 use store_proto::etcdserverpb::Member;
-use store_transport::port_owner;
+use transport::port_owner;
 
 use super::finding::Finding;
 use store_ctl::connect;

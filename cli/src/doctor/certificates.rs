@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use store_transport::Stream;
-use store_transport::tls::certificate::Certificate;
+use transport::Stream;
+use transport::tls::certificate::Certificate;
 
 use super::finding::Finding;
 use store_ctl::connect;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http_client::{Client, RequestError};
 use serde_json::Value;
-use store_transport::dial::{Destination, Target};
+use transport::dial::{Destination, Target};
 
 use super::finding::Finding;
 

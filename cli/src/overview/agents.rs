@@ -1,7 +1,7 @@
 //! Pure: renders `muster agents` from the status records that the agents publish.
 //! One table lists the agents, and a second the files that confd manages.
 
-use registrator_catalog::agent::{Agent, Confd, PREFIX, Registrator, Resource};
+use catalog::agent::{Agent, Confd, PREFIX, Registrator, Resource};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, render_table};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::agent::{CONFD_PREFIX, FrontEnd};
-use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::{Claim, Table};
+use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::record::{Record, State};
+use catalog::route::{Claim, Table};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, render_table};

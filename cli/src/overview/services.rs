@@ -1,8 +1,8 @@
 //! Pure: renders `muster services`, the registered instances of each service.
 //! Keys that match none of the selected layouts are hidden.
 
-use registrator_catalog::layout::Layout;
-use registrator_catalog::record::{Record, State};
+use catalog::layout::Layout;
+use catalog::record::{Record, State};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
@@ -193,7 +193,7 @@ impl View for Services {
 
 #[cfg(test)]
 mod tests {
-    use registrator_catalog::layout::Kind;
+    use catalog::layout::Kind;
 
     use super::*;
     use crate::overview::view::{Listed, replace};

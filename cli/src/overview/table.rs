@@ -117,7 +117,7 @@ pub(crate) fn format_seconds(seconds: i64) -> String {
 
 /// Seconds from an RFC 3339 timestamp to `now` (nanoseconds since 1970); `None` if the timestamp is invalid.
 pub(crate) fn age(since: &str, now: i64) -> Option<i64> {
-    let since = registrator_catalog::timestamp::parse_nanos(since)?;
+    let since = catalog::timestamp::parse_nanos(since)?;
     Some((now - since).max(0) / 1_000_000_000)
 }
 

@@ -20,8 +20,8 @@ use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use store_client::backoff::Backoff;
 use store_client::mirror::KeyRange;
-use store_transport::dial::Target;
 use syntax::percent;
+use transport::dial::Target;
 
 use self::responses::Listing;
 use self::watches::Watch;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diagnostics::chain;
+use agent::chain;
 use store_client::backoff::Backoff;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use store_discovery::srv::{self, SrvEndpoint};

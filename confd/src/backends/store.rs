@@ -8,8 +8,8 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use catalog::route::lock;
 use futures::future::OptionFuture;
-use registrator_catalog::route::lock;
 use store_client::backoff::Backoff;
 use store_client::connect;
 use store_client::mirror::{self, Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};

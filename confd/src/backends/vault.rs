@@ -17,9 +17,9 @@ use http_client::{Client, TlsFiles};
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use store_client::mirror::KeyRange;
-use store_transport::dial::Target;
 use syntax::percent;
 use tokio::time::Instant;
+use transport::dial::Target;
 
 use self::login::IssuedToken;
 pub use self::login::Login;

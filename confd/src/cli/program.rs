@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::task::Poll;
 use std::time::Duration;
 
+use agent::shutdown::{FORCED, Shutdown};
+use agent::{Failure, chain};
 use bytes::Bytes;
-use diagnostics::shutdown::{FORCED, Shutdown};
-use diagnostics::{Failure, chain};
 use store_client::mirror::KeyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;

@@ -13,7 +13,7 @@ mod rendering;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use diagnostics::chain;
+use agent::chain;
 use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::daemon::run;

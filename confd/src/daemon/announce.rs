@@ -5,8 +5,8 @@ mod proxies;
 
 use std::time::Duration;
 
-use registrator_catalog::agent::{self, Agent, Confd, Failure, RESOURCES_MAX};
-use registrator_catalog::timestamp::format_millis;
+use catalog::agent::{self, Agent, Confd, Failure, RESOURCES_MAX};
+use catalog::timestamp::format_millis;
 use store_client::announce::{Announcer, Options, StatusValue};
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
+use agent::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

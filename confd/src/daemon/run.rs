@@ -27,7 +27,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diagnostics::chain;
+use agent::chain;
 use std::net::TcpListener;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::runtime::{Builder, Runtime};

@@ -8,8 +8,8 @@ mod service;
 use std::path::{Path, PathBuf};
 use std::task::{Context, Poll};
 
+use agent::chain;
 use bytes::Bytes;
-use diagnostics::chain;
 use store_client::mirror::{Cause, Change, KeyState, Snapshot};
 use tempfile::TempDir;
 

@@ -5,7 +5,7 @@ mod fork;
 
 use std::collections::BTreeMap;
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 use serde::Serialize;
 use store_client::mirror::{Cause, FeedStatus};
 

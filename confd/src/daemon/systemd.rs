@@ -1,12 +1,12 @@
 //! Reports the agent's status and liveness to systemd.
-//! `diagnostics::systemd` implements the protocol.
+//! `agent::systemd` implements the protocol.
 
 use crate::daemon::run::Agent;
 use crate::daemon::status::Status;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(agent: &Agent) {
-    diagnostics::systemd::run(agent.status(), line, || agent.ping()).await;
+    agent::systemd::run(agent.status(), line, || agent.ping()).await;
 }
 
 /// The line that `systemctl status` shows.

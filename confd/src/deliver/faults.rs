@@ -1,6 +1,6 @@
 //! Converts errors into one-line messages: the operation followed by its causes, without repetition.
 
-use diagnostics::chain;
+use agent::chain;
 
 use crate::decide::agent::Fault;
 use crate::decide::resource::ResourceError;

@@ -1,7 +1,7 @@
 use std::cell::Cell;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use diagnostics::chain;
+use agent::chain;
 
 use super::*;
 use crate::deliver::disk::OsDisk;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use registrator_catalog::route::lock;
+use catalog::route::lock;
 use store_client::mirror::ChangeKind;
 
 use crate::render::glob::Glob;

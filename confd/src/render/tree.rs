@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::{Route, lock};
+use catalog::record::{Record, State};
+use catalog::route::{Route, lock};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::render::glob::{Glob, GlobError};

@@ -235,7 +235,7 @@ pub struct Config {
     pub log_level: String,
     /// Whether to log JSON; `None` if not configured.
     pub log_json: Option<bool>,
-    /// Whether the agent publishes its status in the store; see [`registrator_catalog::agent`].
+    /// Whether the agent publishes its status in the store; see [`catalog::agent`].
     pub publish_status: bool,
     /// Host name in the status key; `None` uses the system's.
     pub status_name: Option<String>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use registrator_catalog::route::lock;
+use catalog::route::lock;
 use store_client::mirror::KeyRange;
 
 use crate::backends::{Backend, Overlays, Source, from_kind};

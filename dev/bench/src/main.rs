@@ -30,7 +30,7 @@ fn main() -> ExitCode {
     match measure(&Args::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", diagnostics::chain(&*error));
+            eprintln!("error: {}", agent::chain(&*error));
             ExitCode::FAILURE
         }
     }

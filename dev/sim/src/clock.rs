@@ -2,7 +2,7 @@
 //! same beginning.
 
 /// Microseconds of the world since a run began. Members never see it.
-pub(crate) use store_checker::history::Time;
+pub(crate) use checker::history::Time;
 use store_member::Moment;
 
 /// Parts per million in one.

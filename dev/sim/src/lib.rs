@@ -19,7 +19,7 @@ mod watcher;
 mod workload;
 mod world;
 
-use store_checker::{history, model};
+use checker::{history, model};
 
 pub use bugs::{ALL as BUGS, Bug};
 pub use promises::Violation;

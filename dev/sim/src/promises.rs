@@ -1,5 +1,5 @@
 //! What the store promises, a file each, and the truth they share: the log as it was committed, and
-//! the model that has applied it. The promises to clients are in `store_checker::promises`, because the histories
+//! the model that has applied it. The promises to clients are in `checker::promises`, because the histories
 //! of real clients are checked against them as well.
 //!
 //! A check sees everything at once, as no client can; it returns the first promise that is broken.
@@ -19,8 +19,8 @@ pub(crate) mod rest;
 pub(crate) mod state;
 pub(crate) mod whole;
 
-pub use store_checker::promises::Violation;
-pub(crate) use store_checker::promises::{Check, broken, lease, reads, watch, writes};
+pub use checker::promises::Violation;
+pub(crate) use checker::promises::{Check, broken, lease, reads, watch, writes};
 
 use crate::host::Slot;
 use crate::model::{Members, Model};

@@ -1,6 +1,6 @@
 //! A few worlds without a bug break nothing; each known bug breaks something; a seed is a run.
 
-use store_sim::{BUGS, Bug, Options, run};
+use sim::{BUGS, Bug, Options, run};
 
 /// Worlds with a bug put back, at most, until it is found. `simulate --hunt` prints the seeds; this is
 /// room for the worlds to change.

@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use agent::chain;
 use bytes::Bytes;
-use diagnostics::chain;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HeaderMap, RETRY_AFTER};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
-use store_transport::dial::{self, Destination, Target};
-use store_transport::tls::rustls::ClientConfig;
-use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::io::{AsyncRead, AsyncWrite};
+use transport::dial::{self, Destination, Target};
+use transport::tls::rustls::ClientConfig;
+use transport::tls::{CertificateFiles, Material, Settings};
 
 /// 8 idle connections, one for each blocking query that confd sends to Consul. Others are closed after their request.
 const IDLE_MAX: usize = 8;

@@ -12,8 +12,8 @@ mod show;
 
 use std::process::ExitCode;
 
+use agent::Failure;
 use clap::ValueEnum as _;
-use diagnostics::Failure;
 
 use crate::settings::config::verbs::Verb;
 use crate::settings::config::{Args, Config, ConfigError};

@@ -1,7 +1,7 @@
 //! The agent's HTTP API: liveness, readiness, metrics, status and journal. Only `/explain` needs the agent's loop, so
 //! the other paths respond even when the loop is stuck.
 
-use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
+use agent::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use registrator_catalog::timestamp;
+use catalog::timestamp;
 use serde::Serialize;
 
 use crate::decide::agent::{Level, Note};

@@ -4,10 +4,10 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use diagnostics::Failure;
-use diagnostics::shutdown::{FORCED, Shutdown};
-use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::route::lock;
+use agent::Failure;
+use agent::shutdown::{FORCED, Shutdown};
+use catalog::layout::{Kind, Layout};
+use catalog::route::lock;
 use store_client::connect::Connector;
 use store_client::lease::lease_id;
 use tokio::sync::{mpsc, oneshot, watch};

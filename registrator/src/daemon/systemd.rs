@@ -1,12 +1,12 @@
 //! Reports the agent's status and liveness to systemd.
-//! The protocol is in `diagnostics::systemd`.
+//! The protocol is in `agent::systemd`.
 
 use crate::daemon::run::Agent;
 use crate::decide::status::Status;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(agent: &Agent) {
-    diagnostics::systemd::run(agent.status(), line, || agent.is_alive()).await;
+    agent::systemd::run(agent.status(), line, || agent.is_alive()).await;
 }
 
 /// Returns the line that `systemctl status` shows.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use registrator_catalog::layout::Kind;
+use catalog::layout::Kind;
 
 use super::*;
 

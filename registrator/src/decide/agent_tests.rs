@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::record::State;
+use catalog::layout::{Kind, Layout};
+use catalog::record::State;
 
 use super::*;
 use crate::decide::plan::StoredKey;
@@ -266,7 +266,7 @@ impl Story {
                 let said = said
                     .iter()
                     .map(|(key, value)| (key.as_str(), value.as_bytes()));
-                Input::Overrides(registrator_catalog::overrides::Overrides::read(said))
+                Input::Overrides(catalog::overrides::Overrides::read(said))
             }
             // probed <instance> ok, probed <instance> <what was wrong>
             "probed" => Input::Probed {

@@ -2,8 +2,8 @@
 //! its stream and answers late, a store that refuses, forgets its answers and loses the lease, a
 //! second writer. When the misfortune ends, the store must say exactly what runs.
 
+use catalog::layout::Kind;
 use proptest::prelude::*;
-use registrator_catalog::layout::Kind;
 
 use super::*;
 use crate::decide::plan::Txn;

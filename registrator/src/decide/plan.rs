@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::eq_ignoring_time;
+use catalog::record::eq_ignoring_time;
 
 /// etcd's default `--max-txn-ops` allows 128 compares and 128 operations per branch. One compare and one read are
 /// reserved for the node's presence key.

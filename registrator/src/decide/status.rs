@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use registrator_catalog::prometheus::targets;
-use registrator_catalog::record::{Record, State};
-pub use registrator_catalog::route::{ANY_HOST, Route};
-use registrator_catalog::route::{Claim, Table};
+use catalog::prometheus::targets;
+use catalog::record::{Record, State};
+pub use catalog::route::{ANY_HOST, Route};
+use catalog::route::{Claim, Table};
 use serde::Serialize;
 
 use crate::decide::latency::{Latency, LatencySummary};

@@ -528,5 +528,5 @@ async fn poll_some<F: Future>(future: std::pin::Pin<&mut Option<F>>) -> F::Outpu
 
 /// Formats an error and its causes on one line.
 fn one_line(error: &dyn std::error::Error) -> String {
-    diagnostics::chain(error).replace('\n', " ")
+    agent::chain(error).replace('\n', " ")
 }

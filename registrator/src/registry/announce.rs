@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::agent::{self, Agent, Registrator};
-use registrator_catalog::timestamp;
+use catalog::agent::{self, Agent, Registrator};
+use catalog::timestamp;
 use store_client::announce::{Pacer, StatusValue};
 use tokio::sync::watch;
 

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use store_transport::dial::Target;
+use transport::dial::Target;
 
 use crate::registry::RegistryError;
 pub(crate) use kv::ConsulKv;

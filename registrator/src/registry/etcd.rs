@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::overrides::{self, Overrides};
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use registrator_catalog::overrides::{self, Overrides};
 use store_client::connect::Connector;
 use store_client::failure::{self, Class};
 use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use catalog::overrides::{Override, Overrides};
+use catalog::timestamp;
 use futures::future::BoxFuture;
-use registrator_catalog::overrides::{Override, Overrides};
-use registrator_catalog::timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 

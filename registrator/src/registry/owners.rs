@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::record::Record;
-use registrator_catalog::route::lock::Owners;
+use catalog::layout::{Kind, Layout};
+use catalog::record::Record;
+use catalog::route::lock::Owners;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 

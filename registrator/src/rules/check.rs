@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use registrator_catalog::record::State;
+use catalog::record::State;
 
 /// 10 s between probes, the customary interval.
 const INTERVAL_MS_DEFAULT: u64 = 10_000;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use registrator_catalog::record::Proto;
+use catalog::record::Proto;
 use serde::{Deserialize, Serialize};
 
 /// A snapshot of one container.

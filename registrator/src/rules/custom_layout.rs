@@ -1,8 +1,8 @@
 //! [pure] A user-defined layout: a key template and a value template, rendered from the record. Only instances that are
 //! up are written. Values are not validated; a key that is malformed or outside its root is rejected.
 
-use registrator_catalog::layout::LayoutEntry;
-use registrator_catalog::record::{Record, State};
+use catalog::layout::LayoutEntry;
+use catalog::record::{Record, State};
 use tera::{Context, Tera};
 
 /// This layout's name in the label `muster.layout`.
@@ -83,7 +83,7 @@ impl CustomLayout {
 
 #[cfg(test)]
 mod tests {
-    use registrator_catalog::layout::{Kind, Layout};
+    use catalog::layout::{Kind, Layout};
 
     use super::*;
     use crate::decide::agent::tests::web;

@@ -11,10 +11,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use registrator_catalog::layout::Layout;
-use registrator_catalog::overrides::Overrides;
-use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::lock::Owners;
+use catalog::layout::Layout;
+use catalog::overrides::Overrides;
+use catalog::record::{Record, State};
+use catalog::route::lock::Owners;
 
 use crate::rules::address::{Endpoint, endpoints};
 pub use crate::rules::address::{HostAddresses, Preference};

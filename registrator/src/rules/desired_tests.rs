@@ -3,10 +3,10 @@ mod labels;
 
 use std::collections::BTreeMap;
 
+use catalog::layout::Kind;
 use proptest::prelude::*;
-use registrator_catalog::layout::Kind;
 
-use registrator_catalog::record::Proto;
+use catalog::record::Proto;
 
 use super::draft::default_name;
 use super::entries::VALUE_BYTES_MAX;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use registrator_catalog::record::eq_ignoring_time;
+use catalog::record::eq_ignoring_time;
 use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
@@ -162,8 +162,8 @@ impl Explanation {
 
 #[cfg(test)]
 mod tests {
-    use registrator_catalog::layout::{Kind, Layout};
-    use registrator_catalog::record::State;
+    use catalog::layout::{Kind, Layout};
+    use catalog::record::State;
 
     use super::*;
     use crate::decide::agent::tests::web;

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use registrator_catalog::record::State;
+use catalog::record::State;
 
 use crate::rules::container::{Container, Health};
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use confd_gotemplate::{Failure, Function, Functions, Map, Template, Text, Type, Value};
+use gotemplate::{Failure, Function, Functions, Map, Template, Text, Type, Value};
 use regex::Regex;
 use serde_json::Value as Json;
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::Proto;
+use catalog::record::Proto;
 
 use crate::rules::container::Port;
 use crate::rules::scheme::Source;

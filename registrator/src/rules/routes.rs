@@ -15,8 +15,8 @@ mod traefik;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::record::Proto;
-use registrator_catalog::route::{Auth, Route, RouteError, covers};
+use catalog::record::Proto;
+use catalog::route::{Auth, Route, RouteError, covers};
 
 use crate::rules::container::{Container, Port};
 pub(crate) use native::{HEADER_LABELS, ROUTE_LABELS};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use registrator_catalog::record::{Proto, State};
+use catalog::record::{Proto, State};
 use serde::Deserialize;
 use serde_yaml::Value;
 use syntax::yaml::{self, Scalars};
@@ -264,7 +264,7 @@ fn digest(identity: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use registrator_catalog::layout::{Kind, Layout};
+    use catalog::layout::{Kind, Layout};
 
     use super::*;
 

@@ -135,8 +135,8 @@ impl Filter {
 /// Formats a Tera error and its causes on one line, without the source excerpt.
 pub(crate) fn error_line(error: &tera::Error) -> String {
     let first_line = |text: String| text.lines().next().unwrap_or_default().trim().to_owned();
-    let causes = diagnostics::causes(error).map(|cause| first_line(cause.to_string()));
-    let line = diagnostics::join(first_line(error.to_string()), causes);
+    let causes = agent::causes(error).map(|cause| first_line(cause.to_string()));
+    let line = agent::join(first_line(error.to_string()), causes);
     line.trim_start_matches("error: ").to_owned()
 }
 

@@ -16,10 +16,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use registrator_catalog::layout::{Kind, Layout};
+use catalog::layout::{Kind, Layout};
 use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
-use store_transport::dial::Target;
+use transport::dial::Target;
 
 use crate::registry::{consul, zookeeper};
 use crate::rules::address::{Families, Preference};
@@ -84,7 +84,7 @@ pub struct Config {
     pub takeover: bool,
     /// Whether to adopt the entries that gliderlabs registrator left for this node.
     pub cleanup: bool,
-    /// Whether to publish the agent's status in the store, see [`registrator_catalog::agent`].
+    /// Whether to publish the agent's status in the store, see [`catalog::agent`].
     pub publish_status: bool,
 }
 

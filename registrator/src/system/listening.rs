@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
-use registrator_catalog::record::Proto;
+use catalog::record::Proto;
 
 use crate::rules::container::Port;
 

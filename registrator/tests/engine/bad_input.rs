@@ -7,9 +7,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 
+use catalog::layout::Layout;
 use end_to_end::docker::OWNER_LABEL;
 use end_to_end::{http, programs, wait};
-use registrator_catalog::layout::Layout;
 use serde_json::Value;
 
 use crate::scene::{Container, GENTLE, IMAGE, Running, Scene};

@@ -6,15 +6,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use catalog::record::Record;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::sshd::Sshd;
 use end_to_end::wait;
 use registrator::settings::config::{EngineEndpoint, EngineTls};
-use registrator_catalog::record::Record;
-use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::net::{TcpListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
+use transport::tls::{CertificateFiles, Material, Settings};
 
 use crate::scene::{GENTLE, Running, Scene, faults_of};
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use catalog::record::Record;
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::{http, wait};
-use registrator_catalog::record::Record;
 use serde_json::{Value, json};
 
 use crate::scene::{Running, Scene};

@@ -1,8 +1,8 @@
 //! What holds a running container back: the engine's health check, with a check that asks for a
 //! file, and a crash loop.
 
+use catalog::record::{Record, State};
 use end_to_end::wait;
-use registrator_catalog::record::{Record, State};
 
 use crate::scene::{Container, GENTLE, Running, Scene};
 

@@ -1,7 +1,7 @@
 //! One container in every layout at once, and what Prometheus is told about it.
 
+use catalog::layout::Layout;
 use end_to_end::{http, wait};
-use registrator_catalog::layout::Layout;
 
 use crate::scene::{GENTLE, Running, Scene};
 

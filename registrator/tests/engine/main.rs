@@ -17,10 +17,10 @@ mod zookeeper;
 
 use std::time::Duration;
 
+use catalog::layout::{Kind, Layout};
+use catalog::record::{Record, State, eq_ignoring_time};
 use end_to_end::{http, wait};
 use registrator::{Config, StopPolicy};
-use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::record::{Record, State, eq_ignoring_time};
 use store_client::endpoint::Endpoint;
 
 use scene::{DEAF, GENTLE, Running, Scene};

@@ -6,9 +6,9 @@
 use std::process::Command;
 use std::time::Duration;
 
+use catalog::record::Record;
 use end_to_end::podman::{Owner, Podman};
 use end_to_end::programs;
-use registrator_catalog::record::Record;
 
 use crate::scene::{GENTLE, IMAGE, Running, Scene};
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use catalog::record::{Record, State};
 use end_to_end::own_engine::OwnEngine;
 use end_to_end::wait;
-use registrator_catalog::record::{Record, State};
 
 use crate::scene::{GENTLE, IMAGE, Running, Scene, build_image_on};
 

@@ -5,10 +5,10 @@
 use std::time::Duration;
 use store_client::access::ConnectionArgs;
 
+use catalog::layout::{Kind, Layout};
 use end_to_end::wait;
 use end_to_end::zookeeper::ZooKeeper;
 use registrator::{Args, Config, StopPolicy};
-use registrator_catalog::layout::{Kind, Layout};
 use tokio::runtime::Runtime;
 use zookeeper::{Client, Error, Options};
 

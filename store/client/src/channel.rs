@@ -6,11 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use agent::root_cause;
 use bytes::Bytes;
-use diagnostics::root_cause;
 use http_body_util::{BodyExt as _, Full};
-use store_transport::tls::for_http2;
-use store_transport::tls::rustls::ClientConfig;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response, request};
@@ -18,6 +16,8 @@ use tonic::codegen::{BoxFuture, StdError};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::Service;
+use transport::tls::for_http2;
+use transport::tls::rustls::ClientConfig;
 
 use crate::backoff::Backoff;
 use crate::connect::Options;

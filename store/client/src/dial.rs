@@ -6,14 +6,14 @@ mod first_read;
 use std::io;
 use std::sync::Arc;
 
-use diagnostics::root_cause;
+use agent::root_cause;
 use hyper_util::rt::TokioIo;
-use store_transport::Stream;
-use store_transport::dial::{self, Destination};
-use store_transport::tls::rustls::ClientConfig;
-use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
+use transport::Stream;
+use transport::dial::{self, Destination};
+use transport::tls::rustls::ClientConfig;
+use transport::tls::{CertificateFiles, Material, Settings};
 
 use self::first_read::FirstRead;
 use crate::connect::Options;
@@ -126,7 +126,7 @@ pub(crate) fn tls_config(options: &Options) -> Result<Arc<ClientConfig>, Error> 
         ..Settings::default()
     };
     let material = Material::load(&settings)
-        .map_err(|error| Error::failed(diagnostics::chain(&error)).hint(error.hint()))?;
+        .map_err(|error| Error::failed(agent::chain(&error)).hint(error.hint()))?;
     material
         .client
         .ok_or_else(|| Error::failed("no TLS client configuration is available"))

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use store_transport::dial::{BadUrl, Destination, Target};
+use transport::dial::{BadUrl, Destination, Target};
 
 /// Address of one store member, as `scheme://host:port` or `unix:///path`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

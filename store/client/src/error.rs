@@ -105,7 +105,7 @@ impl From<Status> for Error {
             None => {}
         }
         // Only transport errors have a source. Their own message is vague, so use the root cause.
-        match diagnostics::causes(&status).last().map(ToString::to_string) {
+        match agent::causes(&status).last().map(ToString::to_string) {
             Some(cause) if tls_advice(&cause).is_some() => failure.hint(cause),
             Some(cause) => failure.hint(format!(
                 "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"

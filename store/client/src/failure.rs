@@ -96,7 +96,7 @@ fn error_line(error: &Error) -> String {
     match error {
         Error::GRpcStatus(status) if !status.message().is_empty() => {
             // The transport's cause ("connection refused") is in the sources.
-            diagnostics::join(status.message().to_owned(), diagnostics::causes(status))
+            agent::join(status.message().to_owned(), agent::causes(status))
         }
         other => other.to_string(),
     }

@@ -9,8 +9,8 @@ use store_client::dial::Target;
 use store_client::endpoint::Endpoint;
 pub(crate) use store_client::error::DEADLINE_EXCEEDED;
 use store_client::link::Link;
-use store_transport::Stream;
 use tonic::{Response, Status};
+use transport::Stream;
 
 use crate::failure::Failure;
 use crate::flags::Globals;

@@ -10,7 +10,7 @@ use tonic::Status;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    report: diagnostics::Failure,
+    report: agent::Failure,
     /// Whether a retry may succeed.
     is_transient: bool,
     /// The store's error, if it is a known one.
@@ -82,7 +82,7 @@ impl Failure {
 
     /// The failure of a child process, with the child's exit status.
     pub fn from_child(line: impl Into<String>, status: u8) -> Self {
-        diagnostics::Failure::new(line).with_status(status).into()
+        agent::Failure::new(line).with_status(status).into()
     }
 
     /// Wraps the message as `what (message)`.
@@ -111,8 +111,8 @@ impl Failure {
     }
 }
 
-impl From<diagnostics::Failure> for Failure {
-    fn from(report: diagnostics::Failure) -> Self {
+impl From<agent::Failure> for Failure {
+    fn from(report: agent::Failure) -> Self {
         Self {
             report,
             is_transient: false,

@@ -226,7 +226,7 @@ impl Globals {
         let mut found = domain
             .find(Role::Client)
             .await
-            .map_err(|error| Failure::error(diagnostics::chain(&error)).hint(error.hint()))?;
+            .map_err(|error| Failure::error(agent::chain(&error)).hint(error.hint()))?;
         if !self.insecure_discovery {
             found.retain(|endpoint| endpoint.secure);
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diagnostics::root_cause;
+use agent::root_cause;
 use store_proto::etcdserverpb::auth_client::AuthClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
@@ -15,13 +15,13 @@ use store_proto::etcdserverpb::{
     AuthenticateRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
 };
 use store_proto::range::prefix_end;
-use store_transport::dial::{self, BadUrl, Target};
-use store_transport::tls::rustls::ClientConfig;
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
+use transport::dial::{self, BadUrl, Target};
+use transport::tls::rustls::ClientConfig;
 
 /// etcd's prefix for discovery keys.
 const PREFIX: &str = "/_etcd/registry";

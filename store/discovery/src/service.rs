@@ -10,11 +10,11 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use serde_json::Value;
-use store_transport::dial::{self, Target};
-use store_transport::tls::rustls::ClientConfig;
 use syntax::percent;
 use thiserror::Error;
 use tokio::time::timeout;
+use transport::dial::{self, Target};
+use transport::tls::rustls::ClientConfig;
 
 use crate::registry::{
     POLL_INTERVAL, RETRY_DELAY_MAX, RETRY_DELAY_MIN, Registration, RegistrationState,

@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use diagnostics::Failure;
-use store_transport::{Bound, Listener, Remote, Socket};
+use agent::Failure;
 use tokio::net::TcpListener;
+use transport::{Bound, Listener, Remote, Socket};
 
 use crate::outcome::listen_failure;
 

@@ -9,14 +9,14 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use agent::{Failure, chain, shutdown};
 use clap::{Parser, Subcommand};
-use diagnostics::{Failure, chain, shutdown};
 use store_proto::etcdserverpb::MemberListRequest;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
-use store_transport::Socket;
-use store_transport::dial::Target;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use transport::Socket;
+use transport::dial::Target;
 
 use self::balancer::{Candidate, Endpoints};
 use crate::clients::ClientListener;

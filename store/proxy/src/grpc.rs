@@ -14,17 +14,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::{Failure, chain, shutdown};
 use clap::{Parser, Subcommand};
-use diagnostics::{Failure, chain, shutdown};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use store_transport::authority::AuthorityFilter;
-use store_transport::tls::TlsReloader;
-use store_transport::{Remote, Socket, Stream, accept};
 use tonic::body::Body;
+use transport::authority::AuthorityFilter;
+use transport::tls::TlsReloader;
+use transport::{Remote, Socket, Stream, accept};
 
 use self::counters::Counters;
 use self::pool::Pool;

@@ -17,8 +17,8 @@ use std::ffi::OsString;
 use std::future::Future;
 use std::process::ExitCode;
 
+use agent::Failure;
 use clap::{CommandFactory as _, Parser};
-use diagnostics::Failure;
 
 /// Runs `etcd gateway` with the remaining arguments. Needs a runtime with I/O and timers.
 pub async fn gateway(args: Vec<OsString>) -> ExitCode {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use diagnostics::{Failure, chain};
+use agent::{Failure, chain};
 
 use crate::upstream::UpstreamError;
 

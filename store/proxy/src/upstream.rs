@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use clap::Args;
 use store_discovery::srv::{Domain, Role, SrvError};
-use store_transport::dial::{self, BadUrl, Target};
-use store_transport::tls::rustls::ClientConfig;
-use store_transport::tls::{CertificateFiles, Material, Settings, TlsError, for_http2};
-use store_transport::{Socket, Stream};
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
+use transport::dial::{self, BadUrl, Target};
+use transport::tls::rustls::ClientConfig;
+use transport::tls::{CertificateFiles, Material, Settings, TlsError, for_http2};
+use transport::{Socket, Stream};
 
 use crate::gateway::balancer::Candidate;
 

@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use agent::Failure;
 use clap::Args;
-use diagnostics::Failure;
 use store_machine::MemberRecord;
 use store_server::replica::store;
 

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use agent::Failure;
 use bytes::Bytes;
 use clap::Args;
-use diagnostics::Failure;
 use sha2::{Digest as _, Sha256};
 use store_machine::auth::Auth;
 use store_machine::revision::Index;

@@ -12,7 +12,7 @@ mod tree;
 
 use std::path::{Path, PathBuf};
 
-use diagnostics::Failure;
+use agent::Failure;
 
 use self::message::{ConfChange, ConfChangeKind, EntryKind, Proposal};
 pub(crate) use self::tree::{Content, Node, Tree};

@@ -1,7 +1,7 @@
 //! The exit statuses of `ctl` (both API versions) and `utl`. They match etcdctl and etcdutl, so existing scripts keep
 //! working. They are defined only here; a test compares them with `docs/cli.md`.
 
-use diagnostics::Failure;
+use agent::Failure;
 
 /// An exit status. See [`Exit::meanings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use agent::Failure;
 use clap::{Args, ValueEnum};
-use diagnostics::Failure;
 use sha2::{Digest as _, Sha256};
 use store_bolt::etcd::Export as Pages;
 use store_machine::Machine;

@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
+use agent::Failure;
 use clap::Args;
-use diagnostics::Failure;
 use store_wal::{RealDisk, Wal};
 
 /// `defrag --data-dir DIR`

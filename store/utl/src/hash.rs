@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use agent::Failure;
 use bytes::Bytes;
 use clap::Args;
-use diagnostics::Failure;
 use prost::Message as _;
 use serde_json::json;
 use store_bolt::{Bucket, TreeError};

@@ -21,8 +21,8 @@ mod table;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use agent::Failure;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use diagnostics::Failure;
 use store_server::process::version;
 
 pub use crate::backup::Backup;

@@ -6,9 +6,9 @@
 
 use std::path::PathBuf;
 
+use agent::Failure;
 use bytes::Bytes;
 use clap::Args;
-use diagnostics::Failure;
 use store_machine::reply::KeyValue;
 use store_machine::revision::Revision;
 use store_machine::snapshot::{Rebuild, SnapshotState};

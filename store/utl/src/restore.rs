@@ -6,8 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
+use agent::Failure;
 use clap::Args;
-use diagnostics::Failure;
 use store_bolt::etcd::Imported;
 use store_machine::revision::Revision;
 

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use diagnostics::Failure;
+use agent::Failure;
 use sha2::{Digest as _, Sha256};
 use store_bolt::etcd::{DIGEST_BYTES, Imported, import};
 use store_bolt::{Source, Tree, TreeError};

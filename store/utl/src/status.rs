@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use agent::Failure;
 use bytes::Bytes;
 use clap::Args;
-use diagnostics::Failure;
 use prost::Message;
 use serde_json::json;
 use store_bolt::TreeError;

@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 
-use diagnostics::Failure;
+use agent::Failure;
 
 use crate::exit::Exit;
 

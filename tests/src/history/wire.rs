@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use etcd_client::{EventType, TxnOpResponse, WatchResponse};
-use store_checker::recorded::{
+use checker::recorded::{
     Batch, DeleteReply, Event, EventKind, Failure, Header, KeyValue, LeaseId, PutReply, RangeReply,
     Refusal, Revision, SharedEvent, TxnOpReply, TxnReply, WatchId,
 };
+use etcd_client::{EventType, TxnOpResponse, WatchResponse};
 
 pub(crate) fn header(header: Option<&etcd_client::ResponseHeader>) -> Header {
     header.map_or_else(Header::default, |header| Header {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_client::{Client, Error, GetOptions};
-use store_checker::recorded::{
+use checker::recorded::{
     Body, Consistency, Failure, Header, KeyRange, RangeEnd, RangeRequest, What,
 };
+use etcd_client::{Client, Error, GetOptions};
 
 use super::Clients;
 use crate::history::{History, wire};

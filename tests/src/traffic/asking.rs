@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use checker::recorded::{
+    self as record, Body, Command, Compare, CompareTarget, Consistency, DeleteRequest, Failure,
+    Header, KeyRange, LeaseId, PutRequest, RangeRequest, Relation, Reply, TxnRequest, What,
+};
 use etcd_client::{
     Client, CompareOp, DeleteOptions, Error, LeaseGrantOptions, PutOptions, Txn, TxnOp,
 };
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use store_checker::recorded::{
-    self as record, Body, Command, Compare, CompareTarget, Consistency, DeleteRequest, Failure,
-    Header, KeyRange, LeaseId, PutRequest, RangeRequest, Relation, Reply, TxnRequest, What,
-};
 
 use super::asker::{Asker, KEY_COUNT, PACE_MS, Told, prefix};
 use super::{Clients, KEYS, LEASE_SECONDS, LEASED, Stop};

@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use checker::recorded::{Body, Consistency, Event, KeyRange, RangeRequest, Revision, WatchSpec};
 use etcd_client::{Error, WatchOptions};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use store_checker::recorded::{
-    Body, Consistency, Event, KeyRange, RangeRequest, Revision, WatchSpec,
-};
 
 use super::asker::{Asker, KEY_COUNT, PACE_MS, everything, prefix};
 use super::{Clients, KEYS, Stop};

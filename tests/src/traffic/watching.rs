@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use checker::recorded::{Batch, KeyRange, RangeEnd, Revision, WatchId, WatchSpec};
 use etcd_client::{Error, WatchOptions};
-use store_checker::recorded::{Batch, KeyRange, RangeEnd, Revision, WatchId, WatchSpec};
 
 use super::asker::{everything, prefix};
 use super::{Clients, KEYS, Stop};

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use diagnostics::chain;
+use agent::chain;
 
 use crate::daemon::run::requests::{self, RollbackRequest};
 use crate::daemon::run::{copies, services};

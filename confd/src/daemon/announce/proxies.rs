@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use registrator_catalog::agent::Proxy;
+use catalog::agent::Proxy;
 use store_client::endpoint::Endpoint;
 
 use crate::daemon::status::Status;

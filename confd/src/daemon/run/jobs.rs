@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use diagnostics::chain;
+use agent::chain;
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use diagnostics::chain;
+use agent::chain;
 
 use super::load;
 use crate::settings::confdir::{CompiledResources, ConfdirError};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use diagnostics::chain;
+use agent::chain;
 use store_client::mirror::Snapshot;
 
 use super::copies::check_guard;

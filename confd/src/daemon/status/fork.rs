@@ -1,7 +1,7 @@
 //! Pure: Compatibility with the monitoring endpoints of confd's fork (abtreece/confd 0.41, `--metrics-addr`): its
 //! readiness pages, and those of its metrics that apply here.
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 use serde_json::json;
 
 use super::Status;

@@ -7,8 +7,8 @@ use http_client::{Client, Response, TlsFiles};
 use hyper::body::Bytes;
 use hyper::header::HeaderMap;
 use hyper::{Method, Uri};
-use store_transport::dial::{Destination, Target};
 use syntax::percent;
+use transport::dial::{Destination, Target};
 
 use super::{fault, fault_with_hint};
 use crate::decide::agent::Fault;

@@ -1,4 +1,4 @@
-//! Pure: The Go template engine, which runs the templates of existing confd setups unchanged. `confd-gotemplate`
+//! Pure: The Go template engine, which runs the templates of existing confd setups unchanged. `gotemplate`
 //! implements the language; templates are executed with nil data. `functions.rs` has confd's functions and
 //! `additions.rs` those of its fork.
 
@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-use confd_gotemplate::{Failure, Fault, Function, Functions, Type, Value};
+use gotemplate::{Failure, Fault, Function, Functions, Type, Value};
 
 use self::arguments::{Arguments, no_frame_error};
 use super::frame::FrameGuard;
@@ -34,7 +34,7 @@ struct Compiled {
     names: BTreeSet<String>,
 }
 
-type Files = BTreeMap<String, confd_gotemplate::Template>;
+type Files = BTreeMap<String, gotemplate::Template>;
 
 impl Engine for GoTemplates {
     fn compile(
@@ -56,8 +56,8 @@ impl Engine for GoTemplates {
                 )
                 .with_hint("templates are looked up below the template directory"));
             };
-            let file = confd_gotemplate::Template::parse(&name, text, FUNCTIONS.clone())
-                .map_err(parse_error)?;
+            let file =
+                gotemplate::Template::parse(&name, text, FUNCTIONS.clone()).map_err(parse_error)?;
             let includes = file
                 .calls()
                 .iter()
@@ -98,7 +98,7 @@ fn parse_error(fault: Fault) -> TemplateError {
 /// The names that a template may call.
 pub(super) fn names() -> Vec<&'static str> {
     let ours = FUNCTIONS.keys().map(String::as_str);
-    ours.chain(confd_gotemplate::Template::builtins()).collect()
+    ours.chain(gotemplate::Template::builtins()).collect()
 }
 
 /// All template functions except Go's built-ins.

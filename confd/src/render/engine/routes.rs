@@ -3,11 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::record::Record;
-use registrator_catalog::route::lookalike::{Place, lookalikes};
-use registrator_catalog::route::{
-    ANY_HOST, Auth, Claim, HASH_KINDS, Route, ServedRoute, Table, covers,
-};
+use catalog::record::Record;
+use catalog::route::lookalike::{Place, lookalikes};
+use catalog::route::{ANY_HOST, Auth, Claim, HASH_KINDS, Route, ServedRoute, Table, covers};
 use serde_json::{Map, Value, json};
 
 use crate::render::hash::ContentHash;

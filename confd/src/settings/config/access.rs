@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http_client::TlsFiles;
 use store_client::access::login;
-use store_transport::dial::Target;
+use transport::dial::Target;
 
 use super::{Args, BackendKind, Config, ConfigError, File, flag_or_file, redis_address};
 use crate::backends::redis::Certificates;

@@ -56,7 +56,7 @@ impl Args {
             let mut args = args.clone();
             args.connection.endpoints = nodes;
             args.with_servers(&file, &backend)
-                .map_err(|error| diagnostics::chain(&error))
+                .map_err(|error| agent::chain(&error))
         };
         Ok(Some(Discovered {
             kind: if is_store { "etcd" } else { own },

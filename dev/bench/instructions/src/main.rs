@@ -63,7 +63,7 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", diagnostics::chain(&*error));
+            eprintln!("error: {}", agent::chain(&*error));
             ExitCode::FAILURE
         }
     }

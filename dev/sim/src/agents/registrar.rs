@@ -5,9 +5,9 @@ mod session;
 
 use std::time::Duration;
 
+use catalog::layout::{Kind, Layout};
 use registrator::decide::agent::{Agent, Effect, Input, Now, RegistryRequest, Settings};
 use registrator::rules::desired::Rules;
-use registrator_catalog::layout::{Kind, Layout};
 use store_client::backoff::Backoff;
 use store_client::lease::lease_id;
 use store_member::Moment;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use store_sim::{BUGS, Bug, Options, Outcome, current_seed, run};
+use sim::{BUGS, Bug, Options, Outcome, current_seed, run};
 
 /// Seeds of a plain `simulate`: about a minute on two cores.
 const SEEDS: u64 = 600;

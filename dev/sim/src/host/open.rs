@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use agent::chain;
 use bytes::Bytes;
-use diagnostics::chain;
 use store_machine::Machine;
 use store_machine::snapshot::Restore;
 use store_member::Member;

@@ -1,9 +1,7 @@
-//! Histories in a few lines, for the tables of the promises: what `store_checker::example` has, and the log.
+//! Histories in a few lines, for the tables of the promises: what `checker::example` has, and the log.
 
 use bytes::Bytes;
-pub(crate) use store_checker::example::{
-    Expected, compact, delete, expect, grant, header, leased, put,
-};
+pub(crate) use checker::example::{Expected, compact, delete, expect, grant, header, leased, put};
 use store_machine::MemberRecord;
 use store_machine::command::Command;
 use store_member::record::EntryKind;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::eq_ignoring_time;
+use catalog::record::eq_ignoring_time;
 
 use crate::promises::{Check, broken};
 

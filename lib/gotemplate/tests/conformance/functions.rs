@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use confd_gotemplate::{
+use gotemplate::{
     Failure, Function, Functions, Layout, List, Map, Object, Struct, Type, Value, Width,
     print_value,
 };

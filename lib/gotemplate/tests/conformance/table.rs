@@ -7,7 +7,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use confd_gotemplate::{Template, Value};
+use gotemplate::{Template, Value};
 
 use super::functions;
 

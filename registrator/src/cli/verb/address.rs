@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use catalog::agent::{FrontEnd, Proxy};
+use catalog::record::Record;
+use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
+use catalog::timestamp::format_millis;
 use etcd_client::GetOptions;
 use hyper::StatusCode;
-use registrator_catalog::agent::{FrontEnd, Proxy};
-use registrator_catalog::record::Record;
-use registrator_catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
-use registrator_catalog::timestamp::format_millis;
 use store_client::failure::describe;
-use store_transport::tls::certificate::Certificate;
 use tokio::time::timeout;
+use transport::tls::certificate::Certificate;
 
 use super::inspector::{Inspector, override_store, store};
 use super::{EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, running_agent, show};

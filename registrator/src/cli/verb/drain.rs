@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use registrator_catalog::overrides::{Override, Target};
-use registrator_catalog::record::{Record, State};
+use catalog::overrides::{Override, Target};
+use catalog::record::{Record, State};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

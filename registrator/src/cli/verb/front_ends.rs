@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use registrator_catalog::agent::{CONFD_PREFIX, FrontEnd};
-use registrator_catalog::layout::{Kind, Layout};
+use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::layout::{Kind, Layout};
 use tokio::time::{Instant, sleep};
 
 use crate::registry::OverrideStore;

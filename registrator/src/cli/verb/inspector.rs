@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use catalog::layout::Layout;
+use catalog::record::{Record, State};
+use catalog::route::lock;
+use catalog::timestamp;
 use etcd_client::Client;
-use registrator_catalog::layout::Layout;
-use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::lock;
-use registrator_catalog::timestamp;
 use store_client::connect::Connector;
 
 use crate::daemon::run::{backend, rules};

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::instance::is_label;
-use registrator_catalog::route::Auth;
+use catalog::instance::is_label;
+use catalog::route::Auth;
 use serde_json::json;
 use serde_yaml::Value;
 use syntax::yaml::{self, Scalars};

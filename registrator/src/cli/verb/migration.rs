@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::record::eq_ignoring_time;
+use catalog::record::eq_ignoring_time;
 use serde_json::json;
 
 use super::inspector::{Inspector, override_store};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use registrator_catalog::agent::{self, Agent};
+use catalog::agent::{self, Agent};
 use tokio::time::timeout;
 
 use super::inspector::{Inspector, store, values};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::record::eq_ignoring_time;
+use catalog::record::eq_ignoring_time;
 use serde_json::json;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
@@ -173,7 +173,7 @@ async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, js
             Input::Event(event) => {
                 let action = event.action.name();
                 let ms = u64::try_from(event.time_nanos / 1_000_000).unwrap_or(0);
-                let at = registrator_catalog::timestamp::format_millis(ms);
+                let at = catalog::timestamp::format_millis(ms);
                 let id = event.id.get(..12).unwrap_or(&event.id);
                 let mut output = json!({"at": at, "container": event.id, "action": action});
                 if let Some(host) = host {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use catalog::record::{Record, State, eq_ignoring_time};
+use catalog::route::lock;
 use litemap::LiteMap;
-use registrator_catalog::record::{Record, State, eq_ignoring_time};
-use registrator_catalog::route::lock;
 
 use crate::rules::check::Check;
 use crate::rules::container::Port;
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
     use crate::decide::agent::tests::web;
     use crate::rules::desired::{Rules, evaluate};
-    use registrator_catalog::layout::{Kind, Layout};
+    use catalog::layout::{Kind, Layout};
 
     fn of(kinds: &[Kind], at: &str) -> Evaluation {
         let layouts = kinds

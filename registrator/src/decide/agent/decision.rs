@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use registrator_catalog::record::State;
-use registrator_catalog::route::lock::Owners;
+use catalog::record::State;
+use catalog::route::lock::Owners;
 
 use super::Agent;
 use super::compact_evaluation::CompactEvaluation;
@@ -121,7 +121,7 @@ impl Agent {
             }
             (Some(inspected), None) => {
                 let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
-                let stamp = registrator_catalog::timestamp::format_millis(wall_ms);
+                let stamp = catalog::timestamp::format_millis(wall_ms);
                 let gate = self.rules.gate.evaluate(inspected, now.wall_nanos);
                 again_ms = gate.reevaluate_ms;
                 let conditions = Conditions {

@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use registrator_catalog::overrides::Overrides;
-use registrator_catalog::route::lock::Owners;
+use catalog::overrides::Overrides;
+use catalog::route::lock::Owners;
 
 use crate::decide::plan::StoredKey;
 use crate::rules::container::Container;

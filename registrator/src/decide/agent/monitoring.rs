@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::record::{Record, State};
-use registrator_catalog::timestamp;
+use catalog::record::{Record, State};
+use catalog::timestamp;
 
 use super::Agent;
 use super::effect::{Effect, Level};

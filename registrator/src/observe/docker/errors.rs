@@ -15,12 +15,12 @@ const API_MIN: (u32, u32) = (1, 41);
 pub(super) fn with_hint(host: &str, error: &Error) -> String {
     let kind = match error {
         Error::IOError { err } => Some(err.kind()),
-        _ => diagnostics::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
+        _ => agent::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
     };
     let reason = match error {
         // Drop the client library's wrapping.
         Error::HyperLegacyError { err } if err.is_connect() => {
-            one_line(diagnostics::causes(err).next().unwrap_or(err))
+            one_line(agent::causes(err).next().unwrap_or(err))
         }
         _ => one_line(error),
     };

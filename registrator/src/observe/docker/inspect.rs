@@ -9,7 +9,7 @@ use bollard::models::{
     ContainerSummaryStateEnum, EndpointSettings, EventMessage, EventMessageTypeEnum,
     HealthStatusEnum, PortBinding,
 };
-use registrator_catalog::timestamp;
+use catalog::timestamp;
 
 use crate::decide::agent::{Action, Event, Summary};
 use crate::rules::container::{

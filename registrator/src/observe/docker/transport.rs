@@ -16,14 +16,14 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use store_transport::dial::{self, Target};
-use store_transport::tls::rustls::ClientConfig;
-use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use transport::dial::{self, Target};
+use transport::tls::rustls::ClientConfig;
+use transport::tls::{CertificateFiles, Material, Settings};
 
 use crate::settings::config::EngineTls;
 

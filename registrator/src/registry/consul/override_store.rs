@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use catalog::overrides::{self, Override};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
-use registrator_catalog::overrides::{self, Override};
 use syntax::percent;
 
 use super::api::Api;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
+use catalog::layout::Layout;
+use catalog::route::lock::{self, Lock, Owners};
 use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp};
-use registrator_catalog::layout::Layout;
-use registrator_catalog::route::lock::{self, Lock, Owners};
 use store_client::mirror::{Event, Follow};
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use catalog::overrides::{self, Override};
 use etcd_client::{Client, Error, GetOptions, PutOptions};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use registrator_catalog::overrides::{self, Override};
 use store_client::retry::FailureKind;
 
 use crate::registry::RegistryError;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use catalog::agent;
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp};
-use registrator_catalog::agent;
 use store_client::failure::{self, Class};
 use store_client::lease::{Lease, LeaseId};
 use tokio::time::{sleep, timeout};

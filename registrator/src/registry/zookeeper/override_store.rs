@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use catalog::overrides::{self, Override};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use registrator_catalog::overrides::{self, Override};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use zookeeper::{Acl, Client, CreateMode, Error, Watch};

@@ -1,10 +1,10 @@
 //! Builds the record for one port and endpoint: names, tags, weight and state.
 //! Layouts are applied later.
 
-use registrator_catalog::instance::instance;
-use registrator_catalog::layout::registrator_id;
-use registrator_catalog::record::{self, Proto, Record, State};
-use registrator_catalog::route::Route;
+use catalog::instance::instance;
+use catalog::layout::registrator_id;
+use catalog::record::{self, Proto, Record, State};
+use catalog::route::Route;
 
 use super::{Conditions, Rules, SkipReason};
 use crate::rules::address::Endpoint;

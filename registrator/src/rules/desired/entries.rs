@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::layout::{Layout, LayoutEntry};
-use registrator_catalog::record::{Record, State};
+use catalog::layout::{Layout, LayoutEntry};
+use catalog::record::{Record, State};
 
 use super::{Rules, SkipReason};
 use crate::rules::custom_layout::{self, CustomLayout};

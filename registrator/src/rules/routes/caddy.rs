@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::route::{Route, add_header};
+use catalog::route::{Route, add_header};
 
 use super::settings::Settings;
 use super::{Claims, PLAIN_HTTP, PortSelector, host, number};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::route::{Auth, Options, add_header};
+use catalog::route::{Auth, Options, add_header};
 
 use super::settings::Settings;
 use super::{Claims, PLAIN_HTTP};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::route::{Auth, Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
+use catalog::route::{Auth, Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
 
 use super::{Claims, NONE, PortSelector, is_https};
 use crate::rules::labels::boolean;

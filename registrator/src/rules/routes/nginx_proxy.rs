@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::route::{Options, Route, Tls};
+use catalog::route::{Options, Route, Tls};
 
 use super::settings::Settings;
 use super::{Claims, PortSelector, host, is_https, number};

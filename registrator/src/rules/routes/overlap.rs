@@ -2,7 +2,7 @@
 //! priority or a password demands another result, routes are removed or added here, so all proxies agree. An added route
 //! lies within a claimed one, and its owner is decided like that of any other.
 
-use registrator_catalog::route::{Auth, Route, covers};
+use catalog::route::{Auth, Route, covers};
 
 use super::{Claim, Claims};
 

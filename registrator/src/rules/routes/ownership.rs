@@ -1,12 +1,12 @@
-//! Decides which route locks an agent takes (`registrator_catalog::route::lock`), and derives the owners from the
+//! Decides which route locks an agent takes (`catalog::route::lock`), and derives the owners from the
 //! records where it has no locks. `registry/etcd/locks.rs` and `registry/owners.rs` do the I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use registrator_catalog::record::Record;
-use registrator_catalog::route::Route;
-use registrator_catalog::route::lock::{self, Owners};
+use catalog::record::Record;
+use catalog::route::Route;
+use catalog::route::lock::{self, Owners};
 
 /// A service of this host that wants a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

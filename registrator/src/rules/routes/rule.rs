@@ -1,7 +1,7 @@
 //! Rules of Traefik's routers (versions 2 and 3): `Host`, `PathPrefix` and `Path`, joined with `&&`, `||` and parentheses.
 //! Any other matcher narrows what the router answers, so a rule with one is refused as a whole.
 
-use registrator_catalog::route::Route;
+use catalog::route::Route;
 
 use super::host;
 

@@ -4,9 +4,9 @@
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 
-use registrator_catalog::agent::FrontEnd;
-use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::{HASH_KINDS, Route, RouteError, ServedRoute, Table, lock};
+use catalog::agent::FrontEnd;
+use catalog::record::{Record, State};
+use catalog::route::{HASH_KINDS, Route, RouteError, ServedRoute, Table, lock};
 
 /// Parses the host and path of an address, typed or copied from a browser.
 pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
@@ -202,7 +202,7 @@ impl Trace {
 
 #[cfg(test)]
 mod tests {
-    use registrator_catalog::agent::Failure;
+    use catalog::agent::Failure;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::route::Route;
+use catalog::route::Route;
 
 use super::middlewares::{self, Effects, local_name};
 use super::settings::Settings;

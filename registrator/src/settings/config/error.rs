@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use registrator_catalog::layout::LayoutError;
+use catalog::layout::LayoutError;
 use store_client::access::AccessError;
 use store_client::endpoint::EndpointError;
 

@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
-use registrator_catalog::layout::{Kind, Layout};
+use catalog::layout::{Kind, Layout};
 use store_client::endpoint::Endpoint;
-use store_transport::dial::{Destination, Target};
+use transport::dial::{Destination, Target};
 
 use super::ConfigError;
 

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
+use agent::shutdown;
 use clap::Args;
-use diagnostics::shutdown;
 use store_client::channel::backoff;
 use store_client::elect;
 use store_client::link::Link;

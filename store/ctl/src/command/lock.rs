@@ -7,9 +7,9 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::time::Duration;
 
+use agent::shutdown;
 use bytes::Bytes;
 use clap::Args;
-use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::{HeldKey, acquire_key, acquire_queued, wait_lost};
 use store_client::mirror::KeyRange;

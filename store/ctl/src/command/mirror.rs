@@ -7,9 +7,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use agent::shutdown;
 use bytes::Bytes;
 use clap::{ArgAction, Args};
-use diagnostics::shutdown;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::watch_client::WatchClient;

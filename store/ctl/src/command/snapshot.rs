@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use agent::shutdown::Shutdown;
 use clap::Subcommand;
-use diagnostics::shutdown::Shutdown;
 use sha2::{Digest as _, Sha256};
 use store_proto::etcdserverpb::SnapshotRequest;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;

@@ -1,8 +1,8 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
 //! The selection algorithms are in `crate::recipes::rules::strategy`.
 
+use catalog::record::Record;
 use clap::{Args, Subcommand, ValueEnum};
-use registrator_catalog::record::Record;
 use store_client::link::{Link, Retry};
 use store_client::ops;
 

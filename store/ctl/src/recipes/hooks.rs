@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use diagnostics::shutdown;
+use agent::shutdown;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 

@@ -1,8 +1,8 @@
 //! Reads and encodes service instances in the native layout, which the registrator and confd also use.
 //! Shared by the `service` and `balance` commands.
 
-use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::record::Record;
+use catalog::layout::{Kind, Layout};
+use catalog::record::Record;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use agent::shutdown;
 use clap::{Args, Subcommand};
-use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::{HeldKey, acquire_key};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};

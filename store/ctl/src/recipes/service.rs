@@ -3,8 +3,8 @@
 
 mod register;
 
+use catalog::record::Record;
 use clap::{Args, Subcommand};
-use registrator_catalog::record::Record;
 use store_client::mirror::{Change, ChangeKind, Event, Follow};
 
 use self::register::Register;

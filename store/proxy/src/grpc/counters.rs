@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 
 use crate::cache::Cache;
 

@@ -14,10 +14,10 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use store_proto::etcdserverpb::MemberListRequest;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
-use store_transport::tls::for_http2;
-use store_transport::tls::rustls::ClientConfig;
 use tonic::Status;
 use tonic::body::Body;
+use transport::tls::for_http2;
+use transport::tls::rustls::ClientConfig;
 
 use crate::gateway::balancer::{Candidate, Endpoints};
 use crate::upstream::{self, UpstreamError, UpstreamTls};

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::{Failure, chain};
 use clap::ArgAction;
-use diagnostics::{Failure, chain};
-use store_transport::tls::certificate::Certificate;
-use store_transport::tls::{CertificateFiles, Policy, SelfSigned, Settings, TlsError, TlsReloader};
+use transport::tls::certificate::Certificate;
+use transport::tls::{CertificateFiles, Policy, SelfSigned, Settings, TlsError, TlsReloader};
 
 use crate::outcome::go_duration;
 use crate::upstream::{UpstreamArgs, UpstreamTls};

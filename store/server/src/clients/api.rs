@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use store_transport::tls::TlsReloader;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use transport::tls::TlsReloader;
 
 use crate::clients::auth::Authenticator;
 use crate::clients::body_reader::BodyReader;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use http::Extensions;
-use store_transport::tls::certificate::Certificate;
+use transport::tls::certificate::Certificate;
 
 /// Present only on connections that require a client certificate.
 ///

@@ -20,14 +20,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use store_transport::accept::{self, Preamble, Rejected};
-use store_transport::authority::AuthorityFilter;
-use store_transport::tls::TlsReloader;
-use store_transport::{Listener, Remote, Socket, Stream};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use transport::accept::{self, Preamble, Rejected};
+use transport::authority::AuthorityFilter;
+use transport::tls::TlsReloader;
+use transport::{Listener, Remote, Socket, Stream};
 
 use self::executor::StreamExecutor;
 pub(crate) use self::stats::ConnectionStats;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use store_transport::dial::Destination;
+use transport::dial::Destination;
 
 use super::error::ConfigError;
 

@@ -1,8 +1,8 @@
 //! Configuration errors.
 //! Each one names the setting and has a hint on how to fix it.
 
-use store_transport::tls::PolicyError;
 use thiserror::Error;
+use transport::tls::PolicyError;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ConfigError {

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use store_transport::tls::{Allowed, CertificateFiles, Policy, SelfSigned, Settings};
+use transport::tls::{Allowed, CertificateFiles, Policy, SelfSigned, Settings};
 
 use super::address::Address;
 use super::args::go_bool;

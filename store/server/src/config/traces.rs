@@ -2,7 +2,7 @@
 //! `clients/spans.rs` creates and exports the spans.
 
 use clap::Args;
-use store_transport::dial::Target;
+use transport::dial::Target;
 
 use super::args::go_bool;
 use super::error::ConfigError;
@@ -62,9 +62,9 @@ impl TracesArgs {
             reason,
         };
         let target = Target::parse(address).map_err(|error| match error {
-            store_transport::dial::BadUrl::Scheme => bad("the scheme is not http"),
-            store_transport::dial::BadUrl::NoPort => bad("it has no port"),
-            store_transport::dial::BadUrl::Port => bad("the port is not a number below 65536"),
+            transport::dial::BadUrl::Scheme => bad("the scheme is not http"),
+            transport::dial::BadUrl::NoPort => bad("it has no port"),
+            transport::dial::BadUrl::Port => bad("the port is not a number below 65536"),
         })?;
         if target.secure == Some(true) {
             return Err(bad("spans are exported without TLS, as in etcd"));

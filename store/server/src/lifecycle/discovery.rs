@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use store_discovery::registry::{Registration, Registry, RegistryError};
 use store_discovery::service::{Service, ServiceError};
 use store_discovery::srv::{Domain, Role, SrvEndpoint, SrvError};
-use store_transport::tls::{CertificateFiles, Material, Settings, TlsError, for_http2};
 use store_wal::{RealDisk, Wal};
 use thiserror::Error;
 use tokio::net::lookup_host;
+use transport::tls::{CertificateFiles, Material, Settings, TlsError, for_http2};
 
 use crate::config::address::{self, Address};
 use crate::config::args::Args;

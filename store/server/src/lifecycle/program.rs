@@ -5,9 +5,9 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use agent::shutdown::{FORCED, Shutdown};
+use agent::{Failure, chain, systemd};
 use clap::error::ErrorKind;
-use diagnostics::shutdown::{FORCED, Shutdown};
-use diagnostics::{Failure, chain, systemd};
 
 use crate::config::args::Args;
 use crate::config::sources::{ArgsError, ParsedSettings};

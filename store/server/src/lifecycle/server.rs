@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use store_transport::tls::{TlsError, TlsReloader};
-use store_transport::{Bound, Listener, Reuse};
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use transport::tls::{TlsError, TlsReloader};
+use transport::{Bound, Listener, Reuse};
 
 use crate::clients::api::{Api, Limits};
 use crate::clients::auth::{Authenticator, JwtError};
@@ -423,7 +423,7 @@ fn serve(bound: Bound, address: &Address) -> Result<Listener, StartError> {
 fn listen_error(flag: &'static str, address: &Address, source: io::Error) -> StartError {
     let address = address.clone();
     if source.kind() == io::ErrorKind::AddrInUse && address.file().is_none() {
-        let owner = store_transport::port_owner::find(address.port).map(|found| found.to_string());
+        let owner = transport::port_owner::find(address.port).map(|found| found.to_string());
         return StartError::PortInUse {
             flag,
             address,

@@ -3,7 +3,7 @@
 
 use std::error::Error;
 
-use diagnostics::chain;
+use agent::chain;
 
 /// The discriminant is the exit status. `docs/operations.md` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ mod snapshot;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use diagnostics::chain;
+use agent::chain;
 use store_member::effects::{Append, Snapshot};
 use store_wal::Disk;
 

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use store_transport::Bound;
 use store_wal::Identity;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
+use transport::Bound;
 
 pub use self::dialer::Dialer;
 use self::directory::{Directory, Others};

@@ -8,11 +8,11 @@ use store_proto::etcdserverpb as pb;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_server::config::address::Address;
 use store_server::config::security::Tls;
-use store_transport::tls::{CertificateFiles, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use transport::tls::{CertificateFiles, Settings};
 
 use super::running::{bytes, start_with};
 

@@ -11,15 +11,15 @@ use store_server::config::Config;
 use store_server::config::address::Address;
 use store_server::config::security::Tls;
 use store_server::lifecycle::server::Server;
-use store_transport::Stream;
-use store_transport::dial::{self, Destination};
-use store_transport::tls::rustls::ClientConfig;
-use store_transport::tls::{
-    Allowed, CertificateFiles, Material, Policy, SelfSigned, Settings, TlsReloader,
-};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
+use transport::Stream;
+use transport::dial::{self, Destination};
+use transport::tls::rustls::ClientConfig;
+use transport::tls::{
+    Allowed, CertificateFiles, Material, Policy, SelfSigned, Settings, TlsReloader,
+};
 
 const HEALTH: &[u8] = b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n";
 const METRICS: &[u8] = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
@@ -296,7 +296,7 @@ async fn shown_serial(secured: &Secured, client: &Pair) -> Option<u64> {
         return None;
     };
     let shown = session.get_ref().1.peer_certificates()?.first()?;
-    let certificate = store_transport::tls::certificate::Certificate::parse(shown).ok()?;
+    let certificate = transport::tls::certificate::Certificate::parse(shown).ok()?;
     certificate.serial.last().copied().map(u64::from)
 }
 

@@ -10,8 +10,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use agent::Failure;
 use bytes::Bytes;
-use diagnostics::Failure;
 use prost::Message as _;
 
 use super::damaged;

@@ -5,8 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use agent::Failure;
 use bytes::Bytes;
-use diagnostics::Failure;
 use prost::Message as _;
 
 use super::message::{Snapshot, SnapshotFile};

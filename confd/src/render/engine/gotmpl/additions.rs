@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use confd_gotemplate::{Failure, List, Type, Value, print_value, quote};
+use gotemplate::{Failure, List, Type, Value, print_value, quote};
 use regex::Regex;
 
 use super::super::frame::with_frame;

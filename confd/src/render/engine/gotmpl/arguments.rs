@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use confd_gotemplate::{Failure, List, Type, Value, print_value};
+use gotemplate::{Failure, List, Type, Value, print_value};
 
 use crate::render::octets;
 

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use confd_gotemplate::{
-    Failure, Layout, List, Map, Struct, Type, Value, Width, print_value, quote,
-};
+use gotemplate::{Failure, Layout, List, Map, Struct, Type, Value, Width, print_value, quote};
 
 use super::super::frame::with_frame;
 use super::super::host::{SrvRecord, sorted_services, srv_name};

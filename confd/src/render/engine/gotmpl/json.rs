@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use confd_gotemplate::{Failure, Text, Value};
+use gotemplate::{Failure, Text, Value};
 
 /// 2^53. Whole floats below this are exact integers and are written without a decimal point.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;

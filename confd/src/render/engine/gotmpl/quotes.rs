@@ -1,7 +1,7 @@
 //! Pure: Quoting and validation functions for Go templates. Neither confd nor its fork has them; they are named like
 //! the Tera filters, in camel case.
 
-use confd_gotemplate::{Failure, Type, Value};
+use gotemplate::{Failure, Type, Value};
 
 use super::super::quote::{self, InvalidValue, Quote};
 use super::arguments::{Arguments, Function, function, string, variadic};

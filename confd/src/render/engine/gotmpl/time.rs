@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use confd_gotemplate::{Failure, Function, Object, Type, Value};
+use gotemplate::{Failure, Function, Object, Type, Value};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp, ZonedDateTime};

@@ -10,9 +10,9 @@ use store_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, StatusRequest,
 };
-use store_transport::dial::{Destination, Target};
 use tokio::time::Instant;
 use tonic::{Code, Status};
+use transport::dial::{Destination, Target};
 
 use super::super::with_timeout;
 use super::client;

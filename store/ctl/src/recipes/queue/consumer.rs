@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use agent::shutdown;
 use bytes::Bytes;
-use diagnostics::shutdown;
 use store_client::link::{Link, Retry};
 use store_client::lock::HeldKey;
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};

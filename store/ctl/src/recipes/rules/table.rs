@@ -1,7 +1,7 @@
 //! Selects the instances of a service that are eligible for load balancing.
 //! `strategy.rs` picks one of them.
 
-use registrator_catalog::record::{Record, State};
+use catalog::record::{Record, State};
 
 /// Of the instances that are up with a weight above 0, returns those with the lowest priority number. Sorts them by
 /// name, so that all clients get the same table.
@@ -22,7 +22,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::net::IpAddr;
 
-    use registrator_catalog::record::{PRIORITY_DEFAULT, Proto, VERSION};
+    use catalog::record::{PRIORITY_DEFAULT, Proto, VERSION};
 
     use super::*;
 

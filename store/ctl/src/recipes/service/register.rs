@@ -5,22 +5,20 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use agent::shutdown;
+use catalog::instance::{LABEL_BYTES_MAX, instance, label};
+use catalog::layout::registrator_id;
+use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
+use catalog::route::Route;
+use catalog::timestamp;
 use clap::Args;
-use diagnostics::shutdown;
-use registrator_catalog::instance::{LABEL_BYTES_MAX, instance, label};
-use registrator_catalog::layout::registrator_id;
-use registrator_catalog::record::{
-    PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT,
-};
-use registrator_catalog::route::Route;
-use registrator_catalog::timestamp;
 use store_client::link::{Link, Retry};
 use store_client::mirror::Follow;
 use store_client::ops;
 use store_client::session::Session;
-use store_transport::dial::Destination as Dial;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
+use transport::dial::Destination as Dial;
 
 use super::PrefixArgs;
 use crate::child::Job;

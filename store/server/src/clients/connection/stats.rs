@@ -3,9 +3,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diagnostics::chain;
-use store_transport::Remote;
-use store_transport::accept::{Preamble, Rejected};
+use agent::chain;
+use transport::Remote;
+use transport::accept::{Preamble, Rejected};
 
 use crate::process::logging::throttle::LogThrottle;
 

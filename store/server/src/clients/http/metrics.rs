@@ -7,9 +7,9 @@ mod process;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 use http::{HeaderValue, Response, StatusCode};
-use store_transport::tls::TlsReloader;
+use transport::tls::TlsReloader;
 
 use super::response;
 use crate::clients::api::Api;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use diagnostics::chain;
+use agent::chain;
 use store_machine::snapshot::SnapshotCursor;
 use store_member::effects::Snapshot;
 use store_wal::{Disk, SnapshotWriter, WalError};

@@ -5,9 +5,9 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use store_transport::Stream;
-use store_transport::dial::{self, SocketOptions};
-use store_transport::tls::TlsReloader;
+use transport::Stream;
+use transport::dial::{self, SocketOptions};
+use transport::tls::TlsReloader;
 
 use crate::config::address::Address;
 

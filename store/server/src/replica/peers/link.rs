@@ -5,13 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diagnostics::chain;
+use agent::chain;
 use store_member::peer::PeerMessage;
-use store_transport::Stream;
 use store_wal::Identity;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use transport::Stream;
 
 use super::Peer;
 use super::backoff::Backoff;

@@ -6,17 +6,17 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use agent::chain;
 use bytes::BytesMut;
-use diagnostics::chain;
-use store_transport::accept::{self, Preamble, Rejected};
-use store_transport::tls::TlsReloader;
-use store_transport::{Listener, Remote, Socket, Stream};
 use store_wal::Identity;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use transport::accept::{self, Preamble, Rejected};
+use transport::tls::TlsReloader;
+use transport::{Listener, Remote, Socket, Stream};
 
 use super::directory::Directory;
 use super::frame::{FRAME_BYTES_MAX, Frame, FrameError};

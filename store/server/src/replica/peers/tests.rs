@@ -10,7 +10,7 @@ use store_member::effects::Envelope;
 use store_member::peer::PeerMessage;
 use store_member::response::MemberInfo;
 
-use store_transport::tls::{Allowed, CertificateFiles, Settings, TlsReloader};
+use transport::tls::{Allowed, CertificateFiles, Settings, TlsReloader};
 
 use super::*;
 use crate::replica::driver::inbox::DriverMessage;

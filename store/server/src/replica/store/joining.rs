@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use diagnostics::chain;
+use agent::chain;
 use store_member::response::MemberInfo;
 use store_wal::Identity;
 use thiserror::Error;

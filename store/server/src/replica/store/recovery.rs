@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use diagnostics::chain;
+use agent::chain;
 use store_machine::snapshot::Restore;
 use store_machine::{Limits, Machine};
 use store_member::record::{self, EntryKind, Mark, Recovered, Voters};

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 
 use crate::clients::grpc::method::Method;
 use crate::clients::grpc::stats::{CallStats, code_name};

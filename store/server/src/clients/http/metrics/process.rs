@@ -1,7 +1,7 @@
 //! Process metrics from `/proc` and the resource limits.
 //! Unavailable values are omitted.
 
-use diagnostics::metrics::{Exposition, Kind};
+use agent::metrics::{Exposition, Kind};
 
 pub(super) fn process(page: &mut Exposition) {
     use Kind::Gauge;
