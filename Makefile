@@ -32,10 +32,10 @@ test: deps ## run the tests, including end-to-end tests (real Docker engine, ngi
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
 	@$(WITH_DOCKER) scripts/test.sh
 
-# `demo::program` is no test, but a program that other tests start.
+# `deploy::demo::program` is no test, but a program that other tests start.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, deployments, the demo, the package, Patroni
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) deploy::demo::program)
 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
@@ -107,9 +107,9 @@ fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
 .PHONY: torture
 torture: long ## run `make long`, 600 simulation seeds and 200 differential tests against etcd; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
-	DIFFERENTIAL_SEEDS=0..200 cargo test --test all differential:: -- --include-ignored
+	DIFFERENTIAL_SEEDS=0..200 cargo test --test all store::differential:: -- --include-ignored
 	cargo build --release --quiet -p muster
-	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --include-ignored --nocapture
+	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all cluster::faults:: -- --include-ignored --nocapture
 
 .PHONY: peers
 peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS and Go's resolver; needs micromamba and Go
@@ -118,7 +118,7 @@ peers: deps ## test with Traefik, Envoy, nginx 1.31, CoreDNS and Go's resolver; 
 
 .PHONY: upgrade
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)
-	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all faults::versions -- --include-ignored --nocapture
+	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all cluster::faults::versions -- --include-ignored --nocapture
 
 .PHONY: compatible
 compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=521edd2; FILTER=confd:: for some)

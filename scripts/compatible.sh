@@ -13,7 +13,7 @@ cd "$(dirname "$0")/.."
 . scripts/earlier-tree.sh
 
 # These tests build a program, image or package from their own source tree, so they say nothing about the current program.
-readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|images|package)::|deploy::kubernetes::the_pods)'
+readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|package)::|deploy::kubernetes::the_pods)'
 # Ends a suite in which a test hangs.
 readonly SUITE_TIMEOUT=45m
 

@@ -24,7 +24,7 @@ readonly CONSUL_DEB_SHA256=e4e888bba104daba1d9161f49bfc52649a7e4efd45b1a7ead5bc5
 readonly CONSUL_DIR="$CACHE/consul-1.8.7"
 # systemd-resolved is only unpacked, because its package would take over this machine's resolver.
 readonly RESOLVED_DIR="$CACHE/resolved"
-# Client libraries in other languages, for tests. `tests/clients` pins them and their dependencies.
+# Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
 readonly CLIENTS="$CACHE/clients"
 SOURCE=$(dirname "$0")/..
 readonly SOURCE CLIENT_PINS="$SOURCE/tests/clients"
@@ -310,11 +310,11 @@ install_clients() {
     for name in etcd3 etcd3_py aetcd python_etcd kubernetes_validate mdbook; do
         python3 -m pip install --quiet --disable-pip-version-check "${authorities[@]}" --no-deps --target "$new/$name" \
             -r "$CLIENT_PINS/$name.txt" >"$log" 2>&1 </dev/null ||
-            { tail -n 20 "$log" >&2; fail "pip could not fetch the client $name" "tests/clients/$name.txt lists the required packages"; }
+            { tail -n 20 "$log" >&2; fail "pip could not fetch the client $name" "tests/store/clients/$name.txt lists the required packages"; }
     done
     cp "$CLIENT_PINS/package.json" "$CLIENT_PINS/package-lock.json" "$new/node/"
     npm ci --ignore-scripts --no-audit --no-fund --prefix "$new/node" >"$log" 2>&1 </dev/null ||
-        { tail -n 20 "$log" >&2; fail "npm could not fetch the clients etcd3 and node-etcd" "tests/clients/package-lock.json lists the required packages"; }
+        { tail -n 20 "$log" >&2; fail "npm could not fetch the clients etcd3 and node-etcd" "tests/store/clients/package-lock.json lists the required packages"; }
     client_pins >"$new/pins"
     rm -rf "$CLIENTS"
     mv "$new" "$CLIENTS"

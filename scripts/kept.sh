@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Archives the on-disk state of an earlier commit or release, so that later versions are tested against it.
-# tests/faults/kept/COMMIT.tar.gz contains a store's data folder, with registrations in every layout, routes and their
-# locks, and confd's folders. tests/faults/kept.rs depends on the data that this script writes. Needs Docker.
+# tests/cluster/faults/kept/COMMIT.tar.gz contains a store's data folder, with registrations in every layout, routes and their
+# locks, and confd's folders. tests/cluster/faults/kept.rs depends on the data that this script writes. Needs Docker.
 #
 #   scripts/kept.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
 set -euo pipefail
@@ -92,8 +92,8 @@ fi
     wait $registrator $router $store 2>/dev/null || true
 }
 
-mkdir -p tests/faults/kept
+mkdir -p tests/cluster/faults/kept
 # The reserve segment is all zeros, and the store recreates it.
 tar --directory "$work" --exclude=reserve.wal --create --sparse --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner \
-    confd data out | gzip --no-name --best >"tests/faults/kept/$commit.tar.gz"
-ls -l "tests/faults/kept/$commit.tar.gz"
+    confd data out | gzip --no-name --best >"tests/cluster/faults/kept/$commit.tar.gz"
+ls -l "tests/cluster/faults/kept/$commit.tar.gz"

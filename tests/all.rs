@@ -1,49 +1,13 @@
-//! The end-to-end tests of the `muster` program, in one binary: each suite is a module of it.
-//! `cargo test --test all confd_verbs::` runs one suite. What the suites stand on is the package in `src/`.
+//! The end-to-end tests of the `muster` program, in one binary, with one module for each part.
+//! `cargo test --test all confd::verbs::` runs one suite. The crates `harness/` and `parts/` start the real programs.
 
-mod bad_input;
-mod chain;
-mod clients;
+mod cli;
 mod cluster;
 mod confd;
-mod confd_dialects;
-mod confd_existing;
-mod confd_faults;
-mod confd_pace;
-mod confd_reloads;
-mod confd_verbs;
-mod connection;
 mod ctl;
-mod demo;
 mod deploy;
-mod differential;
-mod discovery;
 mod dns;
-mod doctor;
-mod engine;
-mod etcdctl;
-mod faults;
-mod flags;
-mod gateway;
-mod grpc_proxy;
 mod guides;
-mod json;
-mod lost_disks;
-mod manual;
-mod members;
-mod origins;
-mod overview;
-mod patroni;
-mod recipes;
-mod reference;
-mod refusals;
 mod registrator;
 mod routes;
-mod secrets;
-mod snapshot;
 mod store;
-mod tls;
-mod ui;
-mod up;
-mod v2;
-mod values;

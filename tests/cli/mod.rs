@@ -1,0 +1,10 @@
+//! muster's own commands, and the program as a whole:
+//! `up`, the web page, its help and its interface list.
+
+mod connection;
+mod doctor;
+mod manual;
+mod overview;
+mod reference;
+mod ui;
+mod up;

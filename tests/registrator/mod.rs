@@ -1,0 +1,524 @@
+//! The registrator on a real Docker engine: whatever happens to containers and to the agent itself, the store comes to
+//! say what runs. Each test runs against our store and against a real etcd. Its verbs are in `registrator/verbs.rs`.
+
+mod engine;
+mod verbs;
+
+use std::path::PathBuf;
+
+use end_to_end::agents::{Agent, TTL_SECONDS};
+use end_to_end::complaint::Complaint;
+use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::fake_engine::{self, FakeEngine};
+use end_to_end::registry::Service;
+use end_to_end::store::{Maker, Store};
+use end_to_end::{wait, web};
+
+const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+
+/// One store, one service nobody else uses, and the machine's engine.
+struct Scene {
+    store: Store,
+    engine: Engine,
+    service: Service,
+}
+
+impl Scene {
+    fn new(maker: Maker) -> Self {
+        let store = Store::start(maker);
+        let service = Service::new(store.client());
+        Self {
+            store,
+            engine: Engine::of_machine(),
+            service,
+        }
+    }
+
+    fn agent(&self) -> Agent {
+        Agent::registrator(MUSTER, &self.engine, &self.store.endpoint())
+    }
+
+    fn web(&self) -> Container {
+        web::start(&self.engine, self.service.name())
+    }
+
+    fn web_with(&self, change: impl FnOnce(Spec) -> Spec) -> Container {
+        web::start_with(&self.engine, &change(Spec::web(self.service.name())))
+    }
+}
+
+/// Runs a test against both stores.
+fn on_both(test: impl Fn(&Scene)) {
+    for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
+        test(&Scene::new(maker));
+    }
+}
+
+#[test]
+fn containers_started_before_during_and_after_the_first_sync_are_registered() {
+    on_both(|scene| {
+        let before = scene.web();
+        let mut agent = scene.agent();
+        let during = std::thread::scope(|scope| {
+            let starting = scope.spawn(|| (0..3).map(|_| scene.web()).collect::<Vec<_>>());
+            agent.start();
+            starting.join().expect("containers")
+        });
+        let mut all: Vec<&Container> = during.iter().collect();
+        all.push(&before);
+        scene.service.becomes(&all);
+        let after = scene.web();
+        all.push(&after);
+        scene.service.becomes(&all);
+    });
+}
+
+#[test]
+fn killed_stopped_and_removed_containers_leave_and_restarted_ones_return() {
+    on_both(|scene| {
+        let _agent = scene.agent().started();
+        let stays = scene.web();
+        for verb in [&["kill"][..], &["stop", "--time=0"], &["rm", "--force"]] {
+            let goes = scene.web();
+            scene.service.becomes(&[&stays, &goes]);
+            goes.does(verb);
+            scene.service.becomes(&[&stays]);
+        }
+        stays.does(&["restart", "--time=0"]);
+        scene.service.becomes(&[&stays]);
+        stays.does(&["stop", "--time=0"]);
+        scene.service.becomes(&[]);
+        stays.does(&["start"]);
+        scene.service.becomes(&[&stays]);
+    });
+}
+
+#[test]
+fn a_paused_container_is_not_offered_and_comes_back() {
+    on_both(|scene| {
+        let _agent = scene.agent().started();
+        let container = scene.web();
+        scene.service.becomes(&[&container]);
+        container.does(&["pause"]);
+        // Gone, or marked as not up: either way nobody is sent there.
+        wait::until("the paused container not to be offered", wait::LONG, || {
+            let records = scene.service.records()?;
+            if records
+                .iter()
+                .all(|(_, value)| !value.contains("\"state\":\"up\""))
+            {
+                Ok(())
+            } else {
+                Err(format!("{records:?}"))
+            }
+        });
+        container.does(&["unpause"]);
+        wait::until("the container to be offered again", wait::LONG, || {
+            let records = scene.service.records()?;
+            if records
+                .iter()
+                .any(|(_, value)| value.contains("\"state\":\"up\""))
+            {
+                Ok(())
+            } else {
+                Err(format!("{records:?}"))
+            }
+        });
+    });
+}
+
+#[test]
+fn a_crash_loop_ends_in_the_truth() {
+    on_both(|scene| {
+        let _agent = scene.agent().started();
+        let container =
+            scene.web_with(|spec| spec.env("CRASH_MS", "100").option("--restart=always"));
+        wait::until("a few crashes", wait::LONG, || {
+            let count = container.inspect("{{.RestartCount}}")?;
+            if count.parse::<u32>().is_ok_and(|count| count >= 4) {
+                Ok(())
+            } else {
+                Err(count)
+            }
+        });
+        container.does(&["stop", "--time=0"]);
+        scene.service.becomes(&[]);
+    });
+}
+
+#[test]
+fn an_agent_killed_and_started_again_changes_nothing_that_did_not_change() {
+    on_both(|scene| {
+        let mut agent = scene.agent().started();
+        let first = scene.web();
+        let second = scene.web();
+        scene.service.becomes(&[&first, &second]);
+        let watch = scene.service.watch();
+        agent.kill();
+        agent.start();
+        // It is back when it registers what is new; another service's container, so that this one stays untouched.
+        let other = Service::new(scene.store.client());
+        let newcomer = web::start(&scene.engine, other.name());
+        other.becomes(&[&newcomer]);
+        // Longer than the lease would have lived without anybody to keep it alive.
+        let span = std::time::Duration::from_secs(u64::from(TTL_SECONDS) + 3);
+        wait::stays("no event for containers that did not change", span, || {
+            watch.holds()
+        });
+        scene.service.becomes(&[&first, &second]);
+    });
+}
+
+#[test]
+fn what_happened_while_the_agent_was_away_is_caught_up() {
+    on_both(|scene| {
+        let mut agent = scene.agent().started();
+        let stays = scene.web();
+        let goes = scene.web();
+        scene.service.becomes(&[&stays, &goes]);
+        agent.kill();
+        goes.does(&["rm", "--force"]);
+        let comes = scene.web();
+        agent.start();
+        scene.service.becomes(&[&stays, &comes]);
+    });
+}
+
+#[test]
+fn an_agent_that_stays_away_loses_its_keys_after_the_ttl() {
+    on_both(|scene| {
+        let mut agent = scene.agent().started();
+        let container = scene.web();
+        scene.service.becomes(&[&container]);
+        agent.kill();
+        // etcd's lessor adds up to a second or two of its own.
+        scene.service.becomes(&[]);
+        agent.start();
+        scene.service.becomes(&[&container]);
+    });
+}
+
+#[test]
+fn an_agent_told_to_stop_ends_well() {
+    on_both(|scene| {
+        let mut agent = scene.agent().started();
+        let container = scene.web();
+        scene.service.becomes(&[&container]);
+        agent.stop();
+    });
+}
+
+#[test]
+fn a_container_without_ports_is_left_alone_and_disturbs_nobody() {
+    on_both(|scene| {
+        let mut agent = scene.agent().started();
+        // The image exposes 8080; host networking leaves it without an address of its own.
+        let without = scene.web_with(|spec| spec.option("--network=none"));
+        let with = scene.web();
+        scene.service.becomes(&[&with]);
+        drop(without);
+        assert!(agent.process().exited().is_none());
+    });
+}
+
+#[test]
+fn two_containers_with_one_name_are_two_instances_of_one_service() {
+    on_both(|scene| {
+        let _agent = scene.agent().started();
+        let containers: Vec<Container> = (0..3).map(|_| scene.web()).collect();
+        scene
+            .service
+            .becomes(&containers.iter().collect::<Vec<_>>());
+        let records = scene.service.records().unwrap();
+        let addresses: std::collections::BTreeSet<_> = records
+            .iter()
+            .map(|(_, value)| record(value)["address"].to_string())
+            .collect();
+        assert_eq!(addresses.len(), 3, "{records:?}");
+    });
+}
+
+fn record(value: &str) -> serde_json::Value {
+    serde_json::from_str(value).unwrap_or_else(|cause| panic!("{cause}: {value}"))
+}
+
+#[test]
+fn values_with_quotes_and_newlines_arrive_whole() {
+    on_both(|scene| {
+        let _agent = scene.agent().started();
+        let awkward = "say \"hi\"\nthen {{ leave }} \\ and ünïcödé";
+        let container = scene.web_with(|spec| {
+            spec.label("SERVICE_AWKWARD", awkward)
+                .label("SERVICE_TAGS", "a,b \"c\"")
+        });
+        scene.service.becomes(&[&container]);
+        let (_, value) = scene.service.records().unwrap().remove(0);
+        let record = record(&value);
+        assert_eq!(
+            record["meta"]["AWKWARD"]
+                .as_str()
+                .or(record["meta"]["awkward"].as_str()),
+            Some(awkward),
+            "{value}"
+        );
+        assert_eq!(
+            record["tags"],
+            serde_json::json!(["a", "b \"c\""]),
+            "{value}"
+        );
+    });
+}
+
+#[test]
+fn the_layout_of_registrator_writes_address_and_port() {
+    on_both(|scene| {
+        let _agent = scene.agent().with(&["--layout", "registrator"]).started();
+        let container = scene.web();
+        let expected = format!("{}:8080", container.address());
+        wait::until("a key with address and port", wait::LONG, || {
+            let client = scene.store.client();
+            let all = client.keys("/")?;
+            for key in all.iter().filter(|key| key.contains(scene.service.name())) {
+                if client.value(key)?.as_deref() == Some(expected.as_str()) {
+                    return Ok(());
+                }
+            }
+            Err(format!("{all:?}"))
+        });
+    });
+}
+
+#[test]
+fn a_store_that_comes_late_or_goes_and_returns_is_waited_for() {
+    let mut store = Store::prepare(Maker::Muster(PathBuf::from(MUSTER)));
+    let engine = Engine::of_machine();
+    let service = Service::new(store.client());
+    let mut agent = Agent::registrator(MUSTER, &engine, &store.endpoint()).started();
+    let first = web::start(&engine, service.name());
+    store.restart();
+    service.becomes(&[&first]);
+    store.kill();
+    let second = web::start(&engine, service.name());
+    first.does(&["kill"]);
+    assert!(agent.process().exited().is_none());
+    store.restart();
+    service.becomes(&[&second]);
+}
+
+#[test]
+fn a_docker_socket_that_is_not_there_is_waited_for() {
+    let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+    let folder = tempfile::tempdir().expect("temporary folder");
+    let socket = folder.path().join("docker.sock");
+    let service = Service::new(store.client());
+    let container = web::start(&Engine::of_machine(), service.name());
+    let absent = Engine::at(format!("unix://{}", socket.display()));
+    let mut agent = Agent::registrator(MUSTER, &absent, &store.endpoint()).started();
+    agent
+        .process()
+        .wait_line(&socket.display().to_string(), wait::LONG);
+    // The engine appears: a link to the machine's own socket is one.
+    let real = Engine::of_machine().address();
+    std::os::unix::fs::symlink(real.trim_start_matches("unix://"), &socket).expect("link");
+    service.becomes(&[&container]);
+}
+
+#[test]
+fn gliderlabs_command_line_writes_gliderlabs_keys() {
+    on_both(|scene| {
+        let folder = tempfile::tempdir().expect("temporary folder");
+        let link = folder.path().join("registrator");
+        std::os::unix::fs::symlink(MUSTER, &link).expect("link");
+        let endpoint = scene.store.endpoint();
+        let host = endpoint.trim_start_matches("http://");
+        let mut command = std::process::Command::new(&link);
+        command
+            .env("DOCKER_HOST", scene.engine.address())
+            .args([
+                "-internal",
+                "-ttl",
+                "20",
+                "-ttl-refresh=5",
+                "-resync",
+                "0",
+                "-cleanup",
+            ])
+            .args([
+                "-deregister",
+                "always",
+                "-retry-attempts",
+                "-1",
+                "-tags",
+                "a,b",
+            ])
+            .arg(format!("etcd://{host}/compat"));
+        let container = web::start_with(
+            &scene.engine,
+            &Spec::web(scene.service.name()).env("SERVICE_8080_TCP_REGION", "eu"),
+        );
+        let node = scene
+            .engine
+            .run(&["info", "--format", "{{.Name}}"])
+            .unwrap();
+        let name = container.inspect("{{.Name}}").unwrap();
+        let client = scene.store.client();
+        // What upstream left, and what only looks like it: on a lease, with another value, of another host, elsewhere.
+        let lease = client.run(&["lease", "grant", "600"]);
+        let lease = format!("--lease={}", lease.split(' ').nth(1).expect("an id"));
+        let left = format!("/compat/gone/{node}:gone:80");
+        let container_name = name.trim_start_matches('/');
+        let service = scene.service.name();
+        let key = format!("/compat/{service}/{node}:{container_name}:8080");
+        let _ = client.run(&["put", &left, "10.0.0.9:80"]);
+        let _ = client.run(&["put", &key, "10.0.0.9:80"]);
+        let others = [
+            format!("/compat/gone/{node}:leased:80"),
+            format!("/compat/gone/{node}:said:80"),
+            format!("/compat/gone/other-{node}:gone:80"),
+            "/compat/gone/chosen".to_owned(),
+            format!("/elsewhere/gone/{node}:gone:80"),
+        ];
+        let _ = client.run(&["put", &lease, &others[0], "10.0.0.9:80"]);
+        let _ = client.run(&["put", &others[1], "see 10.0.0.9:80"]);
+        for other in &others[2..] {
+            let _ = client.run(&["put", other, "10.0.0.9:80"]);
+        }
+        let _agent = end_to_end::process::Process::spawn("registrator", &mut command);
+        let value = format!("{}:8080", container.address());
+        wait::until("upstream's key", wait::LONG, || {
+            let client = scene.store.client();
+            match client.value(&key)? {
+                Some(found) if found == value => Ok(()),
+                other => Err(format!(
+                    "{key} is {other:?}; {:?}",
+                    client.keys("/compat/")?
+                )),
+            }
+        });
+        wait::until("what was left to go", wait::LONG, || {
+            match client.value(&left)? {
+                None => Ok(()),
+                Some(_) => Err(left.clone()),
+            }
+        });
+        for other in &others {
+            assert!(client.value(other).unwrap().is_some(), "{other} went");
+        }
+        container.does(&["kill"]);
+        wait::until("the key to go", wait::LONG, || {
+            match scene.store.client().value(&key)? {
+                None => Ok(()),
+                Some(_) => Err(key.clone()),
+            }
+        });
+    });
+}
+
+#[test]
+fn a_second_agent_for_one_node_stands_by() {
+    on_both(|scene| {
+        // A standby may adopt the lease with only a third of the TTL left. That third must outlast a stall.
+        let start = |more: &[&str]| {
+            let mut command = std::process::Command::new(MUSTER);
+            command
+                .args(["registrator", "--internal", "--node", "here", "--ttl", "10"])
+                .args(["--endpoints", &scene.store.endpoint()])
+                .args(["--docker-host", &scene.engine.address()]);
+            end_to_end::process::Process::spawn("registrator", command.args(more))
+        };
+        let mut first = start(&[]);
+        let container = scene.web();
+        scene.service.becomes(&[&container]);
+        let watch = scene.service.watch();
+        // The watch is another process and lags behind the store.
+        let has_events = |count: usize| {
+            let events = wait::until("the watch to catch up", wait::LONG, || {
+                match watch.events() {
+                    events if events.len() >= count => Ok(events),
+                    events => Err(format!("{events:?}")),
+                }
+            });
+            assert_eq!(events.len(), count, "{events:?}");
+        };
+        let mut second = start(&[]);
+        let says = "another agent is active for node here";
+        second.wait_line(says, wait::LONG);
+        // It writes nothing and takes nothing away, also when the first one goes on working.
+        let newcomer = scene.web();
+        scene.service.becomes(&[&container, &newcomer]);
+        has_events(1);
+        // When the first one dies, the second follows without anybody having asked it to.
+        first.kill();
+        let third = scene.web();
+        scene.service.becomes(&[&container, &newcomer, &third]);
+        has_events(2);
+        // A third one takes over because it was told to; the second then stands by.
+        let mut heir = start(&["--takeover"]);
+        heir.wait_line("taking over from process", wait::LONG);
+        // That line precedes the write. The second agent notices only when a write of its own fails.
+        let pid = format!("\"pid\":{},", heir.pid());
+        wait::until("the third agent's presence key", wait::LONG, || {
+            let found = scene.store.client().value("/muster/agents/here")?;
+            let found = found.unwrap_or_default();
+            found.contains(&pid).then_some(()).ok_or(found)
+        });
+        drop(third);
+        second.wait_line("has taken over this node", wait::LONG);
+        scene.service.becomes(&[&container, &newcomer]);
+        has_events(3);
+    });
+}
+
+/// 11 MiB for what a thousand containers and the agent itself take, in a build without optimisation, whose own tables are
+/// larger. A release takes 7.
+const ALLOCATED_KIB_MAX: u64 = 11 << 10;
+
+#[test]
+fn a_thousand_containers_take_little_memory() {
+    const CONTAINERS: usize = 1_000;
+    let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+    let service = Service::new(store.client());
+    let fake = FakeEngine::start();
+    for number in 0..CONTAINERS {
+        let id = format!("{number:012x}{:052x}", 0);
+        let address = format!("10.9.{}.{}", number / 250, number % 250 + 1);
+        let name = format!("web-{number}");
+        let mut found = fake_engine::container(&id, &name, &address, None);
+        found["Config"]["Labels"] = serde_json::json!({
+            "SERVICE_NAME": service.name(), "SERVICE_TAGS": "blue,eu", "com.docker.compose.project": "crowd",
+            "com.docker.compose.service": name, "com.docker.compose.container-number": "1",
+            "com.docker.compose.config-hash": "4f53cda18c2baa0c0354bb5f9a3ecbe5ed12ab4d8e11ba873c2f11161202b945",
+            "com.docker.compose.project.working_dir": "/srv/crowd", "com.docker.compose.version": "2.40.0",
+        });
+        fake.put(found);
+    }
+    let engine = Engine::at(fake.address());
+    let mut agent = Agent::registrator(MUSTER, &engine, &store.endpoint()).started();
+    let mut registered = 0;
+    while registered < CONTAINERS {
+        registered = wait::until("more of them", wait::LONG, || {
+            match service.records()?.len() {
+                more if more > registered => Ok(more),
+                same => Err(format!("{same} keys")),
+            }
+        });
+    }
+    wait::until("little memory", wait::LONG, || {
+        let process = agent.process();
+        let (allocated, resident) = (process.anonymous_kib(), process.resident_kib());
+        println!("{allocated} KiB allocated, {resident} KiB resident");
+        if allocated <= ALLOCATED_KIB_MAX {
+            Ok(())
+        } else {
+            Err(format!("{allocated} KiB"))
+        }
+    });
+}
+
+#[test]
+fn wrong_flags_are_refused_with_a_suggestion() {
+    let complaint =
+        Complaint::of(std::process::Command::new(MUSTER).args(["registrator", "--endpoint", "x"]));
+    complaint.names(&["--endpoint"]);
+    assert!(complaint.hint.contains("--endpoints"), "{complaint:?}");
+}

@@ -1,0 +1,89 @@
+//! Somebody who looks on at an election, over gRPC or as lines of JSON, with all it was told.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde_json::{Value, json};
+use store_proto::mvccpb::KeyValue;
+use store_proto::v3electionpb as election;
+use tokio::task::JoinHandle;
+
+use crate::store::differential::answer::{normal, normal_json};
+use crate::store::differential::peer::{Caller, settled};
+
+/// See the module. Looks away when dropped.
+pub(crate) struct Looking {
+    told: Arc<Mutex<Vec<Value>>>,
+    task: JoinHandle<()>,
+}
+
+impl Looking {
+    /// From now on.
+    pub(crate) fn begin(caller: &Caller, name: &'static str, over_json: bool) -> Self {
+        let told = Arc::new(Mutex::new(Vec::new()));
+        let (notes, caller) = (Arc::clone(&told), caller.clone());
+        let task = tokio::spawn(async move {
+            let note = |what: Value| {
+                let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
+                notes.push(what);
+            };
+            let ended = match over_json {
+                true => lines(&caller, name, note).await,
+                false => messages(&caller, name, note).await,
+            };
+            note(json!({ "ended": ended }));
+        });
+        Self { told, task }
+    }
+
+    /// Waits until the last it was told is that pair.
+    pub(crate) async fn sees(&self, pair: &KeyValue) {
+        let wanted = normal(pair);
+        settled("somebody who looks on", async || {
+            let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+            (told.last()?["kv"] == wanted).then_some(())
+        })
+        .await;
+    }
+
+    /// Everything.
+    pub(crate) fn told(&self) -> Value {
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.clone().into()
+    }
+}
+
+impl Drop for Looking {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn messages(caller: &Caller, name: &'static str, note: impl Fn(Value)) -> String {
+    let mut answers = match caller.observe(name).await {
+        Ok(answers) => answers,
+        Err(status) => return status.to_string(),
+    };
+    loop {
+        match answers.message().await {
+            Ok(Some(answer)) => note(normal(&answer)),
+            Ok(None) => return String::new(),
+            Err(status) => return status.to_string(),
+        }
+    }
+}
+
+async fn lines(caller: &Caller, name: &'static str, note: impl Fn(Value)) -> String {
+    let request = election::LeaderRequest { name: name.into() };
+    let body = serde_json::to_string(&request).unwrap_or_default();
+    let mut lines = match caller.lines("/v3/election/observe", body).await {
+        Ok(lines) => lines,
+        Err(cause) => return cause,
+    };
+    loop {
+        match lines.next().await {
+            Ok(Some(line)) => note(normal_json(&line)["result"].take()),
+            Ok(None) => return String::new(),
+            Err(cause) => return cause,
+        }
+    }
+}
