@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_part_is_asked_stands_in_its_words() {
+    fn the_health_url_is_derived_from_a_part_s_arguments() {
         let url = |url: &str| Some(url.to_owned());
         for (args, environment, part, expected) in [
             (
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_s_lists_come_apart() {
+    fn nul_separated_lists_are_split() {
         assert_eq!(list(b"muster\0up\0"), ["muster", "up"]);
         assert_eq!(list(b"a\0\0b\0"), ["a", "", "b"]);
     }
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_does_not_answer_is_not_well() {
+    fn the_probe_fails_for_a_silent_or_closed_port() {
         let timeout = Duration::from_millis(200);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

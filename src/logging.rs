@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn both_settings_are_found_wherever_they_stand() {
+    fn log_flags_are_found_at_any_position() {
         let table = [
             ("muster up", false, None, "muster up"),
             ("muster --log-format json up", true, None, "muster up"),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_understood_is_refused() {
+    fn invalid_log_settings_are_refused() {
         assert!(read("muster up --log-format xml", &[]).is_err());
         assert!(read("muster up --log-level loud", &[]).is_err());
         assert!(read("muster up", &[("MUSTER_LOG_LEVEL", "a=b=c")]).is_err());

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_s_flags_stand_in_its_page() {
+    fn the_store_s_man_page_lists_its_flags() {
         let mut tree = command_tree("etcd").unwrap();
         tree.build();
         let page = String::from_utf8(page(&tree).unwrap()).unwrap();

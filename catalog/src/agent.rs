@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn later_revisions_and_passes_are_no_news() {
+    fn revisions_and_pass_times_are_volatile_fields() {
         let before = confd();
         let mut after = before.clone();
         after.revision = 8;

@@ -49,7 +49,7 @@ fn keys_and_values() {
 }
 
 #[test]
-fn only_native_keeps_what_is_not_up() {
+fn only_the_native_layout_keeps_instances_that_are_not_up() {
     let mut record = example();
     for (state, registrator) in [
         (State::Up, 1),
@@ -197,7 +197,7 @@ fn keys_and_values_of_consumers() {
 }
 
 #[test]
-fn what_people_write_is_checked() {
+fn layout_specs_are_validated_and_overlaps_detected() {
     for (text, fault) in [
         ("native", None),
         ("native=/x", None),
@@ -231,7 +231,7 @@ fn what_people_write_is_checked() {
 }
 
 #[test]
-fn what_a_consumer_would_choke_on_is_refused() {
+fn records_that_a_consumer_cannot_parse_are_refused() {
     let mut cases = Vec::new();
     for (name, skydns, traefik) in [
         ("web", true, true),
@@ -260,7 +260,7 @@ fn what_a_consumer_would_choke_on_is_refused() {
 }
 
 #[test]
-fn an_instance_without_weight_is_only_where_weights_are() {
+fn a_zero_weight_instance_is_omitted_from_layouts_without_weights() {
     let mut idle = example();
     idle.weight = 0;
     for text in ["registrator=/c", "skydns=a", "grpc", "traefik"] {
@@ -318,7 +318,7 @@ fn names_that_gliderlabs_registrator_takes_are_taken() {
 
 proptest! {
     #[test]
-    fn written_and_read_again(record in any_record(), prefix in "[a-z/]{0,8}") {
+    fn entries_round_trip(record in any_record(), prefix in "[a-z/]{0,8}") {
         for kind in [Kind::Native, Kind::Registrator] {
             let layout = Layout::new(kind, &prefix);
             for entry in layout.entries(&record).unwrap() {

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_ends() {
+    fn overrides_expire_at_their_until_time() {
         let until = |seconds: u64| {
             let at = timestamp::format_millis(seconds * 1_000);
             format!(r#"{{"state":"draining","until":"{at}"}}"#).into_bytes()
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_said_of_a_container_ends_with_it_and_a_weight_stays() {
+    fn a_state_override_ends_with_its_container_and_a_weight_persists() {
         let said = br#"{"state":"draining","weight":7,"container":"first"}"#;
         let overrides = Overrides::read([("/muster/overrides/container/n/a", &said[..])]);
         for (id, state) in [("first", Some(State::Draining)), ("second", None)] {

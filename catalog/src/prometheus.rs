@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_is_shown_and_what_leaves_is_not() {
+    fn failing_instances_are_targets_and_draining_ones_are_not() {
         let mut record = example();
         for (state, shown) in [
             (State::Up, true),

@@ -51,7 +51,7 @@ fn the_form_is_fixed() {
 }
 
 #[test]
-fn routes_are_there_when_there_are_some() {
+fn routes_are_serialized_when_present() {
     let mut record = example();
     record.routes = vec![
         Route::parse("a.test").unwrap(),
@@ -64,7 +64,7 @@ fn routes_are_there_when_there_are_some() {
 }
 
 #[test]
-fn only_the_time_of_the_change_does_not_count() {
+fn comparison_ignores_only_the_update_time() {
     let base = example();
     let mut later = base.clone();
     later.updated_at = timestamp::format_millis(1_900_000_000_000);
@@ -171,7 +171,7 @@ pub(crate) fn any_record() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn written_and_read_again(record in any_record()) {
+    fn records_round_trip(record in any_record()) {
         let json = record.to_json();
         prop_assert_eq!(&Record::from_json(json.as_bytes()).unwrap(), &record);
         prop_assert!(eq_ignoring_time(json.as_bytes(), json.as_bytes()));

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn routes_as_people_write_them() {
+fn route_texts_are_parsed() {
     for (text, want) in [
         ("shop.example.com", "shop.example.com /"),
         (" Shop.Example.COM. ", "shop.example.com /"),
@@ -27,7 +27,7 @@ fn routes_as_people_write_them() {
 }
 
 #[test]
-fn what_is_no_route_says_why() {
+fn an_invalid_route_is_refused_with_a_reason() {
     for (text, part) in [
         ("", "is empty"),
         ("/", "is empty"),
@@ -98,7 +98,7 @@ fn safe(text: &str) -> bool {
 }
 
 proptest! {
-    /// Whatever stands in a label: what comes of it holds no character that a proxy reads as syntax.
+    /// For any label text, the result contains no character that a proxy reads as syntax.
     #[test]
     fn no_text_becomes_syntax(host in "\\PC{0,20}|[a-c.*;{}\"'$# \n\\\\]{0,12}", path in "(/\\PC{0,12})?|/[a-c/;{}\"'$# \n\\\\]{0,12}") {
         if let Ok(route) = Route::parse(&format!("{host}{path}")) {

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_docker_writes() {
+    fn docker_timestamps_are_parsed() {
         for (text, nanos) in [
             (
                 "2026-11-20T04:48:44.123456789Z",
@@ -173,7 +173,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn written_and_read_again(millis in 0_u64..9_000_000_000_000) {
+        fn timestamps_round_trip(millis in 0_u64..9_000_000_000_000) {
             let text = format_millis(millis);
             prop_assert_eq!(text.len(), WIDTH);
             prop_assert_eq!(parse_nanos(&text), Some(i64::try_from(millis).unwrap() * 1_000_000));

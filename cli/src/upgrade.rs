@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn builds_of_one_version_are_told_apart() {
+    fn builds_of_one_version_are_distinguished() {
         let built = |name: &str, build: &str| {
             let mut one = member(name, "0.1.0");
             let line = format!("muster_source_info{{build=\"{build}\"}} 1\n");
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn one_must_be_able_to_be_away() {
+    fn an_upgrade_needs_a_quorum_with_one_member_down() {
         let mut three = ["a", "b", "c"].map(|name| member(name, "0.1.0"));
         three[1].status = Err("it does not answer".to_owned());
         assert_eq!(worst(&three, "0.1.0"), Severity::Error);

@@ -1,5 +1,5 @@
-//! Keys from real servers that are no etcd: a first reading, then every change, over restarts of the server. confd runs in
-//! this process, from the command line that people of the original have.
+//! Keys from real servers other than etcd: a first read, then every change, across restarts of the server. confd runs in this
+//! process, with the original's command line.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -36,7 +36,7 @@ struct Program {
 }
 
 impl Scene {
-    /// Renders `template` from `keys` into `out`, from what the flags name.
+    /// Renders `template` from `keys` into `out`, from the backend that the flags name.
     fn new(keys: &str, template: &str, flags: &str) -> Self {
         Self::with(Confdir::new(), keys, template, flags)
     }
@@ -66,11 +66,11 @@ impl Scene {
         self.confdir.becomes("out", text);
     }
 
-    /// Waits until the source says that something is wrong.
+    /// Waits until the source reports an error.
     #[track_caller]
     fn complains(&self, word: &str) {
         let status = self.agent.as_ref().unwrap().status();
-        wait::until("the source to say what is wrong", wait::LONG, || {
+        wait::until("the source to report the error", wait::LONG, || {
             let source = &status.borrow().source;
             match &source.error {
                 Some(error) if error.contains(word) => Ok(()),
@@ -85,21 +85,19 @@ impl Scene {
     #[track_caller]
     fn advises(&self, word: &str) {
         let status = self.agent.as_ref().unwrap().status();
-        wait::until("the source to say what to do", wait::LONG, || match &status
-            .borrow()
-            .source
-            .hint
-        {
-            Some(hint) if hint.contains(word) => Ok(()),
-            other => Err(format!("{other:?}")),
+        wait::until("the source to give a hint", wait::LONG, || {
+            match &status.borrow().source.hint {
+                Some(hint) if hint.contains(word) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
         });
     }
 
-    /// Waits until the agent says so, or says nothing.
+    /// Waits until the agent reports this warning, or no warning if `word` is empty.
     #[track_caller]
     fn warns(&self, word: &str) {
         let status = self.agent.as_ref().unwrap().status();
-        wait::until("the agent to say so", wait::LONG, || {
+        wait::until("the agent's warning", wait::LONG, || {
             match status.borrow().problems.join("; ") {
                 said if said.contains(word) && said.is_empty() == word.is_empty() => Ok(()),
                 said => Err(said),
@@ -155,7 +153,7 @@ const ALL: &str = "{% for pair in gets(pattern='/app/*') %}{{ pair.key }}={{ pai
                    {% for pair in gets(pattern='/app/*/*') %}{{ pair.key }}={{ pair.value }}\n{% endfor %}";
 
 #[test]
-fn redis_tells_of_texts_and_hashes() {
+fn redis_strings_and_hashes_are_read_and_watched() {
     let mut redis = Redis::start(&["--notify-keyspace-events", "KA", "--requirepass", "word"]);
     redis.tell(&["SET", "/app/name", "first"]);
     redis.tell(&["HSET", "/app/db", "user", "u", "port", "5432"]);
@@ -191,7 +189,7 @@ fn redis_that_is_flushed_is_empty_soon() {
     let since = Instant::now();
     redis.tell(&["FLUSHALL"]);
     scene.becomes("");
-    // All keys are read again after 60 s, whatever was told.
+    // All keys are read again after 60 s, even without notifications.
     assert!(since.elapsed() < Duration::from_secs(40));
 }
 
@@ -256,7 +254,7 @@ fn redis_cluster_is_read_from_all_its_nodes() {
 }
 
 #[test]
-fn redis_that_tells_nothing_is_read_again_and_separators_are_its_own() {
+fn redis_without_notifications_is_polled_with_a_custom_separator() {
     let redis = Redis::start(&[]);
     redis.tell(&["-n", "2", "SET", "app:name", "first"]);
     redis.tell(&["-n", "2", "SET", "app:db:user", "u"]);
@@ -336,7 +334,7 @@ fn consul_that_hides_keys_empties_no_file() {
     );
     put(&reader, &policy("app"));
     scene.becomes("/app/name=third\n/app/db/user=u\n");
-    // What may be read is gone.
+    // The only readable key is deleted.
     consul.delete("/v1/kv/app/name?token=the-token");
     consul.delete("/v1/kv/app/db/user?token=the-token");
     scene.becomes("");
@@ -363,7 +361,7 @@ fn consul_has_connections_left_for_others() {
 }
 
 #[test]
-fn zookeeper_tells_of_its_leaves() {
+fn zookeeper_leaf_nodes_are_read_and_watched() {
     let mut server = ZooKeeper::start();
     let runtime = Runtime::new().unwrap();
     let address = server.address().to_string();
@@ -395,7 +393,7 @@ fn zookeeper_tells_of_its_leaves() {
     for path in ["/app/new", "/app/db/user"] {
         runtime.block_on(client.delete(path, None)).unwrap();
     }
-    // What was a folder is a leaf now.
+    // The former folder is now a leaf.
     scene.becomes("/app/db=a folder\n/app/name=second\n");
     drop(client);
     server.kill();
@@ -438,7 +436,7 @@ fn vault_is_read_in_both_versions_and_its_token_kept_alive() {
     scene.becomes("third - n\n");
     assert!(
         server.logins() > logins,
-        "a token that was taken back is had anew"
+        "confd logs in again after its token was revoked"
     );
     server.seal(true);
     scene.complains("Vault is sealed");
@@ -448,7 +446,7 @@ fn vault_is_read_in_both_versions_and_its_token_kept_alive() {
 }
 
 #[test]
-fn vault_takes_each_login_and_says_which_was_refused() {
+fn vault_accepts_each_login_method_and_a_refused_login_is_reported() {
     let server = Vault::start(Duration::from_secs(60));
     server.put("kv/app", json!({"value": "text"}));
     let node = server.address();
@@ -470,7 +468,7 @@ fn vault_takes_each_login_and_says_which_was_refused() {
 }
 
 #[test]
-fn redis_over_tls_lets_a_user_in_who_shows_a_certificate() {
+fn redis_over_tls_accepts_a_user_with_a_client_certificate() {
     let certificates = Certificates::new();
     let tls = port::free().to_string();
     let file = |path: &std::path::Path| path.display().to_string();
@@ -516,7 +514,7 @@ fn redis_over_tls_lets_a_user_in_who_shows_a_certificate() {
 }
 
 #[test]
-fn consul_over_tls_lets_a_token_in() {
+fn consul_over_tls_accepts_a_token() {
     let certificates = Certificates::new();
     let authority = certificates.authority();
     let consul = Consul::guarded(
@@ -567,9 +565,9 @@ fn zookeeper_shows_guarded_nodes_to_their_owner() {
     Scene::new("/app", ALL, &flags("wrong")).complains("ZooKeeper: ");
 }
 
-/// nginx speaks TLS for the server, as many let it, and lets in who shows a certificate.
+/// nginx terminates TLS for the server, as is common, and requires a client certificate.
 #[test]
-fn vault_over_tls_lets_a_certificate_in() {
+fn vault_over_tls_accepts_a_certificate_login() {
     let certificates = Certificates::new();
     let server = Vault::start(Duration::from_secs(60));
     server.put("kv/app/name", json!({"value": "first"}));
@@ -665,7 +663,7 @@ fn servers_are_found_by_their_records_and_followed_when_they_move() {
 }
 
 #[test]
-fn changed_settings_count_at_once_and_bad_ones_never() {
+fn changed_settings_apply_at_once_and_invalid_ones_are_ignored() {
     let confdir = Confdir::new();
     let here = confdir.path().display().to_string();
     let settings = |file: &str, more: &str| {
@@ -680,7 +678,7 @@ fn changed_settings_count_at_once_and_bad_ones_never() {
     let scene = Scene::with(confdir, "/app]\nbackends: [live", ALL, "");
     scene.becomes("/app/name=one\n");
     let write = |text: &str| scene.confdir.write("confd.toml", text);
-    // A file that does not parse, one with an unknown key, and one without what a resource needs.
+    // A file that does not parse, one with an unknown key, and one without a setting that a resource needs.
     for (text, said) in [
         ("backend = ", "not TOML"),
         (

@@ -1,6 +1,6 @@
 //! Existing confd set-ups, unmodified: Go templates in the manner of those people run (`gotemplates/*.tmpl`, each with
 //! its keys and the text that must come out), and a whole `conf.d/*.toml` with `templates/*.tmpl` run once.
-//! `REWRITE=1` writes what comes out; the difference is reviewed like code.
+//! `REWRITE=1` saves the actual output; the difference is reviewed like code.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -153,7 +153,7 @@ async fn a_set_up_of_confd_runs_once_unmodified() {
     assert_eq!(mode & 0o7777, 0o600);
     let log = || std::fs::read_to_string(setup.path("log")).unwrap();
     assert_eq!(log(), "reloaded\n");
-    // What is in sync is not reloaded again.
+    // A file that is in sync is not reloaded again.
     assert!(setup.onetime().await.0);
     assert_eq!(log(), "reloaded\n");
 }
@@ -177,7 +177,7 @@ async fn a_missing_key_fails_the_run_and_keeps_the_old_file() {
 }
 
 #[tokio::test]
-async fn a_check_that_says_no_keeps_the_old_file() {
+async fn a_failed_check_keeps_the_old_file() {
     let setup = Setup::new("port {{getv \"/app/port\"}}", "echo reloaded");
     let dest = setup.path("out/app.conf");
     std::fs::write(&dest, "old").unwrap();

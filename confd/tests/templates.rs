@@ -1,5 +1,5 @@
-//! The shipped templates as golden tests: each case gives keys, the text must come out, and the real program must accept
-//! it. `REWRITE=1` writes what comes out; the difference is reviewed like code.
+//! The shipped templates as golden tests: each case gives keys, the text must come out, and the real program must accept it.
+//! `REWRITE=1` saves the actual output; the difference is reviewed like code.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -27,7 +27,7 @@ use store_client::mirror::{KeyState, Snapshot};
 /// Debian's user and group `nobody`.
 const NOBODY: u32 = 65534;
 
-/// What a case file holds.
+/// The content of a case file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Case {
@@ -274,7 +274,7 @@ fn a_template_reaches_a_protected_service_only_if_it_declares_auth() {
     assert!(!envoy.contains("cluster:"), "{envoy}");
 }
 
-/// Runs a program that must say yes.
+/// Runs a program that must succeed.
 fn accepts(command: &mut Command) {
     let output = command
         .output()
@@ -287,7 +287,7 @@ fn accepts(command: &mut Command) {
     );
 }
 
-/// Instances of a service that grew: what workers of nginx share must have room for them.
+/// Instances of a service that grew: the shared memory of nginx's workers must have room for them.
 const MANY: u16 = 1_500;
 
 /// The same case with many instances of one of its services.
@@ -409,7 +409,7 @@ fn promtool_accepts_every_case() {
     }
 }
 
-/// JSON and YAML whose programs Debian does not have: they parse, and say what their readers' documentation asks for.
+/// JSON and YAML for programs that Debian does not package. The files must parse and have the shape that those programs document.
 #[test]
 fn files_for_envoy_and_traefik_have_their_shape() {
     let read = |name: &str, case: &str| -> Value {
@@ -518,7 +518,7 @@ fn pgbouncer_comes_up_with_the_databases() {
     std::fs::write(&databases, shipped.text(&case)).unwrap();
     let log = home.path().join("log");
     std::fs::write(&log, "").unwrap();
-    // It refuses to run as root, so it runs as somebody else then, who gets the folder.
+    // It refuses to run as root, so under root it runs as another user, who is given the folder.
     let mut user = "";
     if std::fs::metadata(home.path()).unwrap().uid() == 0 {
         user = "user = nobody\n";
@@ -554,7 +554,7 @@ fn pgbouncer_comes_up_with_the_databases() {
     assert!(!said.contains("ERROR") && !said.contains("FATAL"), "{said}");
 }
 
-/// Whatever stands in a record that anybody may write, it stays a value.
+/// Any text in an untrusted record stays a value.
 #[test]
 fn hostile_records_inject_nothing() {
     let evil = "x; } server { listen 666; } #\n    server 6.6.6.6:666;\n\"'$host";
@@ -665,7 +665,7 @@ fn text_of_labels_becomes_no_syntax() {
     }
 }
 
-/// A name that is none for a host takes nobody else's away.
+/// An invalid host name does not remove the entries of other hosts.
 #[test]
 fn a_hostile_name_is_left_out_of_the_hosts_file() {
     let case = Case::read(

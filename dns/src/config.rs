@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_parse_is_refused() {
+    fn invalid_values_are_refused() {
         type Change = fn(&mut Args, Option<String>);
         let cases: [(Change, &str, &str); 9] = [
             (

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_age_while_the_store_is_away() {
+    fn data_age_grows_while_the_store_is_disconnected() {
         let freshness = Freshness::new();
         for connected in [true, false] {
             freshness.connected(connected);

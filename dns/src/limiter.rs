@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_client_has_its_own_allowance_each_second() {
+    fn each_client_has_its_own_rate_limit_per_second() {
         let mut limiter = Limiter::new(2);
         let [one, other]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
         let five: Vec<Decision> = (0..5).map(|_| limiter.admit(7, one)).collect();

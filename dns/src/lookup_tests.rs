@@ -1,4 +1,4 @@
-//! A small registry, and what each question about it is answered.
+//! A small registry, and the answer to each query about it.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr as _;
@@ -8,7 +8,7 @@ use rand::SeedableRng as _;
 use super::*;
 use crate::table::Settings;
 
-/// A registration with what differs between these.
+/// A registration, with the fields that differ between these tests.
 struct Entry {
     service: &'static str,
     instance: &'static str,
@@ -123,8 +123,8 @@ fn table(entries: &[Entry]) -> Table {
     table
 }
 
-/// The answer as lines: the code if it is no plain success, then records without class, sorted; those of the authority
-/// section begin with a star, additional ones with a plus.
+/// The answer as lines: the code if it is not a plain success, then records without class, sorted; those of the authority section
+/// begin with a star, additional ones with a plus.
 fn told(table: &Table, question: &str) -> Vec<String> {
     let (kind, name) = question.split_once(' ').unwrap();
     let name = Name::from_ascii(format!("{name}.")).unwrap();
@@ -445,7 +445,7 @@ fn overrides_hold_at_once_and_end() {
 }
 
 #[test]
-fn what_is_gone_leaves_nothing() {
+fn a_deleted_instance_leaves_no_records() {
     let entries = [
         BASE,
         Entry {
@@ -508,7 +508,7 @@ fn the_closest_name_has_the_label() {
 }
 
 #[test]
-fn nearest_first() {
+fn the_nearest_instances_are_returned_first() {
     let zoned = |instance, node, addresses, meta| Entry {
         instance,
         node,

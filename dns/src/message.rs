@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_question_is_refused_or_ignored() {
+    fn an_invalid_query_is_refused_or_ignored() {
         let code = |bytes: &[u8]| match Incoming::read(bytes) {
             Incoming::Ignored => None,
             Incoming::Refused(refusal) => {
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_fits_and_says_when_it_is_cut() {
+    fn an_answer_fits_the_size_limit_and_is_flagged_if_truncated() {
         for (payload_max, transport, count, records, cut) in [
             (None, Transport::Udp, 29, 29, false),
             (None, Transport::Udp, 30, 29, true),
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn additional_records_are_told_as_far_as_they_fit() {
+    fn additional_records_are_included_as_far_as_they_fit() {
         let mut answer = addresses(0);
         for number in 0..12_u16 {
             let name = Name::from_str(&format!("instance-{number}.shop.muster.internal.")).unwrap();

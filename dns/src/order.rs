@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_ones_first_and_heavy_ones_more_often() {
+    fn instances_are_ordered_by_distance_then_randomly_by_weight() {
         let mut rng = SmallRng::seed_from_u64(7);
         let all = [
             (Distance::Far, 1_000, "far"),

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_be_wished_for() {
+    fn proxy_options_are_parsed_and_invalid_ones_refused() {
         let wish = |proxy: &str, listen: &str, onetime| {
             let args = FrontArgs {
                 proxy: Some(proxy.to_owned()),

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_board_reads_like_a_table() {
+    fn the_board_is_printed_as_a_table() {
         let mut board = board();
         board.problems.push(Problem {
             message: "nginx: reload_cmd exits with 1".into(),
@@ -274,7 +274,7 @@ wrong
     }
 
     #[test]
-    fn only_what_differs_is_told() {
+    fn only_differences_between_boards_are_reported() {
         let before = board();
         assert_eq!(changes(&before, &before), Vec::<String>::new());
         let mut now = board();

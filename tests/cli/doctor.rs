@@ -1,4 +1,4 @@
-//! `muster doctor` against real stores, ours and an etcd: what it finds, how it says so, and with which exit status.
+//! `muster doctor` against real stores, ours and an etcd: its findings, their wording, and its exit status.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -54,7 +54,7 @@ fn status_of(found: &[Value]) -> i32 {
 }
 
 #[test]
-fn a_store_is_looked_at_whoever_made_it() {
+fn doctor_checks_both_muster_and_etcd() {
     for maker in [Maker::Muster(MUSTER.into()), Maker::Etcd] {
         let store = Store::start(maker);
         let client = store.client();
@@ -113,7 +113,7 @@ fn a_store_is_looked_at_whoever_made_it() {
 }
 
 #[test]
-fn a_store_that_is_away_is_wrong_and_so_is_a_word_it_does_not_know() {
+fn an_unreachable_store_and_an_unknown_flag_are_errors() {
     let store = Store::prepare(Maker::Muster(MUSTER.into()));
     let output = doctor(&store.endpoint(), &["--command-timeout=1s"]);
     assert_eq!(output.status.code(), Some(3));
@@ -131,7 +131,7 @@ fn a_store_that_is_away_is_wrong_and_so_is_a_word_it_does_not_know() {
 }
 
 #[test]
-fn a_certificate_near_its_end_is_told_by_file_and_as_it_is_shown() {
+fn an_expiring_certificate_is_reported_from_file_and_handshake() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut authority = Authority::new(folder.path(), "ca");
     let soon = Holder {
@@ -183,7 +183,7 @@ fn upgrade(endpoint: &str, words: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn whether_members_can_be_upgraded_is_asked_of_them() {
+fn upgrade_check_queries_the_members() {
     let own = env!("CARGO_PKG_VERSION");
     let store = Store::start(Maker::Muster(MUSTER.into()));
     // One voter alone: it can, but nothing is served meanwhile.
@@ -203,7 +203,7 @@ fn whether_members_can_be_upgraded_is_asked_of_them() {
     }
 }
 
-/// muster without what makes root root: whoever owns a file may not do what its mode forbids either way.
+/// muster without root's capabilities: file modes apply to it even if it owns the file.
 fn without_privileges() -> Command {
     if !rustix::process::geteuid().is_root() {
         return Command::new(MUSTER);
@@ -214,7 +214,7 @@ fn without_privileges() -> Command {
 }
 
 #[test]
-fn what_people_run_into_on_their_machine_is_found() {
+fn common_problems_of_the_local_machine_are_found() {
     use std::os::unix::fs::PermissionsExt;
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("its address").port();
@@ -259,7 +259,7 @@ fn what_people_run_into_on_their_machine_is_found() {
     }
 }
 
-/// What is said about one thing, of a machine without a store.
+/// The findings for one check, on a machine without a store.
 #[track_caller]
 fn found_here(command: &mut Command, what: &str, flags: &[String]) -> Value {
     let output = command
@@ -283,7 +283,7 @@ fn says(found: &Value, state: &str, detail: &str, advice: &str) {
 }
 
 #[test]
-fn a_disk_that_nobody_may_write_to_is_found() {
+fn a_read_only_disk_is_found() {
     let disk = SmallDisk::new(8);
     disk.forbid_writing();
     let flags = [format!("--data-dir={}", disk.mount().display())];
@@ -297,7 +297,7 @@ fn a_disk_that_nobody_may_write_to_is_found() {
 }
 
 #[test]
-fn an_engine_of_old_is_found_and_so_is_one_for_others() {
+fn an_old_engine_and_an_inaccessible_socket_are_found() {
     let engine = FakeEngine::start();
     let host = format!("--docker-host={}", engine.address());
     let look = |command: &mut Command| found_here(command, "engine", std::slice::from_ref(&host));
@@ -338,7 +338,7 @@ fn through_another_time(port: u16) -> u16 {
     own
 }
 
-/// Hands on what comes, with other minutes in each `Date` (`… 07:06:19 GMT`).
+/// Forwards the responses, with other minutes in each `Date` (`… 07:06:19 GMT`).
 fn misdated(mut from: TcpStream, mut to: TcpStream) {
     let mut bytes = [0; 16 * 1024];
     while let Ok(read @ 1..) = from.read(&mut bytes) {
@@ -360,7 +360,7 @@ fn misdated(mut from: TcpStream, mut to: TcpStream) {
 fn a_clock_that_is_off_is_found() {
     let store = Store::prepare(Maker::Muster(MUSTER.into()));
     let url = format!("http://127.0.0.1:{}", through_another_time(store.port()));
-    // Each member is asked where it says it is.
+    // Each member is queried at its advertised address.
     let mut store = store.with_option(format!("--advertise-client-urls={url}"));
     store.restart();
     let found = findings(&doctor(&url, &["--json"]));

@@ -1,5 +1,5 @@
-//! Completions and manual pages as shells and readers take them: bash completes what is there, and groff has nothing to
-//! say about any page.
+//! Completions and manual pages as shells and readers take them: bash completes the existing commands, and groff prints no warning
+//! for any page.
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
@@ -14,7 +14,7 @@ fn muster(words: &[&str]) -> Output {
     command.output().expect("muster runs")
 }
 
-/// What bash offers for the last of these words of a command line.
+/// bash's completions for the last of these words of a command line.
 fn offered(name: &str, words: &[&str]) -> Vec<String> {
     let script = muster(&["completions", "bash", "--name", name]);
     assert!(script.status.success(), "{script:?}");
@@ -105,7 +105,7 @@ fn other_shells_get_theirs_and_other_names_a_hint() {
 }
 
 #[test]
-fn groff_has_nothing_to_say_about_any_page() {
+fn groff_prints_no_warning_for_any_page() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let out = folder.path().display().to_string();
     let written = muster(&["man", "--out", &out]);

@@ -1,5 +1,5 @@
-//! `muster services`, `muster agents` and `muster status` over real agents, with our store and with an etcd: what they
-//! show once, as JSON, and while it changes.
+//! `muster services`, `muster agents` and `muster status` over real agents, with our store and with an etcd: their output once, as
+//! JSON, and in watch mode.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -12,12 +12,12 @@ use end_to_end::wait;
 use serde_json::Value;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
-/// 60 s: an agent says what changed every few seconds, and a busy machine takes its time.
+/// 60 s: an agent publishes its changes every few seconds, and a busy machine takes its time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn muster(endpoint: &str, words: &[&str]) -> Command {
     let mut command = Command::new(MUSTER);
-    // A member that is slow is no member that is away.
+    // A slow member must not count as unreachable.
     command.env_clear().args(words).args([
         "--endpoints",
         endpoint,
@@ -52,7 +52,7 @@ fn registrator(folder: &std::path::Path, endpoint: &str) -> Agent {
 }
 
 #[test]
-fn services_agents_and_the_store_are_shown_whoever_made_it() {
+fn services_agents_and_status_are_shown_for_muster_and_etcd() {
     for maker in [Maker::Muster(MUSTER.into()), Maker::Etcd] {
         let store = Store::start(maker);
         let endpoint = store.endpoint();
@@ -77,7 +77,7 @@ fn services_agents_and_the_store_are_shown_whoever_made_it() {
         live.wait_line("+ web up 10.0.0.9:80", PATIENCE);
         objects.wait_line(r#"{"change":"added","agent":"registrator""#, PATIENCE);
 
-        let agents = wait::until("both agents with what they keep", PATIENCE, || {
+        let agents = wait::until("both agents with their resources", PATIENCE, || {
             let agents = json(&endpoint, &["agents", "n1"]);
             let of = |agent: &str| {
                 let mut all = agents.as_array().into_iter().flatten();
@@ -131,7 +131,7 @@ fn services_agents_and_the_store_are_shown_whoever_made_it() {
         let page = text(&endpoint, &["status"]);
         assert!(page.contains("kept from 2 on"), "{page}");
 
-        // Those that stop in order take their words along.
+        // Agents that stop cleanly remove their status.
         confd.stop();
         objects.wait_line(r#"{"change":"removed","agent":"confd""#, PATIENCE);
         registrator.stop();
@@ -145,7 +145,7 @@ fn services_agents_and_the_store_are_shown_whoever_made_it() {
 }
 
 #[test]
-fn agents_that_are_told_to_say_nothing_say_nothing() {
+fn agents_with_publish_status_off_are_not_listed() {
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let confdir = Confdir::new();
@@ -154,7 +154,7 @@ fn agents_that_are_told_to_say_nothing_say_nothing() {
         .with(&["--publish-status=false"])
         .started();
     confdir.becomes("one", "x");
-    // Whoever speaks would have done so long before this one.
+    // An agent that publishes its status would have done so long before this one.
     let mut speaking = registrator(confdir.path(), &endpoint);
     wait::until("a registrator that speaks", PATIENCE, || {
         match json(&endpoint, &["agents"]).as_array() {
@@ -174,7 +174,7 @@ fn record(state: &str) -> String {
 
 /// On a terminal (that of script(1)) the page is drawn over the one before, in the lines there are.
 #[test]
-fn a_page_is_drawn_anew_on_a_terminal() {
+fn a_watched_page_is_redrawn_on_a_terminal() {
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let shown = |name: &str| {
@@ -199,7 +199,7 @@ fn a_page_is_drawn_anew_on_a_terminal() {
         live.wait_line("more lines", PATIENCE);
         live.wait_line("draining", PATIENCE);
         let lines = live.lines();
-        // Home again, behind what was cleared below the page before.
+        // The cursor returns home, after the area below the previous page is cleared.
         assert!(
             lines.iter().any(|line| line.contains("\x1b[J\x1b[H")),
             "{lines:?}"
@@ -230,7 +230,7 @@ fn a_member_is_found_where_it_was_asked() {
 }
 
 #[test]
-fn a_store_that_is_away_is_told_in_a_line() {
+fn an_unreachable_store_is_reported_in_one_line() {
     let mut store = Store::start(Maker::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let mut live = Process::spawn(

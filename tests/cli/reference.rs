@@ -110,7 +110,7 @@ fn commands_take_their_flags() {
 }
 
 #[test]
-fn names_stand_for_their_commands() {
+fn program_names_accept_the_commands_of_their_part() {
     let commands = kept("command");
     let mut faults = Vec::new();
     for entry in kept("name") {
@@ -131,7 +131,7 @@ fn names_stand_for_their_commands() {
 
 /// Variables are read by the declarations that `muster reference` prints; those of the store are seen at work.
 #[test]
-fn variables_and_statuses_are_those_they_were() {
+fn variables_and_exit_statuses_are_unchanged() {
     let output = run("muster", &["reference"], &[]);
     assert!(output.status.success(), "{output:?}");
     let now = String::from_utf8(output.stdout).expect("text");

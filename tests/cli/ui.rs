@@ -1,5 +1,5 @@
-//! The web page in a headless Chromium: what people see of real agents, that it changes by itself, that a keyboard and a
-//! phone are enough, who may write, and that `muster ui` serves it for an etcd to one browser alone.
+//! The web page in a headless Chromium: how it shows real agents, that it updates automatically, that a keyboard and a phone are
+//! enough, which users may write, and that `muster ui` serves it for an etcd to one browser alone.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -27,7 +27,7 @@ const VIEWS: [(&str, &str); 7] = [
     ("key//config/app", "History"),
 ];
 
-/// What nobody should write there, and somebody does.
+/// An invalid record, as a foreign writer might store it.
 const ODD_RECORD: &str = r#"{"name":"web","instance":"odd","address":167772161,"port":80}"#;
 /// An instance of a shop, which claims a host name.
 const SHOP: &str = r#"{"name":"shop","instance":"n4-1","node":"a-host-with-a-long-name.example.com","address":"10.0.0.4",
@@ -80,7 +80,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
             &["put", "/config/app", r#"{"limit":1,"name":"a"}"#],
             &["put", "/config/app", r#"{"limit":2,"name":"a"}"#],
             &["put", "/services/db/n2:db:5432", "10.0.0.7:5432"],
-            // The journal tells it again.
+            // The journal shows it again.
             &["put", "/services/web/odd", ODD_RECORD],
             &["del", "/services/web/odd"],
             &["put", "/muster/status/confd/n0", ODD_STATUS],
@@ -96,7 +96,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
 
     let browser = Browser::start();
     browser.open(&format!("{endpoint}/ui/"));
-    // Gone as soon as the page is loaded anew.
+    // Gone as soon as the page is reloaded.
     browser.run("window.mark = 'here'");
     browser.wait("main .services", "web 1 up 10.0.0.9:80 n1");
     browser.wait("main aside", "10.0.0.7:5432");
@@ -110,14 +110,14 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     tell(&store, &[&["del", "/services/db/n2:db:5432"]]);
     browser.wait("main .services", "db 1 up 10.0.0.8:5432");
     browser.wait("main aside", "db 10.0.0.7:5432 gone");
-    // Of what happened while nobody looked only the end of that time is known.
+    // For changes made while the page was hidden, only the end of that period is known.
     hide(&browser, true);
     tell(&store, &[&["del", "/services/db/n3:db:5432"], another]);
     hide(&browser, false);
     browser.wait("main aside li:first-child", "before");
     browser.wait("main .services", "db 1 up 10.0.0.8:5432");
 
-    // A service and what it is reached under; who claims the same later is told.
+    // A service and its routes; a later claim on the same route is reported.
     let late = SHOP
         .replace("\"shop\"", "\"copy\"")
         .replace("\"up\"", "\"down\"");
@@ -174,7 +174,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     browser.press("?");
     browser.wait("#keyboard", "next and previous row");
     browser.press(key::ESCAPE.to_string());
-    // Nobody is logged in.
+    // No user is logged in.
     assert_eq!(browser.text("main button[data-do=edit]"), "");
     assert_eq!(browser.run("return window.mark"), "here");
 
@@ -195,7 +195,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     }
     assert_eq!(browser.complaints(), Vec::<String>::new());
 
-    // The policy is in force: a picture from elsewhere is none of the page's own.
+    // The policy is in force: a picture from elsewhere does not belong to the page.
     browser.run("new Image().src = 'data:image/png;base64,AA=='");
     wait::until("a complaint", wait::LONG, || {
         let complaints = browser.complaints().join("\n");
@@ -209,9 +209,9 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
 }
 
 #[test]
-fn who_may_write_can_and_others_read() {
+fn only_users_with_write_permission_can_edit() {
     let store = Store::prepare(Maker::Muster(MUSTER.into()));
-    // Hashing passwords well takes its time, which is not what is tried here.
+    // Strong password hashing is slow, and is not under test here.
     let mut store = store.with_option("--bcrypt-cost=4");
     store.restart();
     tell(
@@ -268,7 +268,7 @@ fn who_may_write_can_and_others_read() {
     browser.run("history.back()");
     browser.wait("main .value", "one");
 
-    // Whoever may see a single key sees that.
+    // A user who may read only a single key sees that key.
     browser.click("#account");
     log_in("guest", "secret");
     browser.wait("main .value", "one");
@@ -279,7 +279,7 @@ fn who_may_write_can_and_others_read() {
     );
     browser.click("#banner a");
     browser.wait("main .value", "one");
-    // Whoever comes without an address begins with what he may see.
+    // Without a location in the URL, the page starts with the keys that the user may read.
     browser.open(&format!("{}/ui/", store.endpoint()));
     browser.wait("main .value", "one");
 
@@ -305,7 +305,7 @@ fn who_may_write_can_and_others_read() {
     browser.wait("main .value", "x");
     assert_eq!(browser.text("main button[data-do=edit]"), "");
 
-    // A text goes on for whoever was writing it, and is not shown to anybody else.
+    // A draft is kept for the user who was writing it, and is not shown to other users.
     browser.run("location.hash = '#/key//config/app'");
     browser.wait("main button[data-do=edit]", "Edit");
     browser.click("main button[data-do=edit]");
@@ -333,7 +333,7 @@ fn forms_keep_what_is_written_and_can_be_left(
     root: &impl Fn(&[&str]) -> String,
     log_in: &impl Fn(&str, &str),
 ) {
-    // Whoever opens the form by keyboard writes in it: elsewhere a 1 leads to the services.
+    // Opening the form by keyboard focuses it: elsewhere the key 1 opens the services.
     browser.run("document.querySelector('main button[data-do=edit]').focus()");
     browser.press(key::ENTER.to_string());
     browser.wait("main form", "Save");
@@ -368,7 +368,7 @@ fn forms_keep_what_is_written_and_can_be_left(
     browser.click("main button[data-do=leave]");
     browser.wait("main .detail", "Choose a key");
 
-    // What was written in the form of one folder is not for another one.
+    // A draft in the form of one folder does not appear in that of another.
     browser.run("location.hash = '#/new//config/'");
     browser.wait("main form", "Key");
     browser.press("new");
@@ -379,7 +379,7 @@ fn forms_keep_what_is_written_and_can_be_left(
 }
 
 #[test]
-fn a_member_without_a_leader_says_so() {
+fn the_page_shows_that_a_member_has_no_leader() {
     let mut cluster = Cluster::start(Path::new(MUSTER), 2);
     let client = cluster.client(0);
     let _ = client.run(&["put", "/services/db/n2:db:5432", "10.0.0.7:5432"]);
@@ -396,7 +396,7 @@ fn a_member_without_a_leader_says_so() {
 }
 
 #[test]
-fn a_store_that_was_set_up_anew_is_read_anew() {
+fn the_page_reloads_its_data_from_a_recreated_store() {
     let mut store = Store::start(Maker::Muster(MUSTER.into()));
     let old: &[&str] = &["put", "/services/db/n2:db:5432", "10.0.0.7:5432"];
     tell(&store, &[old, old]);
@@ -453,7 +453,7 @@ fn shown_by_muster_ui(browser: &Browser, maker: Maker, version: &str) {
     browser.wait("main .members", &format!("default leader {version}"));
     browser.run("location.hash = '#/key//config/app'");
     browser.wait("main .value", "one");
-    // An etcd that is started anew believes no login from before; whoever has the password gets another one without a word.
+    // A restarted etcd accepts no earlier login; a client that has the password logs in again silently.
     store.kill();
     browser.wait("#link", "not connected");
     store.restart();
@@ -479,7 +479,7 @@ fn a_member_that_hangs_is_passed_over() {
 }
 
 #[test]
-fn the_page_is_off_where_told() {
+fn flags_can_disable_the_page() {
     for (option, status) in [
         ("--enable-ui", 200),
         ("--enable-ui=false", 404),

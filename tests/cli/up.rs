@@ -69,7 +69,7 @@ const LIST: &str =
     "{% for one in services(name=vars.service, state='up') %}{{ one.hostport }}\n{% endfor %}";
 
 #[test]
-fn registers_renders_says_so_and_stops_in_order() {
+fn up_registers_renders_prints_its_status_and_stops_in_order() {
     let scene = Scene::new();
     let service = Service::new(scene.client());
     let vars = format!("vars: {{service: {}}}", service.name());
@@ -101,7 +101,7 @@ fn registers_renders_says_so_and_stops_in_order() {
 }
 
 #[test]
-fn a_quick_restart_changes_nothing_for_anybody() {
+fn a_quick_restart_rewrites_no_registration() {
     let scene = Scene::new();
     let service = Service::new(scene.client());
     let process = scene.start();
@@ -129,7 +129,7 @@ fn a_quick_restart_changes_nothing_for_anybody() {
 }
 
 #[test]
-fn without_an_engine_it_runs_says_what_is_wrong_and_heals() {
+fn without_an_engine_up_runs_reports_the_fault_and_recovers() {
     let scene = Scene::new();
     let service = Service::new(scene.client());
     let socket = scene.data.path().join("docker.sock");
@@ -168,7 +168,7 @@ fn a_part_can_be_left_out_and_the_store_be_elsewhere() {
 }
 
 #[test]
-fn a_second_signal_forces() {
+fn a_second_signal_forces_the_exit() {
     let scene = Scene::new();
     // A reload that does not end holds up a stop that waits for it.
     scene.confdir.add(
@@ -192,7 +192,7 @@ fn a_second_signal_forces() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_options_are_refused() {
     let scene = Scene::new();
     let refused = |more: &[&str]| Complaint::of(scene.command().args(more));
     refused(&["--without", "store"]).names(&["--without store"]);

@@ -1,5 +1,5 @@
-//! Members that begin a cluster without a list: by a domain's records, or over another cluster, ours or an etcd. And what
-//! is said when they cannot.
+//! Members that begin a cluster without a list: by a domain's records, or over another cluster, ours or an etcd. Also the errors
+//! when they cannot.
 
 use std::path::Path;
 use std::process::Command;
@@ -129,7 +129,7 @@ fn a_domain_s_records_make_a_cluster() {
         .output()
         .expect("it runs");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "v\n", "{output:?}");
-    // Who is in no record is told so.
+    // A member that is in no record gets an error.
     let stranger = Member::new("d");
     let mut process = stranger.spawn(&flags);
     assert_eq!(process.wait_exit(wait::LONG).code(), Some(1));
@@ -167,7 +167,7 @@ fn members_find_each_other_over_another_cluster() {
             all if all == ["a", "b", "c"] => Ok(()),
             other => Err(format!("{other:?}")),
         });
-        // The fourth is one too many; one that comes under another's place is told.
+        // The fourth is one too many; a member that takes another's place gets an error.
         let mut fourth = Member::new("d").spawn(&flags);
         assert_eq!(fourth.wait_exit(wait::LONG).code(), Some(1));
         assert!(
@@ -193,7 +193,7 @@ fn members_find_each_other_over_another_cluster() {
                 .join("\n")
                 .contains("is already registered as a=http://127.0.0.1")
         );
-        // One that has its data needs nobody's help.
+        // A member that has its data needs no discovery.
         drop(helper);
         processes[1].kill();
         let mut again = members[1].spawn(&flags);
@@ -251,7 +251,7 @@ fn members_find_each_other_below_a_url() {
         let text = third.lines().join("\n");
         let full = format!("cluster is full: {url} has its 2 members");
         assert!(text.contains(&full), "{text}");
-        // One that has its data needs nobody's help.
+        // A member that has its data needs no discovery.
         drop(helper);
         processes[1].kill();
         let mut again = members[1].spawn(&flags);
@@ -260,7 +260,7 @@ fn members_find_each_other_below_a_url() {
 }
 
 #[test]
-fn what_cannot_be_is_told_and_what_passes_is_tried_again() {
+fn invalid_settings_are_refused_and_transient_errors_are_retried() {
     let member = Member::new("a");
     for (words, status, said) in [
         (

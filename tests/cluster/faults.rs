@@ -1,12 +1,11 @@
-//! Three real members in network namespaces, under traffic, while they are killed, paused, cut off from each other, run out
-//! of disk and are restarted. All that clients ask and are told is recorded and held against the store's promises by the
-//! simulator's checker: nothing acknowledged is lost, nothing stale is read, no watcher misses anything.
+//! Three real members in network namespaces, under traffic, while they are killed, paused, cut off from each other, run out of disk
+//! and are restarted. All requests and responses are recorded and checked against the store's promises by the simulator's checker:
+//! nothing acknowledged is lost, nothing stale is read, no watcher misses anything.
 //!
-//! Needs root, as itself or through sudo. `make torture MINUTES=10` repeats each scenario for so long. Packets are lost by
-//! rules and delayed by a token bucket, not by the kernel's netem, which not every kernel has. Power cannot be cut here: what
-//! a killed process has written is there afterwards. The simulator cuts it. What a confd makes of such a store is in
-//! `faults/files.rs`, what another version does to it in `faults/versions.rs`, and what earlier ones have left behind in
-//! `faults/kept.rs`.
+//! Needs root, as itself or through sudo. `make torture MINUTES=10` repeats each scenario for so long. Packets are lost by rules
+//! and delayed by a token bucket, not by the kernel's netem, which not every kernel has. Power cannot be cut here: the writes of a
+//! killed process survive. The simulator cuts it. confd on such a store is tested in `faults/files.rs`, upgrades in
+//! `faults/versions.rs`, and the data of earlier versions in `faults/kept.rs`.
 
 mod files;
 mod kept;
@@ -25,7 +24,7 @@ use end_to_end::{http, processor, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// Longer than a lease lives and an election takes.
+/// Longer than a lease's TTL and an election.
 const LONG_PAUSE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs() + 1);
 
 /// Acknowledged writes between two faults: about a second of traffic.
@@ -38,7 +37,7 @@ const DISK_MEBIBYTES: u64 = 256;
 struct Trial {
     cluster: Cluster,
     traffic: Traffic,
-    /// Those that should be up when all is well.
+    /// The members that should be up when there is no fault.
     members: Vec<usize>,
     /// Unmounted when the members are gone.
     disk: Option<SmallDisk>,
@@ -211,7 +210,7 @@ fn members_that_are_cut_off() {
         hold(LONG_PAUSE);
         net.heal();
         trial.all_go_on();
-        // It is heard and hears nothing; it hears and is not heard.
+        // First it can send but not receive; then it can receive but not send.
         for heard in [true, false] {
             let leader = trial.leader();
             for other in trial.cluster.others(leader) {
@@ -225,7 +224,7 @@ fn members_that_are_cut_off() {
             net.heal();
             trial.all_go_on();
         }
-        // Two of three that do not hear each other.
+        // Two of three that cannot reach each other.
         let leader = trial.leader();
         let followers = trial.cluster.others(leader);
         net.cut(followers[0], followers[1]);
@@ -261,13 +260,13 @@ fn links_that_lose_and_delay() {
     });
 }
 
-/// Whether a member says that its disk is full.
+/// Whether a member reports that its disk is full.
 fn says_full(cluster: &Cluster, member: usize) -> Result<bool, String> {
     let metrics = http::get(cluster.address(member), "/metrics")?.body;
     Ok(metrics.lines().any(|line| line == "muster_disk_full 1"))
 }
 
-/// Writes until a member says that its disk is full, and takes whatever room it makes.
+/// Writes until a member reports that its disk is full, and fills any space that it frees.
 fn until_full(trial: &Trial, member: usize, disk: &SmallDisk) {
     wait::until("a full disk", wait::LONG * 3, || {
         disk.fill();
@@ -292,7 +291,7 @@ fn a_member_whose_disk_is_full() {
             trial.lead(SMALL, leads);
             until_full(&trial, SMALL, &disk);
             trial.others_go_on(SMALL);
-            // What it has is on disk, full or not.
+            // Its data is durable even on a full disk.
             trial.cluster.kill(SMALL);
             trial.others_go_on(SMALL);
             disk.empty();
@@ -323,7 +322,7 @@ fn remove(trial: &mut Trial, member: usize, at: usize) {
     trial.cluster.list(member, false);
 }
 
-/// Asks until it is done: a change waits for the one before, and for members to be heard of.
+/// Retries until it succeeds: a change waits for the previous one, and for members to be active.
 fn ask(trial: &Trial, at: usize, words: &[&str]) {
     let client = trial.cluster.client(at);
     wait::until(&format!("{words:?}"), wait::LONG, || client.try_run(words));

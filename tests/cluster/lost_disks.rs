@@ -1,5 +1,5 @@
-//! Members whose data is lost or outdated: they take no part, so that what was acknowledged stays. And what must not be
-//! taken for that: first starts, and lists of members that were brought up to date.
+//! Members whose data is lost or outdated: they take no part, so that acknowledged writes survive. Also cases that must not be
+//! mistaken for lost data: first starts, and lists of members that were brought up to date.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// A member that does not start, or does not go on, says that its data is lost and what to do.
+/// A member that does not start, or does not go on, reports that its data is lost, with a hint.
 #[track_caller]
 fn refuses(cluster: &mut Cluster, member: usize) -> String {
     let process = cluster.process(member);
@@ -67,7 +67,7 @@ fn an_acknowledged_write_survives_a_lost_disk() {
         for member in [old, kept] {
             has(&cluster, member, &key);
         }
-        // It is replaced as the message says.
+        // It is replaced as the message advises.
         let id = wait::until("its id", wait::LONG, || cluster.id_of(lost, kept));
         wait::until("it to be removed", wait::LONG, || {
             cluster.client(kept).try_run(&["member", "remove", &id])
@@ -147,7 +147,7 @@ fn two_lost_disks_do_not_outvote_the_third() {
 }
 
 #[test]
-fn a_list_that_was_brought_up_to_date_stops_nobody() {
+fn members_restart_with_an_updated_initial_cluster_list() {
     let mut cluster = Cluster::prepare(Path::new(MUSTER), 4).without_reconfig_check();
     cluster.list(3, false);
     cluster.start_some(&[0, 1, 2]);
@@ -196,7 +196,7 @@ fn an_old_copy_of_a_folder_and_half_of_one_are_refused() {
         "{said}"
     );
 
-    // Without its log, or without the file that says whose it is.
+    // Without its log, or without its identity file.
     for gone in ["wal", "identity"] {
         delete(&cluster, member);
         copied(&copy, &cluster.data(member));

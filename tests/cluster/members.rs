@@ -21,8 +21,7 @@ fn keys(client: &Etcdctl) -> BTreeSet<String> {
         .collect()
 }
 
-/// Runs a client's command until it succeeds: a change has to wait for the one before, and for members
-/// to be heard of.
+/// Runs a client's command until it succeeds: a change has to wait for the one before, and for members to be active.
 #[track_caller]
 fn until_done(client: &Etcdctl, words: &[&str]) -> String {
     wait::until(&format!("{words:?}"), wait::LONG, || client.try_run(words))
@@ -39,7 +38,7 @@ fn ends_as_removed(cluster: &mut Cluster, member: usize) {
     assert!(said.contains("empty data folder"), "{said}");
 }
 
-/// Places for five, of which the first is a cluster by itself.
+/// Places for five, of which the first is a one-member cluster.
 fn one_of_five() -> Cluster {
     start_first(Cluster::prepare(Path::new(MUSTER), 5))
 }
@@ -54,9 +53,9 @@ fn start_first(mut cluster: Cluster) -> Cluster {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn one_grows_to_five_and_shrinks_to_one_under_load() {
+fn a_cluster_grows_to_five_and_shrinks_to_one_under_load() {
     let mut cluster = start_first(Cluster::prepare(Path::new(MUSTER), 5).without_reconfig_check());
-    // Whoever writes knows the first member and the last, which stays.
+    // The writers know the first member and the last, which stays.
     let writers = [[0, 4], [0, 4]].map(|members| cluster.client_of(&members));
     let mut members = vec![0];
     let written = under_load(&writers, || {
@@ -72,7 +71,7 @@ fn one_grows_to_five_and_shrinks_to_one_under_load() {
             let _ = cluster.leader_among(&members);
         }
         while members.len() > 1 {
-            // Whoever leads goes first.
+            // The leader is removed first.
             let leader = cluster.leader_among(&members);
             let goes = if leader == 4 { members[0] } else { leader };
             let id = wait::until("its id", wait::LONG, || cluster.id_of(goes, 4));
@@ -99,12 +98,12 @@ fn one_grows_to_five_and_shrinks_to_one_under_load() {
 }
 
 #[test]
-fn too_many_members_are_not_removed_and_why_is_said_in_numbers() {
+fn a_removal_that_breaks_the_quorum_is_refused_with_the_counts() {
     let mut cluster = Cluster::start(Path::new(MUSTER), 3);
     for member in cluster.all() {
         cluster.kill(member);
     }
-    // These have not heard of the third since they started.
+    // These have had no contact with the third since they started.
     cluster.start_some(&[0, 1]);
     let leader = cluster.leader_among(&[0, 1]);
     let id = cluster.id_of(1 - leader, leader).unwrap();
@@ -132,7 +131,7 @@ fn too_many_members_are_not_removed_and_why_is_said_in_numbers() {
 }
 
 #[test]
-fn a_dead_member_is_replaced_and_told_when_it_comes_back() {
+fn a_dead_member_is_replaced_and_exits_as_removed_when_it_returns() {
     let mut cluster = Cluster::prepare(Path::new(MUSTER), 4);
     cluster.list(3, false);
     for member in 0..3 {
@@ -172,7 +171,7 @@ fn ctl(cluster: &Cluster, member: usize, words: &[&str]) -> Command {
 }
 
 #[test]
-fn the_safe_way_is_through_a_learner_and_back_when_it_never_comes() {
+fn safe_add_promotes_a_learner_or_removes_it_if_it_never_starts() {
     let cluster = Cluster::prepare(Path::new(MUSTER), 5);
     let mut cluster = start_first(cluster.with_option("--election-timeout=500"));
     let url = format!("--peer-urls={}", cluster.peer_url(1));
@@ -217,7 +216,7 @@ fn the_safe_way_is_through_a_learner_and_back_when_it_never_comes() {
 }
 
 #[test]
-fn a_learner_serves_what_it_has_and_nothing_else() {
+fn a_learner_serves_serializable_reads_and_refuses_other_client_requests() {
     let mut cluster = start_first(Cluster::prepare(Path::new(MUSTER), 5).without_reconfig_check());
     let client = cluster.client(0);
     assert_eq!(client.run(&["put", "a", "1"]), "OK\n");
@@ -294,7 +293,7 @@ fn a_learner_serves_what_it_has_and_nothing_else() {
 }
 
 #[test]
-fn who_does_not_belong_does_not_join_and_nothing_is_touched() {
+fn an_invalid_join_is_refused_and_changes_nothing() {
     let mut cluster = one_of_five();
     let existing = ["--initial-cluster-state", "existing"];
     let complaint = |cluster: &Cluster, member: usize, more: &[&str]| {
@@ -303,7 +302,7 @@ fn who_does_not_belong_does_not_join_and_nothing_is_touched() {
         assert!(!output.status.success(), "{more:?}");
         String::from_utf8(output.stderr).unwrap()
     };
-    // Nobody has added it.
+    // The member has not been added.
     cluster.list(1, true);
     let said = complaint(&cluster, 1, &[]);
     assert!(said.contains("has no member at"), "{said}");
@@ -330,7 +329,7 @@ fn who_does_not_belong_does_not_join_and_nothing_is_touched() {
     let id = cluster.id_of(1, 0).unwrap();
     assert!(until_done(&cluster.client(0), &["member", "promote", &id]).contains("promoted"));
     cluster.wait_ready(1);
-    // Its data is lost: it would forget what it has acknowledged.
+    // Its data is lost: it would forget its acknowledged writes.
     cluster.kill(1);
     let kept = cluster.data(1).with_extension("kept");
     std::fs::rename(cluster.data(1), &kept).unwrap();
@@ -377,7 +376,7 @@ fn move_leader(cluster: &Cluster, asked: usize, target: &str) -> (u16, String) {
 }
 
 #[test]
-fn the_lead_goes_to_whom_it_is_given() {
+fn move_leader_makes_the_target_the_leader() {
     let cluster = crate::cluster::start_steady();
     let leader = cluster.leader_among(&cluster.all());
     let target = cluster.others(leader)[0];
@@ -404,10 +403,10 @@ fn the_lead_goes_to_whom_it_is_given() {
     assert_eq!(cluster.client(leader).run(&["put", "k", "v"]), "OK\n");
 }
 
-/// Two of three are gone for good: the last one goes on alone with everything it has under its old ids, and grows again.
-/// What the lost ones would bring back, should they return, counts no more.
+/// Two of three are gone permanently: the last one goes on alone with everything it has under its old ids, and grows again.
+/// If the lost members return, their data no longer counts.
 #[test]
-fn the_last_member_goes_on_without_the_others() {
+fn the_last_member_can_continue_without_the_others() {
     let mut cluster = Cluster::start(Path::new(MUSTER), 3);
     let id = wait::until("its id", wait::LONG, || cluster.id_of(0, 1));
     for number in 0..20 {
@@ -433,7 +432,7 @@ fn the_last_member_goes_on_without_the_others() {
         cluster.wait_ready(0);
         assert_eq!(keys(&cluster.client(0)).len(), 21);
     }
-    // A lost one that comes back hears that it is a member no more.
+    // A lost member that returns learns that it was removed.
     cluster.spawn(1);
     ends_as_removed(&mut cluster, 1);
     // And an empty one may take its place.

@@ -1,4 +1,4 @@
-//! A cluster of real processes: what it survives, what it never answers, and what it refuses.
+//! A cluster of real processes: the faults it survives, the stale responses it must never give, and the settings it refuses.
 
 mod discovery;
 mod faults;
@@ -135,7 +135,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
                             break;
                         }
                         let key = format!("{round}/{writer}/{number:04}");
-                        // What happened to a write that failed is unknown, and stays so.
+                        // The outcome of a failed write stays unknown.
                         if client
                             .try_run(&["put", "--command-timeout=1s", &key, "x"])
                             .is_ok()
@@ -218,7 +218,7 @@ fn members_may_be_restarted_in_turn() {
 }
 
 #[test]
-fn the_lead_goes_where_it_is_told_to() {
+fn move_leader_transfers_leadership_to_the_given_member() {
     let cluster = start_steady();
     let leader = cluster.leader_among(&cluster.all());
     let next = cluster.others(leader)[0];
@@ -287,7 +287,7 @@ fn a_member_that_missed_more_than_is_kept_catches_up() {
     let metrics = http::get(cluster.address(late), "/metrics").unwrap().body;
     let saved = "etcd_debugging_snap_save_total_duration_seconds_count 1\n";
     assert!(metrics.contains(saved), "it came by a snapshot: {metrics}");
-    // What it was given is its own now.
+    // It keeps the received data across a restart.
     cluster.kill(late);
     cluster.restart(late);
     put(&cluster, &[late], "after", "x");
@@ -315,7 +315,7 @@ fn a_leader_that_was_paused_answers_nothing_stale() {
             .collect();
         cluster.process(paused).signal(Signal::CONT);
         for mut read in reads {
-            // An error is an answer too, if not a good one; the old value is none.
+            // An error is an acceptable response; the old value is not.
             read.wait_exit(wait::LONG);
             let lines = read.lines();
             assert!(
@@ -329,7 +329,7 @@ fn a_leader_that_was_paused_answers_nothing_stale() {
 }
 
 #[test]
-fn five_members_live_without_two_and_a_minority_says_so() {
+fn five_members_tolerate_two_failures_and_a_minority_refuses_requests() {
     let mut cluster = start(5);
     let leader = cluster.leader_among(&cluster.all());
     let others = cluster.others(leader);
@@ -365,7 +365,7 @@ fn five_members_live_without_two_and_a_minority_says_so() {
     });
     watch.wait_line("no leader", wait::LONG);
     assert_eq!(status_of(&cluster, left, "/health"), 503);
-    // Who wants a leader hears at once that there is none, also where this member could answer by itself.
+    // A client that requires a leader gets an error at once, even if this member could answer locally.
     let address = cluster.address(left);
     let wants = "Grpc-Metadata-Hasleader: true\r\n";
     for (path, wants, body, said) in [
@@ -400,7 +400,7 @@ fn five_members_live_without_two_and_a_minority_says_so() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused_and_nothing_touched() {
+fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
     let cluster = Cluster::prepare(Path::new(MUSTER), 3);
     let list = cluster.initial_cluster();
     let complaint = |member: usize, arguments: &[&str]| {
@@ -470,7 +470,7 @@ fn snapshot(folder: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn members_of_two_clusters_do_not_mix_and_both_say_why() {
+fn members_of_two_clusters_refuse_each_other_and_log_why() {
     let mut cluster = Cluster::prepare(Path::new(MUSTER), 3);
     cluster.spawn(0);
     cluster.spawn(1);

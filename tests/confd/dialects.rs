@@ -49,7 +49,7 @@ impl Setup {
         self.folder.path().join(name)
     }
 
-    /// Runs confd to its end with these flags; `NODE` stands for the store.
+    /// Runs confd to its end with these flags; `NODE` is replaced by the store.
     fn confd(&self, line: &str) -> Output {
         let confdir = self.folder.path().display().to_string();
         let line = line
@@ -99,7 +99,7 @@ fn both_command_lines_render_an_existing_folder() {
             "--onetime=true -watch -backend=etcd -node=NODE -confdir=DIR -log-level debug",
             SHOP,
         ),
-        // The original's prefix replaces a resource's, the fork's stands before it.
+        // The original's prefix replaces a resource's, the fork's is prepended to it.
         ("-onetime -node NODE -confdir DIR -prefix /staging", trial),
         ("etcd --onetime -n NODE --confdir DIR", SHOP),
         (
@@ -114,7 +114,7 @@ fn both_command_lines_render_an_existing_folder() {
 }
 
 #[test]
-fn what_has_no_effect_here_is_told_and_noop_is_a_difference() {
+fn flags_without_effect_are_reported_and_noop_prints_a_diff() {
     let setup = Setup::new(KEYS);
     let output = setup
         .confd("etcd --onetime --noop --diff --node NODE --confdir DIR --retry-max-attempts 5");
@@ -230,7 +230,7 @@ fn exit_codes_are_the_original_s() {
         Some(0)
     );
     assert_eq!(code("-onetime -backend nosuch -confdir DIR"), Some(1));
-    // What is not here is refused before anything is written, with the way there is.
+    // An unsupported feature is refused before anything is written, with a hint to the alternative.
     let output = setup.confd("etcd --onetime --mock-data DIR/keys.json --node NODE --confdir DIR");
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -260,13 +260,13 @@ fn children(pid: &str) -> Vec<(String, char)> {
 }
 
 #[test]
-fn as_the_first_process_it_keeps_a_service_and_waits_for_what_others_leave() {
+fn as_pid_1_confd_supervises_a_service_and_reaps_orphans() {
     let confdir = Confdir::new();
     confdir.add("name", "/name", "{{ getv(key='/name') }}\n", "");
     confdir.write("keys.yaml", "name: first\n");
     let path = |name: &str| confdir.path().join(name).display().to_string();
     let log = path("log");
-    // What is started in a subshell that ends at once is nobody's child but the first process's.
+    // A process started in a subshell that exits at once is adopted by the first process.
     let service = format!(
         "say() {{ echo $1 >> {log}; }}\nread_it() {{ say \"told of $(cat {})\"; }}\ntrap read_it HUP\n\
          trap 'say end; exit 0' TERM\n(sleep 0.1 &)\nsay start\nwhile :; do sleep 0.05; done\n",
@@ -282,7 +282,7 @@ fn as_the_first_process_it_keeps_a_service_and_waits_for_what_others_leave() {
         .args(["--exec", &format!("/bin/sh {}", path("service"))]);
     let mut process = Process::spawn("confd", &mut command);
     let says = |text: &str| {
-        wait::until("the service to say so", wait::LONG, || {
+        wait::until("the service to log the expected lines", wait::LONG, || {
             let said = std::fs::read_to_string(&log).unwrap_or_default();
             if said == text { Ok(()) } else { Err(said) }
         });
@@ -291,7 +291,7 @@ fn as_the_first_process_it_keeps_a_service_and_waits_for_what_others_leave() {
     assert_eq!(confdir.rendered("name").as_deref(), Some("first\n"));
     confdir.write("keys.yaml", "name: second\n");
     says("start\ntold of second\n");
-    // sudo, where it is needed, stands in between.
+    // Where sudo is needed, it is an intermediate process.
     let mut first = process.pid().to_string();
     loop {
         let name = std::fs::read_to_string(format!("/proc/{first}/comm")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Folders as people have them, with what the original confd lets pass: started through a link called confd, without a store.
+//! Existing folders, with input that the original confd accepts: started through a link called confd, without a store.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -63,14 +63,14 @@ fn text(output: &Output) -> String {
 const FILE: &str = "-onetime -backend file -file DIR/keys.yaml -confdir DIR";
 
 #[test]
-fn what_the_original_lets_pass_is_rendered() {
+fn input_that_the_original_accepts_is_rendered() {
     let folder = Folder::new();
     folder.write(
         "keys.yaml",
         "a b: blank\n\"k\\\"ü\": odd\ntricky: '{{getv \"/a\"}} %s {# x #}'\nversion: 1.10\nbase: &b {x: 1}\nmore: {<<: *b}\n",
     );
     let cases: [(&str, &[u8], &str, &[u8]); 8] = [
-        // Neither the name of a template nor what looks like Tera in it matters.
+        // Neither the name of a template nor Tera-like text in it matters.
         (
             "haproxy.cfg",
             b"a {# b #} {{getv \"/version\"}}",
@@ -103,7 +103,7 @@ fn what_the_original_lets_pass_is_rendered() {
     for (name, template, more, _) in &cases {
         folder.resource(name, template, more);
     }
-    // A resource is no configuration file; what is in it has no effect there.
+    // A resource is not a configuration file; its keys have no effect there.
     let line =
         format!("{FILE} -config-file DIR/conf.d/odd.toml -log-level INFO -onetime -confdir DIR");
     let output = folder.run(&line);
@@ -146,7 +146,7 @@ fn one_broken_resource_does_not_affect_twenty_others() {
 }
 
 #[test]
-fn what_the_original_refuses_is_refused() {
+fn input_that_the_original_refuses_is_refused() {
     let folder = Folder::new();
     folder.write("keys.yaml", "a: 1\n");
     folder.resource("field", "{{range gets \"/*\"}}{{.Nope}}{{end}}", "");
@@ -221,7 +221,7 @@ fn a_folder_is_checked_before_switching() {
 
 const TAGS_ONLY: &str = "{% if exists(key=\"/a\") %}on{% else %}off{% endif %}";
 
-/// Templates whose names do not tell their language, in single resources, a set and a `for_each`.
+/// Templates whose names do not show their language, in single resources, a set and a `for_each`.
 fn folder_of_both_languages() -> Folder {
     let folder = Folder::new();
     folder.write("keys.yaml", "a: 1\nsites: {one: {port: 80}}\n");

@@ -1,5 +1,5 @@
-//! What is wrong about keys, disks, folders and links: the old file stays in force, the reason is in status and metrics, and it
-//! heals by itself when the cause goes. One real confd for each cause.
+//! Faults of keys, disks, folders and links: the old file stays in force, the reason is in status and metrics, and it heals
+//! automatically when the cause goes. One real confd for each cause.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -87,12 +87,12 @@ fn folder() -> tempfile::TempDir {
 }
 
 #[test]
-fn a_value_that_is_no_text_and_one_that_is_huge() {
+fn a_non_utf8_value_fails_the_render_and_a_huge_one_is_rendered() {
     let home = folder();
     let scene = Scene::new(&home.path().join("out"), "");
     scene.put("one");
     scene.becomes("one\n");
-    // What a shell's word cannot hold, over the JSON gateway: 0xff 0x00 0xfe.
+    // Bytes that a shell argument cannot hold, sent over the JSON gateway: 0xff 0x00 0xfe.
     let body = r#"{"key": "L25hbWU=", "value": "/wD+"}"#;
     let address = scene.store.endpoint();
     let address: SocketAddr = address
@@ -122,7 +122,7 @@ fn a_value_that_is_no_text_and_one_that_is_huge() {
 }
 
 #[test]
-fn a_disk_that_is_full() {
+fn a_full_disk_keeps_the_old_file() {
     let disk = SmallDisk::new(8);
     let scene = Scene::new(&disk.mount().join("out"), "");
     scene.put("one");
@@ -168,7 +168,7 @@ fn a_link_that_leads_nowhere_and_a_folder_that_is_a_file() {
 }
 
 #[test]
-fn an_owner_who_does_not_exist_yet() {
+fn an_unknown_owner_fails_the_resource_until_it_is_corrected() {
     let home = folder();
     let scene = Scene::new(&home.path().join("out"), "");
     scene.put("one");
@@ -192,9 +192,9 @@ fn an_owner_who_does_not_exist_yet() {
     assert_eq!(mode & 0o7777, 0o600);
 }
 
-/// What floods, forks and hangs is cut short; the file stays, and the agent with it.
+/// A check that floods, forks and hangs is killed; the file is kept and the agent keeps running.
 #[test]
-fn a_check_that_floods_forks_and_hangs() {
+fn a_check_that_floods_forks_and_hangs_is_killed() {
     let home = folder();
     let flag = home.path().join("calm");
     let check = format!(
@@ -215,9 +215,9 @@ fn a_check_that_floods_forks_and_hangs() {
     scene.becomes("two\n");
 }
 
-/// A check that says what it read, and a template that fails on a value: neither tells the password.
+/// A check that prints its input, and a template that fails on a value: neither reveals the password.
 #[test]
-fn what_is_told_of_faults_holds_no_secret() {
+fn fault_reports_contain_no_secrets() {
     let home = folder();
     let mut scene = Scene::new(
         &home.path().join("out"),
@@ -252,10 +252,10 @@ fn what_is_told_of_faults_holds_no_secret() {
     );
 }
 
-/// A store forgets the tokens it gave when they get old, and all of them when it starts anew: the watch goes on from where it
-/// was, with a new one, and nothing is read twice.
+/// A store forgets the tokens it gave when they get old, and all of them when it restarts: the watch goes on from where it was,
+/// with a new one, and nothing is read twice.
 #[test]
-fn a_token_that_ended_is_had_anew_without_a_gap() {
+fn an_expired_token_is_replaced_without_a_gap_in_the_watch() {
     std::thread::scope(|scope| {
         for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
             scope.spawn(|| token_ends(maker));
@@ -321,7 +321,7 @@ fn token_ends(maker: Maker) {
         .with(&flags)
         .started();
     confdir.becomes("out", "one\n");
-    // Twice the life of a token, which nobody uses meanwhile.
+    // Twice the token's TTL, during which it is not used.
     std::thread::sleep(std::time::Duration::from_secs(2));
     put("two");
     confdir.becomes("out", "two\n");
@@ -333,10 +333,10 @@ fn token_ends(maker: Maker) {
     agent.stop();
 }
 
-/// A confd that stands still while more happens than the way to it holds, and the store forgets that meanwhile: its watchers
-/// are cancelled, and everything is read again, at one revision. Whatever store it is.
+/// confd is paused while more events occur than its connection buffers, and the store compacts them. Its watchers are cancelled,
+/// and it reads everything again at one revision. This holds for every kind of store.
 #[test]
-fn who_was_left_behind_by_a_compaction_reads_again() {
+fn a_watch_overtaken_by_a_compaction_reads_all_keys_again() {
     let muster = Maker::Muster(PathBuf::from(MUSTER));
     std::thread::scope(|scope| {
         for maker in [muster, Maker::Etcd, Maker::EtcdOfDistribution] {

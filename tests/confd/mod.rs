@@ -1,5 +1,5 @@
-//! confd on real files and real commands: what it renders, and what it does when something about a template, a check, a
-//! reload or the store is wrong. Each test runs against our store and against a real etcd.
+//! confd on real files and real commands: its output, and its behaviour when something about a template, a check, a reload or the
+//! store is wrong. Each test runs against our store and against a real etcd.
 
 mod dialects;
 mod existing;
@@ -190,7 +190,7 @@ fn a_check_that_fails_keeps_the_old_file_until_it_passes() {
 fn a_check_that_hangs_is_killed_with_all_it_started() {
     on_both(|scene| {
         let mark = scene.confdir.path().join("check.pid").display().to_string();
-        // The child of the shell is what hangs; killing the shell alone would leave it.
+        // The child of the shell hangs; killing the shell alone would leave it.
         let command = format!(
             "grep -q slow {{{{.src}}}} && {{ sleep 600 & echo $! > {mark}; wait; }} || true"
         );
@@ -262,9 +262,9 @@ fn a_reload_that_fails_is_tried_until_it_works() {
 }
 
 #[test]
-fn content_that_the_service_does_not_take_is_taken_back_until_it_changes() {
+fn rejected_content_stays_rolled_back_until_it_changes() {
     on_both(|scene| {
-        // A service that copies its file when told, and silently keeps the old copy when it does not like the new one.
+        // A service that copies its file on reload, and silently keeps the old copy when it rejects the new one.
         let (file, running) = (
             scene.confdir.output("greeting"),
             scene.confdir.path().join("running"),
@@ -298,7 +298,7 @@ fn content_that_the_service_does_not_take_is_taken_back_until_it_changes() {
             ),
             (Some("hello x\n"), "hello x\n")
         );
-        // Also for the next life, without another try.
+        // The same holds after a restart, without another attempt.
         let tries = scene.log().lines().count();
         agent.kill();
         agent.start();
@@ -342,7 +342,7 @@ fn a_reload_that_hangs_is_killed_and_tried_again() {
 }
 
 #[test]
-fn a_reload_cut_short_by_kill_9_is_made_up_for() {
+fn a_reload_interrupted_by_kill_9_is_repeated_after_the_restart() {
     on_both(|scene| {
         let (log, block) = (scene.says("reloaded"), scene.confdir.path().join("block"));
         std::fs::write(&block, "").expect("write");
@@ -480,7 +480,7 @@ fn wrong_flags_are_refused_with_a_suggestion() {
 }
 
 #[test]
-fn names_come_and_go_without_a_word_of_what_is_no_fault() {
+fn adding_and_removing_names_logs_no_spurious_faults() {
     let scene = Scene::new(muster());
     let out = scene.confdir.output("{{name}}").display().to_string();
     scene
@@ -495,7 +495,7 @@ fn names_come_and_go_without_a_word_of_what_is_no_fault() {
     scene.confdir.write("templates/odd.tera", "odd\n");
     scene.confdir.write("conf.d/odd.yaml", &odd);
     scene.put("/sites/a", "");
-    // A log in the folder that is watched: whatever is said again is read again.
+    // A log in the watched folder: every repeated log line triggers another read.
     let log = scene.confdir.path().join("confd.log");
     let mut command = scene.agent().command();
     let file = || {

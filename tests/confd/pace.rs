@@ -1,5 +1,5 @@
-//! How often confd tells a service, and when: once for all files of a pass, seldom under a flood of changes, and at the right
-//! time whatever the clock on the wall says.
+//! How often confd reloads a service, and when: once for all files of a pass, seldom under a flood of changes, and at the right
+//! time regardless of the wall clock.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -57,7 +57,7 @@ impl Scene {
 }
 
 #[test]
-fn a_service_with_many_files_is_told_once_for_a_change_of_all() {
+fn a_service_with_many_files_is_reloaded_once_when_all_change() {
     const FILES: usize = 12;
     let scene = Scene::new();
     scene.put("/name", "one");
@@ -145,7 +145,7 @@ fn ticks(process: &Process) -> u64 {
 
 /// The clock of the day is set, a month ahead and two back; the kernel's clock that only counts goes on, as it always does.
 #[test]
-fn a_clock_that_is_set_neither_stops_nor_drives_it() {
+fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
     let _place = processor::quiet();
     let scene = Scene::new();
     scene.put("/name", "one");

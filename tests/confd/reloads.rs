@@ -1,5 +1,5 @@
-//! confd's reload drivers on a real nginx and a real haproxy: what they serve under load while it changes, that a reload
-//! which was refused silently is noticed and taken back, and that server lines change without a reload.
+//! confd's reload drivers on a real nginx and a real haproxy: their responses under load during changes, that a reload which was
+//! refused silently is noticed and taken back, and that server lines change without a reload.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -114,7 +114,7 @@ fn under_load(proxy: SocketAddr, change: impl FnOnce()) {
     });
 }
 
-/// As in `templates/nginx`: workers that are told to leave finish what they have begun.
+/// As in `templates/nginx`: workers that are shutting down finish their requests.
 const NGINX: &str = "worker_processes 2;\nworker_shutdown_timeout 60s;\npid nginx.pid;\nevents {}\nhttp {\n  access_log off;\n  server {\n    \
     listen 127.0.0.1:PORT;\n";
 const NGINX_TEMPLATE: &str = "    {% if exists(key='/extra') %}listen 127.0.0.1:{{ getv(key='/extra') }};{% endif %}\n    \
@@ -144,7 +144,7 @@ fn nginx(scene: &Scene, prefix: &std::path::Path) -> Nginx {
 #[track_caller]
 fn serves(proxy: SocketAddr, text: &str) {
     wait::until(
-        "nginx to serve what is new",
+        "nginx to serve the new configuration",
         wait::LONG,
         || match http::get(proxy, "/")? {
             answer if answer.body == text => Ok(()),
@@ -170,9 +170,9 @@ fn nginx_is_reloaded_under_load_without_a_failed_request() {
     agent.stop();
 }
 
-/// nginx over TLS, and a resource that has only a signal to reload it, and what the service says of itself to prove it.
+/// nginx over TLS, and a resource that reloads it only by a signal and verifies the reload by querying the service.
 #[test]
-fn nginx_says_over_tls_which_configuration_it_runs_on() {
+fn the_running_nginx_configuration_is_verified_over_tls() {
     let scene = Scene::new();
     let prefix = tempfile::tempdir().expect("a folder");
     let here = prefix.path().display();
@@ -205,7 +205,7 @@ fn nginx_says_over_tls_which_configuration_it_runs_on() {
     let address = SocketAddr::from(([127, 0, 0, 1], plain));
     serves(address, "one");
     agent.wait_line("verified", wait::LONG);
-    // The command says that all is well, and nginx was never told.
+    // The command reports success, but nginx was never reloaded.
     let conf = || std::fs::read_to_string(prefix.path().join("nginx.conf")).expect("a file");
     let good = conf();
     std::fs::write(prefix.path().join("asleep"), "").expect("a file");
@@ -224,7 +224,7 @@ fn nginx_says_over_tls_which_configuration_it_runs_on() {
 }
 
 #[test]
-fn what_nginx_refuses_silently_is_noticed_and_taken_back() {
+fn a_file_that_nginx_silently_rejects_is_detected_and_rolled_back() {
     let scene = Scene::new();
     let prefix = tempfile::tempdir().expect("a folder");
     let nginx = nginx(&scene, prefix.path());
@@ -234,7 +234,7 @@ fn what_nginx_refuses_silently_is_noticed_and_taken_back() {
     agent.process().wait_line("reloaded", wait::LONG);
     let conf = || std::fs::read_to_string(prefix.path().join("nginx.conf")).expect("a file");
     let good = conf();
-    // Its own check says nothing about a port that somebody else has, and its reload fails without a word.
+    // nginx's own check does not detect a port that is in use, and its reload fails silently.
     let taken = TcpListener::bind(("127.0.0.1", port::free())).expect("a port");
     let port = taken.local_addr().expect("an address").port();
     scene.put("/extra", &port.to_string());
@@ -247,7 +247,7 @@ fn what_nginx_refuses_silently_is_noticed_and_taken_back() {
         text => Err(text),
     });
     serves(nginx.address(), "good");
-    // What is right again is applied at once.
+    // A corrected configuration is applied at once.
     scene.put("/extra", &port::free().to_string());
     wait::until("the new port", wait::LONG, || match conf() {
         text if text != good => Ok(()),
@@ -258,7 +258,7 @@ fn what_nginx_refuses_silently_is_noticed_and_taken_back() {
     agent.stop();
 }
 
-/// A web server that says its name, for as long as the test runs.
+/// A web server that responds with its name, for as long as the test runs.
 fn backend(name: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -425,7 +425,7 @@ fn haproxy_scales_out_and_in_without_a_reload() {
         balanced.serve(&["d", "e"]);
     });
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
-    // The file says the same, for whoever starts on it.
+    // The file matches, so that a new process would start with the same state.
     let text = std::fs::read_to_string(&balanced.file).expect("a file");
     assert_eq!(text.matches("  server ").count(), 2, "{text}");
     // Anything else is a reload.
@@ -454,7 +454,7 @@ fn the_shipped_haproxy_follows_services_without_a_reload() {
         scene.register("b", b, "draining");
         balanced.serve(&["a", "c"]);
         scene.register("c", c, "maintenance");
-        wait::until("the file to say so", wait::LONG, || {
+        wait::until("the file to match", wait::LONG, || {
             match text().contains(" weight 0 ") && text().contains(" disabled") {
                 true => Ok(()),
                 false => Err(text()),
@@ -515,7 +515,7 @@ fn haproxy_is_reloaded_under_load_without_a_failed_request() {
 }
 
 #[test]
-fn what_haproxy_refuses_is_taken_back() {
+fn a_file_that_haproxy_rejects_is_rolled_back() {
     let mut balanced = Balanced::new("driver: haproxy_master, socket: MASTER");
     let good = std::fs::read_to_string(&balanced.file).expect("a file");
     balanced.scene.put("/retries", "3\n  no such word");
@@ -567,7 +567,7 @@ fn a_unit_is_reloaded_and_must_be_active_afterwards() {
     assert_eq!(asked(), "reload web.service\nis-active web.service\n");
     std::fs::write(folder.path().join("broken"), "").expect("a file");
     scene.put("/name", "two");
-    // Mended any earlier, the unit would run on the old file, and the new one would be to blame.
+    // Mended any earlier, the unit would run on the old file, and the new one would be treated as the cause.
     wait::until("the unit to take neither file", wait::LONG, || {
         let failed = |line: &String| line.contains("systemctl failed");
         match agent.lines().iter().filter(|line| failed(line)).count() {

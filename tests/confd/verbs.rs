@@ -1,5 +1,4 @@
-//! What people ask of confd beside running it, as they type it: diff, render, lint, test, history, rollback. Keys come
-//! from a file, so no store is needed.
+//! confd's subcommands, as users type them: diff, render, lint, test, history, rollback. Keys come from a file, so no store is needed.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -50,7 +49,7 @@ impl Setup {
         command
     }
 
-    /// Exit status and what it said on either channel.
+    /// Returns the exit status and the output of both stdout and stderr.
     #[track_caller]
     fn asked(&self, line: &str) -> (Option<i32>, String) {
         let output: Output = self.command(line).output().expect("muster runs");
@@ -72,7 +71,7 @@ impl Setup {
 }
 
 #[test]
-fn diff_shows_what_would_change_without_secrets() {
+fn diff_shows_pending_changes_without_secrets() {
     let setup = Setup::new();
     setup.applied("one");
     assert_eq!(setup.asked("diff"), (Some(0), String::new()));
@@ -106,7 +105,7 @@ fn diff_shows_what_would_change_without_secrets() {
 }
 
 #[test]
-fn render_tells_where_each_value_comes_from() {
+fn render_explain_shows_the_source_of_each_value() {
     let setup = Setup::new();
     assert_eq!(setup.asked("render web"), (Some(0), Setup::file("one")));
     let (code, text) = setup.asked("render web --explain");
@@ -124,7 +123,7 @@ fn render_tells_where_each_value_comes_from() {
 }
 
 #[test]
-fn render_asks_the_running_agent_how_it_stands() {
+fn render_explain_shows_the_running_agent_s_status() {
     let setup = Setup::new();
     let port = end_to_end::port::free();
     let line = format!("--watch --listen 127.0.0.1:{port}");
@@ -265,12 +264,12 @@ fn dev_shows_each_edit_and_changes_nothing() {
     setup.confdir.write("templates/web.tera", "{{ nope(");
     dev.wait_line("web.tera:1", wait::LONG);
     assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("one")));
-    // What only the old file knew, in a line that is gone, nobody can tell from text.
+    // A secret that occurs only in a removed line of the old file cannot be distinguished from other text.
     assert!(!dev.tail().contains("hunter-two"), "{}", dev.tail());
 }
 
 #[test]
-fn doctor_tells_what_is_different() {
+fn doctor_reports_differences_from_the_original() {
     let setup = Setup::new();
     setup
         .confdir
@@ -330,7 +329,7 @@ fn set_up_a_set() -> Setup {
         "{{getv \"/name\"}} {{getv \"/db/password\"}}\n",
     );
     let here = setup.confdir.path().display().to_string();
-    // The check sees the set as it will stand; the service refuses a word, and writes down when it was told.
+    // The check sees the set as it will be installed. The service rejects one word, and logs each reload.
     setup.confdir.write(
         "conf.d/both.yaml",
         &format!(
@@ -345,7 +344,7 @@ fn set_up_a_set() -> Setup {
 }
 
 #[test]
-fn a_set_of_files_is_checked_switched_and_taken_back_as_one() {
+fn a_set_of_files_is_checked_switched_and_rolled_back_as_one() {
     let setup = set_up_a_set();
     let rendered = || ["one", "two"].map(|name| setup.confdir.rendered(name).unwrap_or_default());
     let files = |name: &str| [format!("{name}\n"), format!("{name} hunter-{name}\n")];
@@ -362,10 +361,10 @@ fn a_set_of_files_is_checked_switched_and_taken_back_as_one() {
         (Some(0), files("first"), 1),
         "{text}"
     );
-    // Nothing to do, and nothing is told.
+    // Nothing to do, and no reload happens.
     let (code, text) = pass("first", "first");
     assert_eq!((code, told()), (Some(0), 1), "{text}");
-    // What the check of the whole refuses stays away, all of it.
+    // If the check refuses the set, none of its files is installed.
     let (code, text) = pass("second", "other");
     assert_eq!(
         (code, rendered(), told()),
@@ -379,7 +378,7 @@ fn a_set_of_files_is_checked_switched_and_taken_back_as_one() {
         "{text}"
     );
     assert!(!text.contains("hunter-second"), "{text}");
-    // What the service refuses is taken back, all of it, and it is told once more.
+    // If the service rejects the set, all files are rolled back and the service is reloaded again.
     let (code, text) = pass("refused", "refused");
     assert_eq!(
         (code, rendered(), told()),
@@ -417,7 +416,7 @@ fn a_set_of_files_is_checked_switched_and_taken_back_as_one() {
 }
 
 #[test]
-fn what_was_in_place_is_listed_and_comes_back() {
+fn history_lists_generations_and_rollback_restores_one() {
     let setup = Setup::new();
     for name in ["one", "two", "three"] {
         setup.applied(name);
@@ -430,7 +429,7 @@ fn what_was_in_place_is_listed_and_comes_back() {
         .collect();
     assert_eq!(generations.len(), 3, "{text}");
     assert!(generations[0].contains("   3  ") && generations[0].ends_with("in place, running"));
-    // Nobody runs: it is done here, and the next life keeps to it while the keys stay.
+    // No agent runs: the command rolls back itself, and the next agent keeps that state while the keys are unchanged.
     let (code, text) = setup.asked("rollback web");
     assert_eq!(
         (code, text.as_str()),
@@ -444,7 +443,7 @@ fn what_was_in_place_is_listed_and_comes_back() {
         "{text}"
     );
     assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("two")));
-    // An agent runs: it is asked, also for what was taken back.
+    // An agent runs: the command sends it the request, also for a generation that was rolled back.
     let mut agent = Process::spawn("confd", &mut setup.command("--watch --interval 1s"));
     wait::until("the agent to listen", wait::LONG, || {
         let socket = std::os::unix::net::UnixStream::connect(setup.path("state/agent.sock"));
@@ -480,7 +479,7 @@ fn what_was_in_place_is_listed_and_comes_back() {
 }
 
 #[test]
-fn one_backend_that_is_away_fails_once_and_holds_up_nobody() {
+fn an_unreachable_backend_fails_onetime_and_blocks_no_other_resource() {
     let setup = Setup::new();
     let away = "backends: [{backend: consul, nodes: ['127.0.0.1:1']}]";
     setup.confdir.add("own", "/name", "x", away);
@@ -500,7 +499,7 @@ fn one_backend_that_is_away_fails_once_and_holds_up_nobody() {
         setup.keys("two");
         let (code, text) = setup.asked("diff --startup-timeout 2s");
         let is_told = text.contains("+name two") && text.contains("its backends were not read");
-        // Of names that nobody knows nothing can be said.
+        // Nothing can be reported for names that could not be read.
         let expected = if resources == ["own"] { 2 } else { 1 };
         assert_eq!((code, is_told), (Some(expected), expected == 2), "{text}");
         setup.keys("one");

@@ -1,5 +1,5 @@
-//! The official command-line clients cannot tell our store from etcd: the same commands go to both, and every word
-//! they print must be equal once ids are masked. Each transcript runs with the 3.4 and the 3.5 client.
+//! The official command-line clients cannot distinguish our store from etcd: the same commands go to both, and every word they
+//! print must be equal once ids are masked. Each transcript runs with the 3.4 and the 3.5 client.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ fn muster() -> Maker {
     Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")))
 }
 
-/// One command: words, and what is typed in after them. `LEASE` stands for the lease granted last.
+/// One command: its arguments and its standard input. `LEASE` is replaced by the lease granted last.
 type Step<'a> = (&'a [&'a str], &'a str);
 
-/// Runs the steps one after the other and gives everything said, ids masked.
+/// Runs the steps one after the other and returns all output, ids masked.
 fn transcript(store: &Store, release: Release, steps: &[Step<'_>]) -> String {
     let client = Etcdctl::new(release, &store.endpoint());
     let mut lease = String::new();
@@ -43,8 +43,7 @@ fn transcript(store: &Store, release: Release, steps: &[Step<'_>]) -> String {
     told
 }
 
-/// Log lines of the client's own go before its error and differ in time and address; the error is the last line
-/// that is none of them.
+/// Log lines of the client's own go before its error and differ in time and address; the error is the last line that is not a log line.
 fn last_line(text: &str) -> String {
     text.lines()
         .rfind(|line| !line.starts_with("{\"level\":"))
@@ -52,7 +51,7 @@ fn last_line(text: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Replaces what differs between two clusters by its name: cluster, member and lease ids and the term.
+/// Replaces the values that differ between two clusters by their names: cluster, member and lease ids and the term.
 fn mask(text: &str, lease: &str) -> String {
     let mut text = text.to_owned();
     if let Ok(number) = u64::from_str_radix(lease, 16)
@@ -271,7 +270,7 @@ fn a_lease_that_is_not_kept_alive_takes_its_keys_along() {
 }
 
 #[test]
-fn watch_tells_the_past_and_the_present_in_order() {
+fn watch_prints_past_and_live_events_in_order() {
     for release in RELEASES {
         let store = Store::start(muster());
         let client = Etcdctl::new(release, &store.endpoint());
@@ -282,7 +281,7 @@ fn watch_tells_the_past_and_the_present_in_order() {
         watch.wait_line("3", wait::LONG);
         assert_eq!(client.run(&["put", "ab", "4"]), "OK\n");
         assert_eq!(client.run(&["del", "--prefix", "a"]), "2\n");
-        // a=2 over a=1; ab=3 new; ab=4 over ab=3; then both deleted, with what they held.
+        // a=2 over a=1; ab=3 new; ab=4 over ab=3; then both deleted, with their previous values.
         let expected = "PUT a 1 a 2 PUT ab 3 PUT ab 3 ab 4 DELETE a 2 a  DELETE ab 4 ab ";
         let told = wait::until("all events", wait::LONG, || {
             let told = watch.lines().join(" ");
@@ -298,7 +297,7 @@ fn watch_tells_the_past_and_the_present_in_order() {
 }
 
 #[test]
-fn watching_what_is_compacted_says_so() {
+fn watching_a_compacted_revision_fails_as_in_etcd() {
     for release in RELEASES {
         let mut said = Vec::new();
         for store in [Store::start(muster()), Store::start(Maker::Etcd)] {
@@ -309,7 +308,7 @@ fn watching_what_is_compacted_says_so() {
             assert_eq!(client.run(&["compaction", "3"]), "compacted revision 3\n");
             let mut watch = client.spawn(&["watch", "k", "--rev", "2"]);
             watch.wait_line("compact", wait::LONG);
-            // It says one thing more, and ends.
+            // It prints one more line and exits.
             watch.wait_exit(wait::LONG);
             said.push(watch.lines().join("\n"));
         }

@@ -10,7 +10,7 @@ use super::{Client, FORMATS, ended, ours, said, theirs};
 
 /// Keys end in a lease, which no two have in common; so do revisions.
 fn plain(lines: &[String]) -> Vec<String> {
-    // An id has sixteen digits, of which those that lead and are zero are not shown.
+    // An id has sixteen digits; leading zeros are not shown.
     let number =
         |word: &str| word.len() > 11 && word.chars().all(|digit| digit.is_ascii_hexdigit());
     let word = |word: &str| {
@@ -55,7 +55,7 @@ fn a_lock_is_held_while_a_command_runs() {
         assert_eq!(told[0], told[1], "{words:?}");
     }
     let nothing = said(ours(&store, &["get", "--prefix", "a"]), "");
-    assert_eq!(nothing.1, b"", "what was held is free");
+    assert_eq!(nothing.1, b"", "the lock is released");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn an_election_is_held_and_watched() {
                 "listener",
                 &mut client(&store, &["-w", format, "elect", "-l", "e"]),
             );
-            let heard = wait::until("what the leader said", wait::LONG, || {
+            let heard = wait::until("the leader's proclamation", wait::LONG, || {
                 let lines = listener.lines();
                 if lines.len() >= shown.len() {
                     Ok(lines)
@@ -183,7 +183,7 @@ fn watches_come_from_stdin_too() {
             .spawn()
             .unwrap();
         let out = || std::fs::read_to_string(file.path()).unwrap();
-        // At the end of stdin the client exits, whatever events are still to come.
+        // At the end of stdin the client exits, even if events are outstanding.
         wait::until("all events", wait::LONG, || {
             let out = out();
             (out.lines().count() >= lines).then_some(()).ok_or(out)

@@ -1,4 +1,4 @@
-//! Copies of a store, and what a store can carry.
+//! Mirrors of a store, and load checks.
 
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Maker, Store};

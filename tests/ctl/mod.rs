@@ -1,6 +1,6 @@
-//! `muster ctl` says what the official 3.7 client says, to the byte (what the 3.5 one says as well, unless `MUSTER_TEST_ETCD`
-//! names another): the same commands go to two fresh stores of one kind, once through each client, and once more through
-//! both to one store where ids must be equal as well.
+//! `muster ctl` prints the same bytes as the official 3.7 client (and as the 3.5 client, unless `MUSTER_TEST_ETCD` names another):
+//! the same commands go to two fresh stores of one kind, once through each client, and once more through both to one store where
+//! ids must be equal as well.
 
 mod etcdctl;
 mod holding;
@@ -82,7 +82,7 @@ fn is_comparable(words: &[&str]) -> bool {
     programs::given_etcd("etcdctl").is_some() || !has_changed(words)
 }
 
-/// Runs each command through both clients against the same store. Only for what changes nothing.
+/// Runs each command through both clients against the same store. Only for read-only commands.
 #[track_caller]
 fn same(store: &Store, steps: &[(&[&str], &str)]) {
     for (words, input) in steps.iter().filter(|(words, _)| is_comparable(words)) {
@@ -182,7 +182,7 @@ fn reads_are_the_same_in_every_format() {
 }
 
 #[test]
-fn writes_do_and_say_the_same() {
+fn writes_have_the_same_effect_and_output_as_in_etcdctl() {
     let steps: &[(&[&str], &str)] = &[
         (&["put", "--prev-kv", "a", "3"], ""),
         (&["put", "--ignore-value", "a"], ""),
@@ -237,7 +237,7 @@ fn wrong_arguments_end_the_same_way() {
 #[test]
 fn members_are_changed_with_the_same_words() {
     let store = Store::start(Maker::Etcd);
-    // The id of whoever was added last, in the place of both.
+    // The id of the member added last, which replaces both ids.
     let learner = || {
         let list = said(theirs(&store, &["member", "list"]), "").1;
         let list = String::from_utf8(list).unwrap();
@@ -246,7 +246,7 @@ fn members_are_changed_with_the_same_words() {
     };
     let list = String::from_utf8(said(theirs(&store, &["member", "list"]), "").1).unwrap();
     let list: Vec<&str> = list.split(", ").collect();
-    // A learner that is updated is none any more in this release.
+    // In this release, an updated learner is no longer a learner.
     let (first, stays) = (list[0].to_owned(), format!("--peer-urls={}", list[3]));
     // etcd's raft drops a change of members, and lets its client wait, while it has not noted the one before as applied;
     // behind a write it has.
@@ -278,7 +278,7 @@ fn members_are_changed_with_the_same_words() {
                     .map(|(status, out, err)| {
                         let text = String::from_utf8_lossy(&out).replace(&place, "<url>");
                         let text = text.replace(&format!("{id:>16}"), "<id>");
-                        // Release 3.5 does not say it.
+                        // Release 3.5 does not print it.
                         let text = text.replace(" as learner", "");
                         // The bytes of an id differ in number too, and members are ordered by it.
                         let text = match format {
@@ -323,7 +323,7 @@ fn a_watch_shows_the_same_events() {
     let (store, _) = filled();
     let deleted = said(ours(&store, &["del", "b/1"]), "");
     assert_eq!(deleted.0, 0, "{}", deleted.2);
-    // The deletion is the last event there is, and so many lines tell of it.
+    // The deletion is the last event there is, and its output has this many lines.
     let seen = |command: &mut Command, last: usize| {
         let watch = Process::spawn("watch".to_owned(), command);
         wait::until("all events", wait::LONG, || {
@@ -382,7 +382,7 @@ fn keys_are_chosen_by_revision_and_answers_come_in_pieces() {
     }
 }
 
-/// What came after 3.5: bounds on messages, and the global flags shown.
+/// Features added after 3.5: bounds on messages, and the global flags shown.
 #[test]
 fn messages_are_bounded_and_flags_shown() {
     let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));

@@ -1,5 +1,5 @@
-//! `muster ctl` is as patient as etcd's client: what a member could not do is done by another one, or a moment later. Over TLS,
-//! with a user, and with as many endpoints as there are members.
+//! `muster ctl` is as patient as etcd's client: a failed request is retried on another member, or a moment later. Over TLS, with a
+//! user, and with as many endpoints as there are members.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +14,7 @@ use super::{Said, said};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 const READY: &str = "ready to serve client requests";
-/// Far beyond what it takes: a test must not fail because the machine is busy.
+/// Far beyond the usual duration: a test must not fail because the machine is busy.
 const PATIENCE: &str = "--command-timeout=60s";
 
 fn text(path: &Path) -> &str {
@@ -120,7 +120,7 @@ impl Cluster {
     }
 }
 
-/// Who calls, and where.
+/// The caller's credentials and endpoints.
 struct Person {
     flags: Vec<String>,
 }
@@ -150,7 +150,7 @@ user add writer:pw
 user grant-role writer writer
 auth enable";
 
-/// Ends the puts, also when what goes on beside them fails.
+/// Ends the puts, also when the concurrent action fails.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {

@@ -17,12 +17,12 @@ use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// A command that runs for as long as the program that started it, and says its token first.
+/// A command that runs for as long as the program that started it, and prints its token first.
 const WHILE_HELD: &str =
     "echo holding $MUSTER_FENCING_TOKEN; while kill -0 $PPID 2>/dev/null; do sleep 0.05; done";
 
-/// Seconds that the lease of those lives that are killed: long enough for a machine that is busy with other things to keep
-/// it, short enough to wait for its end.
+/// The lease TTL in seconds for processes that are killed: long enough for a machine that is busy with other things to keep it,
+/// short enough to wait for its end.
 const MORTAL: &str = "4";
 
 /// Goes with [`MORTAL`]. With the default grace period, a holder gives up its lease when a renewal is 1.3 s late.
@@ -34,13 +34,13 @@ const LASTING: &str = "60";
 /// For commands whose requests may meet a restart of the store, which can take longer than the default 5 s.
 const PATIENT: &str = "--command-timeout=60s";
 
-/// A store and a folder for what commands write.
+/// A store and a folder for the commands' files.
 struct Scene {
     store: Store,
     folder: tempfile::TempDir,
 }
 
-/// Plays `act` on a store of ours and on a real etcd, side by side: most of it is waiting.
+/// Plays `act` on a muster store and on a real etcd, side by side: most of it is waiting.
 fn on_both(act: impl Fn(&mut Scene) + Sync) {
     std::thread::scope(|scope| {
         for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
@@ -85,7 +85,7 @@ impl Scene {
         (output.status.code().unwrap_or(-1), out, err)
     }
 
-    /// What it prints when it goes well.
+    /// Runs a command that must succeed and returns its output.
     #[track_caller]
     fn run(&self, words: &[&str]) -> String {
         let (status, out, err) = self.said(words);
@@ -101,14 +101,18 @@ impl Scene {
     /// Waits until a command prints exactly that.
     #[track_caller]
     fn becomes(&self, words: &[&str], wanted: &str) {
-        wait::until(&format!("{words:?} to say {wanted:?}"), wait::LONG, || {
-            let (_, out, err) = self.said(words);
-            if out == wanted {
-                Ok(())
-            } else {
-                Err(format!("{out}{err}"))
-            }
-        });
+        wait::until(
+            &format!("{words:?} to print {wanted:?}"),
+            wait::LONG,
+            || {
+                let (_, out, err) = self.said(words);
+                if out == wanted {
+                    Ok(())
+                } else {
+                    Err(format!("{out}{err}"))
+                }
+            },
+        );
     }
 
     /// Kills the store and starts it again on its data.
@@ -135,7 +139,7 @@ fn lines(path: &Path) -> Vec<String> {
     text.lines().map(str::to_owned).collect()
 }
 
-/// The number behind a word that a process says.
+/// The number behind a word that a process prints.
 #[track_caller]
 fn number(process: &mut Process, word: &str) -> i64 {
     let line = process.wait_line(word, wait::LONG);
@@ -155,7 +159,7 @@ fn handles_signals(process: &Process) {
     });
 }
 
-/// Tells it to end, and checks that it does so well.
+/// Signals the process to stop, and checks that it exits cleanly.
 #[track_caller]
 fn ends_well(process: &mut Process) {
     process.signal(Signal::TERM);

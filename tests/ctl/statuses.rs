@@ -43,7 +43,7 @@ fn documented() -> BTreeSet<(Front, i32)> {
 }
 
 #[test]
-fn every_status_is_one_that_commands_end_with() {
+fn every_documented_exit_status_is_produced_by_a_command() {
     let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let client = store.client();
     for value in ["1", "2", "3"] {
@@ -104,7 +104,7 @@ fn every_status_is_one_that_commands_end_with() {
         assert_eq!(told.0, status, "{front:?} {line}: {told:?}");
         seen.insert((front, status));
     }
-    // What cannot be written, and a format that there is not.
+    // Output that cannot be written, and an unknown format.
     let mut command = super::ours(&store, &["get", "/k"]);
     let full = File::options()
         .write(true)

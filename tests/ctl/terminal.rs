@@ -6,7 +6,7 @@ use end_to_end::store::{Maker, Store};
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 #[test]
-fn bars_are_drawn_for_people_only() {
+fn progress_bars_are_drawn_only_on_a_terminal() {
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let large = "x".repeat(100_000);
     for key in ["a", "b", "c"] {

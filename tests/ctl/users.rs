@@ -1,4 +1,4 @@
-//! Users, roles, and what either client does on a user's behalf.
+//! Users, roles, and authenticated calls with either client.
 
 use end_to_end::processor;
 use end_to_end::store::{Maker, Store};
@@ -12,7 +12,7 @@ fn etcd() -> Store {
 #[test]
 fn users_and_roles_are_the_same_in_every_format() {
     let _place = processor::busy();
-    // Two blanks stand around an empty key.
+    // Two blanks surround an empty key.
     let lines = "role add r
 role grant-permission r read a b
 role grant-permission r readwrite pre --prefix
@@ -61,7 +61,7 @@ user delete nobody";
             let told = told.map(|(status, out, err)| {
                 let text = String::from_utf8_lossy(&out).into_owned();
                 let text = match format {
-                    // What follows the ids: revision 1, term 2.
+                    // The fields after the ids: revision 1, term 2.
                     "protobuf" => text
                         .rsplit_once("\x18\x01 \x02")
                         .map_or(String::new(), |(_, rest)| rest.to_owned()),
@@ -136,7 +136,7 @@ check datascale --load zz";
 
 /// The same steps before and after authentication is on, with the right and the wrong people.
 #[test]
-fn calls_are_made_on_a_users_behalf() {
+fn authenticated_calls_behave_as_in_etcdctl() {
     let steps = "user add root:secret
 role add root
 user grant-role root root

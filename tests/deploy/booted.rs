@@ -1,5 +1,4 @@
-//! The units under a systemd that has booted, in a container: what keeps them in, who they run as, and what becomes of one
-//! that hangs.
+//! The units under a systemd that has booted, in a container: their sandboxing, their users, and the restart of one that hangs.
 
 use std::process::Command;
 
@@ -24,7 +23,7 @@ impl Machine {
         let output = output.unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "booted.sh: {said}");
-        // What systemd needs to mount and to keep units apart; no more, as not every machine has all there is to give.
+        // The privileges that systemd needs to mount and to isolate units. No more, because not every machine can grant all privileges.
         let words = [
             "run",
             "--detach",
@@ -104,7 +103,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
     machine.write("/etc/confd/conf.d/a.yaml", resource);
     machine.write("/etc/app/readme", "");
     machine.run(&["systemctl", "daemon-reload"]);
-    // Comes back when the unit says that it is ready.
+    // Returns when the unit reports that it is ready.
     machine.run(&["systemctl", "start", "muster-store"]);
     machine.run(&["muster", "ctl", "put", "/a", "kept"]);
     for unit in ["muster-confd", "muster-registrator"] {

@@ -1,5 +1,5 @@
-//! The Compose files, each started for real on images made here: what is registered is found through both front ends, a
-//! new version of a service takes over without a failed request, and three members survive the loss of any one.
+//! The Compose files, each started for real on images made here: registered services are reached through both front ends, a new
+//! version of a service takes over without a failed request, and three members survive the loss of any one.
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
@@ -23,7 +23,7 @@ use crate::deploy::shipped;
 /// Enough for a dozen containers on a machine that is busy.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Clients of a front end, who ask all the time.
+/// Clients of a front end, which send requests continuously.
 struct Crowd {
     end: Arc<AtomicBool>,
     asked: Arc<AtomicU64>,
@@ -182,7 +182,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
         crowd.was_served();
     }
 
-    // Whoever sits in a pod ends alone and comes back into it.
+    // A container in a pod exits alone and rejoins the pod.
     let [confd] = &project.containers("nginx-confd")[..] else {
         panic!("one confd");
     };
@@ -201,7 +201,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
 #[test]
 #[ignore = "run by `make long`"]
 fn three_hosts_survive_the_loss_of_any_one() {
-    // Loopback addresses stand for the hosts'; each is its own for the members of this process.
+    // Loopback addresses represent the hosts'; each is its own for the members of this process.
     let third = std::process::id() % 250 + 1;
     let addresses = ["a", "b", "c"]
         .into_iter()
@@ -266,7 +266,7 @@ fn three_hosts_survive_the_loss_of_any_one() {
 
 /// Docker's own client through the proxy of the registrator: it may look, and nothing else.
 #[test]
-fn the_socket_s_proxy_lets_through_what_only_looks() {
+fn the_socket_proxy_allows_only_read_requests() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("docker.sock");
     let _proxy = proxy(&socket);

@@ -52,7 +52,7 @@ impl Prometheus {
                 "--volume={}:/etc/prometheus.yml:ro",
                 file.display()
             ))
-            // Beside the settings, as the file says.
+            // Beside the settings, as the file specifies.
             .option(&format!("--volume={}:/etc/rules:ro", rules.display()))
             .word("/usr/sbin/prometheus")
             .word("--config.file=/etc/prometheus.yml")
@@ -86,7 +86,7 @@ impl Prometheus {
     }
 }
 
-/// What is wrong with a panel's line now.
+/// The current fault of a panel's query, if any.
 fn fault(prometheus: &Prometheus, part: &str, target: &Value) -> Option<String> {
     let expression = target["expr"].as_str().unwrap();
     let asked = expression

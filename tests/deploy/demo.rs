@@ -101,7 +101,7 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     let _place = processor::quiet();
     let engine = Engine::of_machine();
     let others: Vec<_> = (0..10).map(|_| web::start(&engine, "web")).collect();
-    // Where this fails somebody has the port already, which is as good.
+    // Where this fails another process has the port already, which is as good.
     let _taken = [8080, 2379].map(|port| TcpListener::bind(("127.0.0.1", port)));
     let mut first = Demo::start("");
     let proxy = first.proxy();
@@ -131,26 +131,26 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
         assert_eq!(
             other.inspect("{{.State.Running}}").as_deref(),
             Ok("true"),
-            "somebody else's container"
+            "a foreign container"
         );
     }
 }
 
 #[test]
 #[ignore = "run by `make long`"]
-fn ended_at_any_moment_it_leaves_nothing() {
+fn an_interrupt_at_any_stage_leaves_nothing_behind() {
     let _place = processor::quiet();
     for moment in ["starting muster", "  store ", "1. three", "2. scale"] {
         let mut demo = Demo::start("");
         demo.process.wait_line(moment, wait::LONG * 4);
-        // What shells make of a program that ended with Ctrl-C.
+        // The status that shells report for a program ended by Ctrl-C.
         assert_eq!(demo.end(), Some(130), "at `{moment}`");
         demo.left_nothing();
     }
 }
 
 #[test]
-fn what_a_machine_lacks_is_said_before_anything_is_built() {
+fn missing_prerequisites_are_reported_before_the_build() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let tools = folder.path().join("tools");
     let stuck = folder.path().join("stuck");

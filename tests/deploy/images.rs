@@ -1,6 +1,6 @@
-//! Images made of what is here: the muster under test by the script that ships, nginx and haproxy out of this machine's
-//! programs and their libraries. They go with the last test that uses them. `MUSTER_IMAGE=muster:latest` has the tests use an
-//! image that is there instead, such as the one that `make image` has made.
+//! Images made from local files: the muster under test by the script that ships, nginx and haproxy out of this machine's programs
+//! and their libraries. They go with the last test that uses them. `MUSTER_IMAGE=muster:latest` has the tests use an image that is
+//! there instead, such as the one that `make image` has made.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use end_to_end::programs;
 
 use crate::deploy::{MUSTER, shipped};
 
-/// Names of images that are made here; the tag is the pid of whoever made them.
+/// Names of images that are made here; the tag is the pid of the process that made them.
 const NAMES: [&str; 4] = [
     "muster-test",
     "muster-test-nginx",
@@ -103,7 +103,7 @@ fn of_muster(tag: &str) {
     assert!(output.status.success(), "scripts/image.sh: {said}");
 }
 
-/// Takes away what runs have left whose process no longer lives.
+/// Removes the leftovers of runs whose process has exited.
 fn sweep(engine: &Engine) {
     for name in NAMES {
         let listed = engine.run(&["images", "--format", "{{.Tag}}", name]);

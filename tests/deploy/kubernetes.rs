@@ -1,5 +1,5 @@
-//! The manifests fit Kubernetes' own schemas, and what they start does what they are for: containers of this machine's engine
-//! run as a node would run them, by the same commands, as the same user, on the same read-only file systems.
+//! The manifests fit Kubernetes' own schemas, and the pods that they describe work: containers of this machine's engine run as a
+//! node would run them, by the same commands, as the same user, on the same read-only file systems.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -55,7 +55,7 @@ fn every_manifest_fits_the_schema() {
         let output = validate(&file);
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}: {said}", file.display());
-        // The judge can say no.
+        // The validator can fail.
         let spoilt = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::write(spoilt.path(), text.replace("metadata:", "metadatum:")).unwrap();
@@ -67,7 +67,7 @@ fn client(pod: &Pod) -> Etcdctl {
     Etcdctl::new(Release::V3_5, &format!("http://{}", pod.port("client")))
 }
 
-/// Whoever comes through the front end meets exactly these.
+/// Requests through the front end reach exactly these servers.
 #[track_caller]
 fn answer(front: &Pod, servers: &[&end_to_end::docker::Container]) {
     let expected: std::collections::BTreeSet<String> = servers
@@ -80,8 +80,8 @@ fn answer(front: &Pod, servers: &[&end_to_end::docker::Container]) {
     });
 }
 
-/// All members of the store are replaced one after the other, as by a rolling update: each comes back at another address, with
-/// its own data. A front end beside them finds what is registered.
+/// All members of the store are replaced one after the other, as by a rolling update: each comes back at another address, with its
+/// own data. A front end beside them finds the registered services.
 #[test]
 #[ignore = "run by `make long`"]
 fn the_pods_are_a_cluster_and_its_front_end() {
@@ -135,7 +135,7 @@ fn the_pods_are_a_cluster_and_its_front_end() {
         wait::until("the others to go on", PATIENCE, || {
             client(&members[0]).try_run(&["put", "/a", &value])
         });
-        // Its address is somebody else's by the time it comes back.
+        // Its address belongs to another container by the time it comes back.
         let _other = network.web();
         members.insert(at, start(at));
         assert_ne!(members[at].address, address, "somewhere else");
@@ -144,7 +144,7 @@ fn the_pods_are_a_cluster_and_its_front_end() {
         assert_eq!(told, format!("{value}\n"));
     }
 
-    // One loses its volume, and is replaced as the manifest says.
+    // One loses its volume, and is replaced as the manifest describes.
     let name = name(2);
     members.remove(2).end();
     let first = client(&members[0]);
@@ -165,7 +165,7 @@ fn the_pods_are_a_cluster_and_its_front_end() {
     front.end();
 }
 
-/// What `kubectl set env` makes of it.
+/// The manifest after `kubectl set env`.
 fn with_state(set: &Value, state: &str) -> Value {
     let mut set = set.clone();
     let variables = &mut set["spec"]["template"]["spec"]["containers"][0]["env"];

@@ -1,5 +1,5 @@
-//! Alerts and dashboards: Prometheus' own tool reads and tests the rules, and whatever they and the dashboards ask for is
-//! there in what running parts say. So is what the alerts that etcd ships ask for.
+//! Alerts and dashboards: Prometheus' own tool reads and tests the rules, and running parts export every metric that the rules and
+//! dashboards use. They also export the metrics that etcd's alerts use.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::deploy::{MUSTER, PATIENCE, shipped};
 /// The parts, each with a file of rules, tests of them, and a dashboard.
 pub(crate) const PARTS: [&str; 3] = ["store", "registrator", "confd"];
 
-/// What the alerts of etcd's mixin ask for: series, with the labels they look at.
+/// The series that the alerts of etcd's mixin use, with the labels that they read.
 const MIXIN: &[(&str, &[&str])] = &[
     (
         "etcdMembersDown",
@@ -170,7 +170,7 @@ impl Running {
         self.cluster.client(0)
     }
 
-    /// Where a part says how it is, for each of its processes.
+    /// The metrics address of each process of a part.
     pub(crate) fn addresses(&self, part: &str) -> Vec<SocketAddr> {
         match part {
             "store" => vec![self.cluster.address(0), self.cluster.address(1)],
@@ -179,7 +179,7 @@ impl Running {
         }
     }
 
-    /// What a part says.
+    /// A part's metrics page.
     fn page(&self, part: &str) -> String {
         let address = self.addresses(part)[0];
         wait::until(&format!("metrics of {part}"), PATIENCE, || {
@@ -278,7 +278,7 @@ fn words_of_an_expression() {
 }
 
 #[test]
-fn what_is_asked_for_is_there() {
+fn metrics_used_by_the_shipped_monitoring_exist() {
     let running = Running::start();
     let mut faults = Vec::new();
     for part in PARTS {
@@ -334,8 +334,8 @@ fn what_is_asked_for_is_there() {
     confd.stop();
 }
 
-/// What promtool has against a page. Names that are etcd's are etcd's: dashboards know them as they are. The life of a
-/// certificate is counted in days, by people and by their alerts.
+/// promtool's complaints about a page. etcd's metric names are exempt: dashboards know them as they are. The life of a certificate
+/// is counted in days, by people and by their alerts.
 fn lint(part: &str, page: &str) -> Vec<String> {
     use std::io::Write as _;
     let mut child = Command::new(programs::system("promtool"))

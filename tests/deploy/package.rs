@@ -1,5 +1,5 @@
-//! The Debian package comes, is replaced by a newer one and goes, in a root of its own: dpkg is the real one, what it
-//! tells systemd is written down.
+//! The Debian package comes, is replaced by a newer one and goes, in a root of its own: dpkg is the real one, its calls to systemd
+//! are recorded.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -58,7 +58,7 @@ impl Root {
             .arg(format!("PATH={fake}:{path}:/usr/sbin:/sbin"))
             .arg("dpkg")
             .arg(format!("--root={}", self.folder.path().display()))
-            // Nothing to run a script by is in that root: they run outside and are told where it is.
+            // That root has no shell: the scripts run outside it and are given its path.
             .args([
                 "--force-script-chrootless",
                 "--force-confold",
@@ -71,7 +71,7 @@ impl Root {
         assert!(output.status.success(), "dpkg {words:?}: {said}");
     }
 
-    /// What systemd was told by the last of these.
+    /// The systemd calls recorded during the last of these commands.
     fn told(&self) -> String {
         std::fs::read_to_string(self.at("fake/log")).unwrap_or_default()
     }
@@ -98,7 +98,7 @@ impl Root {
     }
 }
 
-/// The package as the script makes it for somebody who gives it away.
+/// The package as the script makes it for distribution.
 fn package(out: &Path) -> PathBuf {
     let output = Command::new(shipped("../scripts/package.sh"))
         .args(["--binary", MUSTER, "--fast", "--out"])
@@ -111,7 +111,7 @@ fn package(out: &Path) -> PathBuf {
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
 }
 
-/// The same package, but for what is changed in its files.
+/// The same package with changes to its files.
 fn changed(package: &Path, name: &str, change: impl Fn(&Path)) -> PathBuf {
     let work = package.parent().unwrap();
     let (tree, file) = (work.join(name), work.join(format!("{name}.deb")));
@@ -148,7 +148,7 @@ fn lintian(package: &Path) -> (bool, String) {
 fn lintian_accepts_the_package() {
     let work = tempfile::tempdir().unwrap();
     let first = package(work.path());
-    // Judged with a program as it is given away: static, and without what is for debugging.
+    // Checked with a release build: static, and without debug information.
     let small = |tree: &Path| {
         let status = Command::new("strip")
             .arg(programs::static_program())
@@ -168,7 +168,7 @@ fn lintian_accepts_the_package() {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn the_package_comes_is_replaced_and_goes() {
+fn the_package_installs_upgrades_and_uninstalls() {
     let work = tempfile::tempdir().unwrap();
     let first = package(work.path());
     let again = work.path().join("again");
@@ -202,7 +202,7 @@ fn the_package_comes_is_replaced_and_goes() {
         .arg("version")
         .output();
     assert!(version.unwrap().status.success());
-    // Nothing is switched on by itself.
+    // No unit is enabled automatically.
     let links = |root: &Root| {
         let files = root.files();
         let links = files
@@ -216,7 +216,7 @@ fn the_package_comes_is_replaced_and_goes() {
         "systemd-sysusers muster.conf\nsystemctl --system daemon-reload\n"
     );
 
-    // What a person has changed and what has been stored outlive the next version.
+    // Edited settings and stored data survive an upgrade.
     let settings = root.at("etc/muster/store.yml");
     let mut text = std::fs::read_to_string(&settings).unwrap();
     text.push_str("# mine\n");
@@ -251,11 +251,11 @@ fn the_package_comes_is_replaced_and_goes() {
     assert_eq!(root.files(), BTreeSet::from([stored]));
 }
 
-/// The archive has what it is to have, under checksums that hold, and holds the same bytes when it is made again.
+/// The archive has the expected files with valid checksums, and holds the same bytes when it is made again.
 #[test]
 fn the_archive_is_whole_and_always_the_same() {
     let work = tempfile::tempdir().unwrap();
-    // Says what the program says and is quick to pack.
+    // A stub with the program's output, which is quick to pack.
     let program = work.path().join("program");
     std::fs::write(&program, format!("#!/bin/sh\nexec {MUSTER} \"$@\"\n")).unwrap();
     std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();

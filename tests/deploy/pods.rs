@@ -1,4 +1,4 @@
-//! Pods of the manifests as containers of this machine's engine: what a node of Kubernetes makes of a pod's description, as
+//! Pods of the manifests as containers of this machine's engine: they run as a Kubernetes node would run a pod's description, as
 //! far as ours use it. They reach each other by the names that Services would give them.
 
 use std::net::{SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::deploy::PATIENCE;
 use crate::deploy::images::Images;
 
-/// What names of networks begin with; the pid of the test and a number come after.
+/// The prefix of network names; the pid of the test and a number come after.
 const PREFIX: &str = "muster-test-pods-";
 
 /// Where pods reach each other.
@@ -62,7 +62,7 @@ impl Drop for Network {
     }
 }
 
-/// Takes away the networks of runs whose process no longer lives.
+/// Removes the networks of runs whose process has exited.
 fn sweep(engine: &Engine) {
     let filter = format!("name=^{PREFIX}");
     let listed = engine.run(&[
@@ -83,7 +83,7 @@ fn sweep(engine: &Engine) {
     }
 }
 
-/// The volumes of a pod, folders of this machine. They outlive it, as what was claimed does.
+/// The volumes of a pod, folders of this machine. They outlive it, as claimed volumes do.
 pub(crate) struct Volumes(tempfile::TempDir);
 
 impl Volumes {
@@ -119,7 +119,7 @@ impl Volumes {
 
 impl Drop for Volumes {
     fn drop(&mut self) {
-        // What is in them belongs to the pod's user.
+        // Their content belongs to the pod's user.
         let _ = programs::as_root("rm")
             .arg("-rf")
             .arg(self.0.path())
@@ -129,7 +129,7 @@ impl Drop for Volumes {
 
 /// A pod that runs.
 pub(crate) struct Pod {
-    /// In the order in which they are to end: its own, its sidecars, and what holds its namespaces.
+    /// In the order in which they are to end: its own, its sidecars, and the container that holds its namespaces.
     containers: Vec<Container>,
     description: Value,
     pub(crate) address: String,
@@ -261,7 +261,7 @@ impl Pod {
         Some(items.map(file).collect())
     }
 
-    /// Waits until all of its own containers are ready, as their probes say.
+    /// Waits until all of its own containers are ready, according to their probes.
     #[track_caller]
     pub(crate) fn is_ready(&self) {
         for container in self.description["containers"].as_array().unwrap() {
@@ -329,7 +329,7 @@ impl Pod {
     }
 }
 
-/// What the Services of the manifest have a pod called. All that they select are pods of one kind here.
+/// The names that the manifest's Services give a pod. All that they select are pods of one kind here.
 fn names(objects: &[Value], pod: &str) -> Vec<String> {
     let services = objects.iter().filter(|object| object["kind"] == "Service");
     let name = |service: &Value| {
@@ -342,7 +342,7 @@ fn names(objects: &[Value], pod: &str) -> Vec<String> {
     services.map(name).collect()
 }
 
-/// A word of a command, with what the node knows of the pod in it.
+/// A word of a command, with the pod's variables expanded.
 fn with_variables(word: &str, container: &Value, pod: &str) -> String {
     let variables = container["env"].as_array().into_iter().flatten();
     let of_pod = variables

@@ -1,5 +1,5 @@
-//! A Compose project: what `docker-compose` starts from files of `deploy/compose`. Its containers, networks and volumes
-//! carry its name and go when it is dropped; what an aborted run left goes when the next one begins.
+//! A Compose project: the containers that `docker-compose` starts from files of `deploy/compose`. Its containers, networks and
+//! volumes carry its name and go when it is dropped; the leftovers of an aborted run are removed when the next one begins.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ use crate::deploy::shipped;
 /// Enough for a dozen containers on a machine that is busy.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// What names begin with; the pid of the test and a number come after.
+/// The prefix of names; the pid of the test and a number come after.
 const PREFIX: &str = "mustertest";
 
 /// Compose's own label.
@@ -32,7 +32,7 @@ pub(crate) struct Project {
 }
 
 impl Project {
-    /// Nothing runs yet. The group of the engine's socket is found out as a user is told to.
+    /// Nothing runs yet. The group of the engine's socket is found out as the documentation describes.
     pub(crate) fn new(files: &[&'static str]) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let engine = Engine::of_machine();
@@ -79,7 +79,7 @@ impl Project {
         self.files = files.to_vec();
     }
 
-    /// What a command of `docker-compose` prints.
+    /// The output of a `docker-compose` command.
     pub(crate) fn try_compose(&self, words: &[&str]) -> Result<String, String> {
         let mut command = Command::new(programs::system("docker-compose"));
         command.current_dir(shipped("compose"));
@@ -117,7 +117,7 @@ impl Project {
         listed.unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// Waits until the image's own check says that the service is well.
+    /// Waits until the image's own check reports the service as healthy.
     #[track_caller]
     pub(crate) fn is_healthy(&self, service: &str) {
         wait::until(&format!("{service} is healthy"), PATIENCE, || {
@@ -181,7 +181,7 @@ fn remove(engine: &Engine, project: &str) {
     }
 }
 
-/// Takes away the projects of runs whose process no longer lives.
+/// Removes the projects of runs whose process has exited.
 fn sweep(engine: &Engine) {
     let format = format!("{{{{.Label \"{LABEL}\"}}}}");
     let mut left = std::collections::BTreeSet::new();

@@ -1,5 +1,5 @@
-//! What systemd hears of the agents, and the units that are shipped for it: systemd's own programs read them, and the
-//! commands they start run with the settings that are shipped beside them.
+//! The agents' notifications to systemd, and the units that are shipped for it: systemd's own programs read them, and the commands
+//! they start run with the settings that are shipped beside them.
 
 use std::collections::BTreeSet;
 use std::os::linux::net::SocketAddrExt as _;
@@ -73,9 +73,9 @@ impl Manager {
         });
     }
 
-    /// Waits until a line was said so often.
+    /// Waits until a line has been received this many times.
     fn hears(&mut self, line: &str, times: usize) {
-        wait::until(&format!("systemd hears {line}"), PATIENCE, || {
+        wait::until(&format!("systemd receives {line}"), PATIENCE, || {
             self.receive();
             let heard = self.said.iter().filter(|said| said.starts_with(line));
             match heard.count() >= times {
@@ -107,7 +107,7 @@ fn the_store_notifies_systemd() {
 }
 
 #[test]
-fn systemd_hears_how_the_registrator_is() {
+fn the_registrator_notifies_systemd() {
     let mut manager = Manager::with_abstract_socket();
     let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
     let endpoint = store.endpoint();
@@ -126,9 +126,9 @@ fn systemd_hears_how_the_registrator_is() {
     manager.stop(&mut agent);
 }
 
-/// Also while there is no store: what starts after confd must not wait for it.
+/// Also while there is no store: units that start after confd must not wait for it.
 #[test]
-fn systemd_hears_how_confd_is() {
+fn confd_notifies_systemd() {
     let mut manager = Manager::new();
     let confdir = tempfile::tempdir().unwrap();
     let folder = confdir.path().display().to_string();
@@ -193,7 +193,7 @@ fn systemd_finds_no_fault_in_the_units() {
 
 /// systemd's own measure, from 0 (locked up) to 100 (10.0: everything allowed); confd has to do root's work.
 #[test]
-fn the_units_give_away_what_they_can() {
+fn the_units_stay_below_their_exposure_thresholds() {
     let (_folder, units) = units();
     for (unit, exposure) in units.iter().zip(["15", "20", "35"]) {
         let threshold = format!("--threshold={exposure}");
@@ -206,7 +206,7 @@ fn the_units_give_away_what_they_can() {
 
 /// The settings that the units name are ones that the programs take.
 #[test]
-fn the_shipped_settings_start_what_they_are_for() {
+fn the_programs_start_with_the_shipped_settings() {
     let folder = tempfile::tempdir().unwrap();
     let (client, peer) = (port::free().to_string(), port::free().to_string());
     let mut settings = std::fs::read_to_string(shipped("systemd/store.yml")).unwrap();

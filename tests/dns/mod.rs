@@ -1,5 +1,5 @@
-//! Services answer to their names: `muster dns` on a real store, asked by `dig`, by glibc's resolver, and by whoever else
-//! sends messages to its port.
+//! Services answer to their names: `muster dns` on a real store, asked by `dig`, by glibc's resolver, and by other clients that
+//! send messages to its port.
 
 mod forwarding;
 mod resolvers;
@@ -27,7 +27,7 @@ use end_to_end::{http, port, processor, programs, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// What the registrator is to write: two tags, a port with a name, a text, a name that is no DNS label.
+/// The services to register: two tags, a port with a name, a text, a name that is not a DNS label.
 const SERVICES: &str = "services:
 - {name: shop, address: 10.0.0.1, port: 8080, id: shop-1, tags: [v1], meta: {txt: path=/}}
 - {name: shop, address: 10.0.0.2, port: 8081, id: shop-2, tags: [v2], weight: 50}
@@ -61,7 +61,7 @@ impl Scene {
         }
     }
 
-    /// What `dig` prints for these words, without what differs from run to run.
+    /// The output of `dig` for these arguments, without the parts that differ between runs.
     fn dig(&self, words: &str) -> String {
         dig(&format!("-p {} @127.0.0.1 {words}", self.port))
     }
@@ -109,7 +109,7 @@ fn dig(words: &str) -> String {
 }
 
 #[test]
-fn dig_is_told_what_the_registrator_wrote() {
+fn dig_resolves_the_registrator_s_records() {
     let scene = Scene::new(&["--domain", "muster.internal,service.consul"]);
     let folder = tempfile::tempdir().expect("temporary folder");
     let endpoint = scene.store.endpoint();
@@ -187,7 +187,7 @@ fn dig_is_told_what_the_registrator_wrote() {
 }
 
 #[test]
-fn many_instances_are_told_over_tcp() {
+fn many_instances_are_returned_over_tcp() {
     let scene = Scene::new(&[]);
     let client = scene.store.client();
     for number in 1..=100 {
@@ -195,7 +195,7 @@ fn many_instances_are_told_over_tcp() {
         put(&client, &key, &format!("10.0.1.{number}:80"));
     }
     let all = || scene.dig("+short many.muster.internal").lines().count();
-    wait::until("all to be told", wait::LONG, || match all() {
+    wait::until("all instances to be returned", wait::LONG, || match all() {
         100 => Ok(()),
         other => Err(other.to_string()),
     });
@@ -210,7 +210,7 @@ fn many_instances_are_told_over_tcp() {
 }
 
 #[test]
-fn messages_that_are_none_do_no_harm() {
+fn malformed_messages_do_not_disturb_the_server() {
     let scene = Scene::new(&[]);
     put(
         &scene.store.client(),
@@ -289,9 +289,11 @@ fn haproxy_follows_instances_by_itself() {
     let serves_exactly = |containers: &[Container]| {
         let expected = containers.iter().map(|one| one.short_id().to_owned());
         let expected: BTreeSet<String> = expected.collect();
-        wait::until("haproxy to serve exactly what runs", wait::LONG, || {
-            web::are_behind(address, &expected)
-        });
+        wait::until(
+            "haproxy to serve exactly the running containers",
+            wait::LONG,
+            || web::are_behind(address, &expected),
+        );
     };
     serves_exactly(&containers);
     containers.push(web::start(&engine, service.name()));
@@ -299,7 +301,7 @@ fn haproxy_follows_instances_by_itself() {
     serves_exactly(&containers);
     containers.remove(0);
     serves_exactly(&containers);
-    assert_eq!(haproxy.worker(), worker, "nobody reloaded it");
+    assert_eq!(haproxy.worker(), worker, "it was not reloaded");
 }
 
 #[test]
@@ -452,7 +454,7 @@ fn a_container_that_stops_is_gone_from_answers_at_once() {
         .saturating_duration_since(gone);
     assert!(
         late < Duration::from_millis(250),
-        "still told {late:?} after its key was gone"
+        "still returned {late:?} after its key was gone"
     );
 }
 
@@ -501,7 +503,7 @@ fn answers_go_on_without_the_store_for_as_long_as_allowed() {
 }
 
 #[test]
-fn other_names_are_asked_elsewhere_and_never_of_itself() {
+fn other_names_are_forwarded_but_never_to_the_server_itself() {
     let upstream = Dns::start(&[("_x._tcp.example.test", 1, 2, 3, "host.example.test")]);
     let scene = Scene::forwarding(&upstream.address().to_string(), &[]);
     let record = "_x._tcp.example.test. IN SRV 1 2 3 host.example.test.";
@@ -522,7 +524,7 @@ fn other_names_are_asked_elsewhere_and_never_of_itself() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_told_in_one_line() {
+fn a_port_in_use_is_reported_in_one_line() {
     let mut scene = Scene::new(&[]);
     let process = scene.server.process();
     process.wait_line("answers DNS questions at", wait::LONG);
@@ -539,7 +541,7 @@ fn a_port_that_is_taken_is_told_in_one_line() {
     scene.server.stop();
 }
 
-/// Runs a program in a member's network, where `resolv` stands in the place of the machine's own file.
+/// Runs a program in a member's network, where `resolv` replaces the machine's own file.
 fn resolving(net: &Net, resolv: &Path, words: &str) -> String {
     let script = format!(
         "mount --bind {} /etc/resolv.conf && exec {words}",
@@ -555,7 +557,7 @@ fn resolving(net: &Net, resolv: &Path, words: &str) -> String {
 }
 
 #[test]
-fn glibc_resolves_and_strangers_are_refused() {
+fn glibc_resolves_and_clients_outside_allowed_networks_are_refused() {
     let net = Net::new(1);
     let folder = tempfile::tempdir().expect("temporary folder");
     let resolv = folder.path().join("resolv.conf");
@@ -619,7 +621,7 @@ fn glibc_resolves_and_strangers_are_refused() {
     server.wait_exit(wait::LONG);
     command.args(["--allow", "198.18.0.0/15"]);
     let _server = Process::spawn("muster dns", &mut command);
-    wait::until("strangers to be answered", wait::LONG, || {
+    wait::until("outside clients to be answered", wait::LONG, || {
         let told = dig(&format!("+short @{address} shop.muster.internal"));
         if told == "10.0.0.1\n" {
             Ok(())
@@ -645,7 +647,7 @@ fn build_box(engine: &Engine, folder: &Path) {
 
 /// Each with its own resolver configuration, as people start them.
 #[test]
-fn containers_find_services_untouched() {
+fn containers_resolve_services_without_extra_configuration() {
     let own = OwnEngine::start(&[]);
     let engine = own.engine();
     let folder = tempfile::tempdir().expect("temporary folder");

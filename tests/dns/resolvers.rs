@@ -1,5 +1,5 @@
-//! Resolvers and name servers in front of `muster dns`, set up as `docs/dns.md` says, each on a host of its own. All must find a
-//! service, follow a change, and find no unknown name.
+//! Resolvers and name servers in front of `muster dns`, set up as `docs/dns.md` describes, each on a host of its own. All must find
+//! a service, follow a change, and find no unknown name.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -137,7 +137,7 @@ fn go_resolves() {
 }
 
 #[test]
-fn dnsmasq_stands_in_front() {
+fn dnsmasq_forwards_to_muster() {
     let mut host = Host::start(5353);
     host.write(
         "dnsmasq.conf",
@@ -152,7 +152,7 @@ fn dnsmasq_stands_in_front() {
 
 #[test]
 #[ignore = "run by `make peers`"]
-fn coredns_stands_in_front() {
+fn coredns_forwards_to_muster() {
     let mut host = Host::start(5353);
     host.write(
         "Corefile",
@@ -167,7 +167,7 @@ fn coredns_stands_in_front() {
 
 /// With the manual's drop-in, and muster's default listen addresses and forwarding.
 #[test]
-fn systemd_resolved_stands_in_front_without_a_loop() {
+fn systemd_resolved_forwards_to_muster_without_a_loop() {
     let mut host = Host::new();
     let manual = include_str!("../../docs/dns.md");
     let row = manual

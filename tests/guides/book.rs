@@ -1,12 +1,12 @@
-//! The guides as mdBook makes a book of them: it has nothing to say against them, and its links, whose anchors it makes by a
-//! rule of its own, lead somewhere.
+//! The guides as mdBook makes a book of them: it prints no warning, and its links, whose anchors it makes by a rule of its own,
+//! lead somewhere.
 
 use std::collections::BTreeMap;
 use std::process::Command;
 
 use end_to_end::programs;
 
-/// Values of an attribute in a page, as they stand there.
+/// Values of an attribute in a page, as written.
 fn attribute<'a>(page: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
     let begin = format!(" {name}=\"");
     let pieces: Vec<&str> = page.split(&begin).skip(1).collect();
@@ -33,7 +33,7 @@ fn broken(pages: &BTreeMap<String, String>) -> Vec<String> {
 }
 
 #[test]
-fn a_link_to_no_heading_is_broken() {
+fn a_link_to_a_missing_page_or_heading_is_broken() {
     let pages = [
         (
             "a.html",

@@ -8,11 +8,11 @@ use crate::guides::{PATIENCE, path_with};
 
 const DOCUMENT: &str = "migration.md";
 
-/// Walks the way that stands below a heading, from this etcd if the way begins at one.
+/// Runs the procedure below a heading, starting from this etcd if the procedure needs one.
 fn walk(heading: &str, old: Option<&Store>) {
     let etcd = programs::etcd_3_5("etcdctl");
     let links = tempfile::tempdir().expect("temporary folder");
-    // As a person has it who lets muster answer to the name.
+    // As set up by a user who links muster under that name.
     std::os::unix::fs::symlink(crate::guides::MUSTER, links.path().join("confd")).expect("link");
     let folders = [
         etcd.parent().expect("a folder").to_owned(),

@@ -1,5 +1,5 @@
-//! The guides as a reader takes them: every command in them that is marked to be run is run as it stands there, by one
-//! shell after the other, and must print what the guide says it prints.
+//! The guides as a reader takes them: every command in them that is marked to be run is run as written, by one shell after the
+//! other, and must print the output shown in the guide.
 
 mod book;
 mod migration;

@@ -9,7 +9,7 @@ use crate::guides::{MUSTER, PATIENCE, path_with};
 const DOCUMENT: &str = "operations.md";
 
 #[test]
-fn a_backup_is_tried() {
+fn the_backup_guide_s_commands_work() {
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let mut shell = Shell::start(&[
         ("PATH", path_with(&[])),

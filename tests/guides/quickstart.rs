@@ -59,7 +59,7 @@ impl Drop for Daemon {
 }
 
 #[test]
-fn every_command_does_what_the_quickstart_says() {
+fn every_quickstart_command_prints_its_documented_output() {
     let image = Image::build();
     let text = document(DOCUMENT);
     let mut shell = Shell::start(&[
@@ -79,7 +79,7 @@ fn every_command_does_what_the_quickstart_says() {
     assert_eq!(left, 0, "the quickstart leaves something behind");
 }
 
-/// What takes minutes is not done again here: the Makefile is asked what it would do.
+/// The build takes minutes and is not repeated here: the test uses a dry run of the Makefile.
 #[test]
 fn the_program_is_built_where_the_quickstart_looks_for_it() {
     let text = document(DOCUMENT);

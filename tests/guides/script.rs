@@ -1,8 +1,8 @@
-//! Commands in a document: finds the blocks that are to be run, runs them in one shell as they stand there, and compares
-//! what they print with what the document says they print.
+//! Commands in a document: finds the blocks that are to be run, runs them in one shell as written, and compares their output with
+//! the output shown in the document.
 //!
-//! A block's info string says what to do with it: `sh run` is run once and must succeed; `sh ask` changes nothing and is
-//! asked again until it answers as the document says. A block `text` behind either is what must have been printed.
+//! A block's info string selects its handling: `sh run` is run once and must succeed; `sh ask` changes nothing and is repeated
+//! until its output matches the document. A block `text` after either holds the expected output.
 
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -13,14 +13,14 @@ use std::time::Duration;
 use end_to_end::process::Process;
 use end_to_end::wait;
 
-/// What stands for anything in what a document says is printed.
+/// The wildcard in a document's expected output.
 const ANYTHING: char = '…';
 
 /// Begins the line that ends a block's output.
 const END_OF_BLOCK: &str = "--- end of block";
 
-/// Reads what to run from the pipe that is its first argument. A command that fails ends it; of a pipe the last one counts,
-/// as in a reader's shell.
+/// Reads commands from the pipe that is its first argument. A command that fails ends it; of a pipe the last one counts, as in a
+/// reader's shell.
 const SHELL: &str = r#"
 set -e
 exec 3<>"$1" 2>&1
@@ -35,7 +35,7 @@ while read -r kind block <&3; do
 done
 "#;
 
-/// What to do with a block.
+/// How a block is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Run once; every command in it must succeed.
@@ -44,14 +44,14 @@ pub(crate) enum Kind {
     Ask,
 }
 
-/// Commands, and what they print.
+/// Commands and their expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Block {
     pub(crate) kind: Kind,
     /// Line of its first command, from 1.
     pub(crate) line: usize,
     pub(crate) commands: String,
-    /// Lines that must be printed, in this order; others may stand between.
+    /// Lines that must be printed, in this order; others may come between them.
     pub(crate) expected: Vec<String>,
 }
 
@@ -111,12 +111,12 @@ pub(crate) fn blocks(document: &str, section: Option<&str>) -> Vec<Block> {
     blocks
 }
 
-/// Columns are as wide as what stands in them.
+/// Column widths depend on their content.
 fn spaced(line: &str) -> String {
     line.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Whether a line is as the document says.
+/// Whether a line matches the document.
 fn is_as_said(line: &str, said: &str) -> bool {
     let line = spaced(line);
     let mut pieces = said.split(ANYTHING);
@@ -142,10 +142,10 @@ pub(crate) fn first_missing<'a>(expected: &'a [String], output: &[String]) -> Op
     expected.iter().find(missing).map(String::as_str)
 }
 
-/// A shell in which one block is run after the other. Whatever they have started in the background ends with it.
+/// A shell in which one block is run after the other. Their background processes end with it.
 pub(crate) struct Shell {
     process: Process,
-    /// What it reads from. Open from before it starts, to read as well: nothing waits for anybody, and nothing is lost.
+    /// The shell's input. It is opened before the shell starts, for reading too, so that no open blocks and nothing is lost.
     pipe: std::fs::File,
     folder: tempfile::TempDir,
     /// Lines that belong to blocks before.
@@ -254,7 +254,7 @@ impl Shell {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        // A shell that ends takes what runs in the background with it; one that is killed does not.
+        // A shell that ends stops its background processes; one that is killed does not.
         if self.process.exited().is_some() {
             return;
         }
@@ -265,7 +265,7 @@ impl Drop for Shell {
     }
 }
 
-/// What a document says.
+/// The text of a document.
 pub(crate) fn document(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("docs")
@@ -275,7 +275,7 @@ pub(crate) fn document(name: &str) -> String {
 }
 
 #[test]
-fn blocks_are_found_with_what_they_print() {
+fn blocks_are_found_with_their_expected_output() {
     let text = "# A\n```sh run\na\nb\n```\nthen\n```text\nx  y\n```\n## B\n```sh ask\nc\n```\n```sh\nd\n```\n```text\nno\n```\n";
     let found = blocks(text, None);
     assert_eq!(found.len(), 2);
@@ -288,7 +288,7 @@ fn blocks_are_found_with_what_they_print() {
 }
 
 #[test]
-fn what_is_not_printed_is_missed() {
+fn a_missing_output_line_is_detected() {
     let output = ["hello   up 10.0.0.1:80", "OK", "took 3 ms"].map(str::to_owned);
     for (expected, missing) in [
         (&["hello up …", "OK"][..], None),

@@ -1,4 +1,4 @@
-//! What the page on security tells people to type.
+//! The commands on the security page.
 
 use end_to_end::port;
 

@@ -1,5 +1,5 @@
-//! Commands in the documents are ones that muster takes: each subcommand and each flag of every line in a block of code is asked
-//! of `--help`. What they do is run by the other tests, as far as it can be.
+//! Commands in the documents are ones that muster takes: each subcommand and each flag of every line in a block of code is checked
+//! against `--help`. The other tests run the commands where possible.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -8,7 +8,7 @@ use end_to_end::programs;
 
 use super::MUSTER;
 
-/// What `--help` says of each command that was asked for, by its words.
+/// The `--help` output of each command queried so far, by its words.
 #[derive(Default)]
 struct Help(BTreeMap<Vec<String>, String>);
 
@@ -46,14 +46,14 @@ impl Help {
         })
     }
 
-    /// What of a command muster does not know.
+    /// The part of a command that muster does not know.
     fn fault(&mut self, command: &str) -> Option<String> {
         let words = command
             .split_whitespace()
             .map(|word| word.trim_matches('"'));
         let mut path = Vec::new();
         let mut flags = Vec::new();
-        // What stands for a word is none, and `help` is a command of its own everywhere.
+        // A placeholder is not a subcommand, and `help` is a command of its own everywhere.
         let is_command = |word: &&str| *word != "--" && *word != "help" && !word.contains('<');
         for word in words.skip(1).take_while(is_command) {
             if let Some(name) = word.split('=').next().filter(|name| name.starts_with("--")) {
@@ -69,13 +69,13 @@ impl Help {
     }
 }
 
-/// Commands of muster in the blocks of a document, each with its line: without what is said beside them, and on one line.
+/// Commands of muster in the blocks of a document, each with its line: without their comments, and on one line.
 fn commands(text: &str) -> Vec<(usize, String)> {
     let (mut found, mut block) = (Vec::new(), None);
     let mut begun: Option<(usize, String)> = None;
     for (at, line) in text.lines().enumerate() {
         if let Some(kind) = line.trim_start().strip_prefix("```") {
-            // What is printed is `text`.
+            // Output blocks are marked `text`.
             block = block.is_none().then_some(kind != "text");
             continue;
         }

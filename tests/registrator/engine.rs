@@ -1,5 +1,5 @@
-//! The registrator and an engine that comes and goes: restarted, killed, changed behind everybody's back. On an engine of
-//! the test's own, so that the machine's is left in peace.
+//! The registrator and an engine that comes and goes: restarted, killed, changed while the agent cannot see it. On an engine of the
+//! test's own, so that the machine's is not disturbed.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Scene {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn an_engine_restarted_under_churn_ends_in_the_truth() {
+fn registrations_converge_after_engine_restarts_under_churn() {
     let mut scene = Scene::new(&[]);
     let returns: Vec<Container> = (0..3).map(|_| scene.web("--restart=always")).collect();
     let ends: Vec<Container> = (0..2).map(|_| scene.web("--restart=no")).collect();
@@ -73,7 +73,7 @@ fn an_engine_restarted_under_churn_ends_in_the_truth() {
 }
 
 #[test]
-fn what_changed_while_a_killed_engine_was_away_is_found_out() {
+fn changes_made_while_a_killed_engine_was_down_are_detected() {
     let mut scene = Scene::new(&["--live-restore"]);
     let stays = scene.web("--restart=no");
     let dies = scene.web("--restart=no");
@@ -84,7 +84,7 @@ fn what_changed_while_a_killed_engine_was_away_is_found_out() {
         .parse()
         .expect("a pid");
     scene.own.kill();
-    // The container lives on without the engine, and dies without anybody to say so.
+    // The container keeps running without the engine, and dies without an event.
     kill_stranger(pid);
     let watch = scene.service.watch();
     scene.agent.process().wait_line("engine", wait::LONG);
@@ -103,7 +103,7 @@ const AWAY: Duration = Duration::from_secs(30);
 
 #[test]
 #[ignore = "run by `make long`"]
-fn an_engine_that_is_gone_for_long_takes_no_registration_along() {
+fn a_long_engine_outage_removes_no_registration() {
     let mut scene = Scene::new(&["--live-restore"]);
     let stays = scene.web("--restart=no");
     let dies = scene.web("--restart=no");
@@ -134,7 +134,7 @@ fn an_engine_that_is_gone_for_long_takes_no_registration_along() {
 }
 
 #[test]
-fn an_old_engine_is_complained_of() {
+fn an_old_engine_is_reported() {
     let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
     let fake = FakeEngine::start();
     fake.grow_old();

@@ -1,5 +1,5 @@
-//! The registrator on a real Docker engine: whatever happens to containers and to the agent itself, the store comes to
-//! say what runs. Each test runs against our store and against a real etcd. Its verbs are in `registrator/verbs.rs`.
+//! The registrator on a real Docker engine: after any fault of containers or of the agent itself, the store converges to the
+//! running containers. Each test runs against our store and against a real etcd. Its verbs are in `registrator/verbs.rs`.
 
 mod engine;
 mod verbs;
@@ -16,7 +16,7 @@ use end_to_end::{wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// One store, one service nobody else uses, and the machine's engine.
+/// One store, one unique service name, and the machine's engine.
 struct Scene {
     store: Store,
     engine: Engine,
@@ -100,7 +100,7 @@ fn a_paused_container_is_not_offered_and_comes_back() {
         let container = scene.web();
         scene.service.becomes(&[&container]);
         container.does(&["pause"]);
-        // Gone, or marked as not up: either way nobody is sent there.
+        // Gone, or marked as not up: either way it gets no traffic.
         wait::until("the paused container not to be offered", wait::LONG, || {
             let records = scene.service.records()?;
             if records
@@ -128,7 +128,7 @@ fn a_paused_container_is_not_offered_and_comes_back() {
 }
 
 #[test]
-fn a_crash_loop_ends_in_the_truth() {
+fn a_stopped_crash_loop_leaves_no_registration() {
     on_both(|scene| {
         let _agent = scene.agent().started();
         let container =
@@ -156,11 +156,11 @@ fn an_agent_killed_and_started_again_changes_nothing_that_did_not_change() {
         let watch = scene.service.watch();
         agent.kill();
         agent.start();
-        // It is back when it registers what is new; another service's container, so that this one stays untouched.
+        // It is back when it registers a new container; another service's container, so that this one stays untouched.
         let other = Service::new(scene.store.client());
         let newcomer = web::start(&scene.engine, other.name());
         other.becomes(&[&newcomer]);
-        // Longer than the lease would have lived without anybody to keep it alive.
+        // Longer than the lease would have lived without keep-alives.
         let span = std::time::Duration::from_secs(u64::from(TTL_SECONDS) + 3);
         wait::stays("no event for containers that did not change", span, || {
             watch.holds()
@@ -170,7 +170,7 @@ fn an_agent_killed_and_started_again_changes_nothing_that_did_not_change() {
 }
 
 #[test]
-fn what_happened_while_the_agent_was_away_is_caught_up() {
+fn changes_made_while_the_agent_was_down_are_applied_at_its_start() {
     on_both(|scene| {
         let mut agent = scene.agent().started();
         let stays = scene.web();
@@ -199,7 +199,7 @@ fn an_agent_that_stays_away_loses_its_keys_after_the_ttl() {
 }
 
 #[test]
-fn an_agent_told_to_stop_ends_well() {
+fn an_agent_exits_cleanly_on_a_stop_signal() {
     on_both(|scene| {
         let mut agent = scene.agent().started();
         let container = scene.web();
@@ -209,7 +209,7 @@ fn an_agent_told_to_stop_ends_well() {
 }
 
 #[test]
-fn a_container_without_ports_is_left_alone_and_disturbs_nobody() {
+fn a_container_without_ports_is_skipped_and_affects_no_other() {
     on_both(|scene| {
         let mut agent = scene.agent().started();
         // The image exposes 8080; host networking leaves it without an address of its own.
@@ -362,7 +362,7 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
             .unwrap();
         let name = container.inspect("{{.Name}}").unwrap();
         let client = scene.store.client();
-        // What upstream left, and what only looks like it: on a lease, with another value, of another host, elsewhere.
+        // Keys that upstream left, and keys that only look similar: on a lease, with another value, of another host, elsewhere.
         let lease = client.run(&["lease", "grant", "600"]);
         let lease = format!("--lease={}", lease.split(' ').nth(1).expect("an id"));
         let left = format!("/compat/gone/{node}:gone:80");
@@ -395,12 +395,14 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
                 )),
             }
         });
-        wait::until("what was left to go", wait::LONG, || {
-            match client.value(&left)? {
+        wait::until(
+            "the leftover keys to be removed",
+            wait::LONG,
+            || match client.value(&left)? {
                 None => Ok(()),
                 Some(_) => Err(left.clone()),
-            }
-        });
+            },
+        );
         for other in &others {
             assert!(client.value(other).unwrap().is_some(), "{other} went");
         }
@@ -415,7 +417,7 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
 }
 
 #[test]
-fn a_second_agent_for_one_node_stands_by() {
+fn a_second_agent_for_one_node_becomes_a_standby() {
     on_both(|scene| {
         // A standby may adopt the lease with only a third of the TTL left. That third must outlast a stall.
         let start = |more: &[&str]| {
@@ -447,12 +449,12 @@ fn a_second_agent_for_one_node_stands_by() {
         let newcomer = scene.web();
         scene.service.becomes(&[&container, &newcomer]);
         has_events(1);
-        // When the first one dies, the second follows without anybody having asked it to.
+        // When the first one dies, the second takes over automatically.
         first.kill();
         let third = scene.web();
         scene.service.becomes(&[&container, &newcomer, &third]);
         has_events(2);
-        // A third one takes over because it was told to; the second then stands by.
+        // A third agent takes over because of its flag; the second then becomes a standby.
         let mut heir = start(&["--takeover"]);
         heir.wait_line("taking over from process", wait::LONG);
         // That line precedes the write. The second agent notices only when a write of its own fails.
@@ -469,8 +471,7 @@ fn a_second_agent_for_one_node_stands_by() {
     });
 }
 
-/// 11 MiB for what a thousand containers and the agent itself take, in a build without optimisation, whose own tables are
-/// larger. A release takes 7.
+/// 11 MiB for a thousand containers and the agent itself, in a build without optimisation, whose own tables are larger. A release takes 7.
 const ALLOCATED_KIB_MAX: u64 = 11 << 10;
 
 #[test]

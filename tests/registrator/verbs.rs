@@ -1,4 +1,4 @@
-//! What `muster registrator <verb>` says and does: what is, what would be, and who is taken out of traffic.
+//! The output and effects of `muster registrator <verb>`: the current state, the planned state, and taking instances out of traffic.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use end_to_end::{wait, web};
 
 use super::{MUSTER, Scene, on_both, record};
 
-/// What a verb prints and its exit status, with the scene's own flags.
+/// A verb's output and exit status, with the scene's own flags.
 fn asked(scene: &Scene, words: &[&str]) -> (String, i32) {
     let mut command = scene.agent().with(words).command();
     let output = command.output().expect("run a verb");
@@ -19,7 +19,7 @@ fn asked(scene: &Scene, words: &[&str]) -> (String, i32) {
 }
 
 #[test]
-fn verbs_tell_what_is_and_what_would_be() {
+fn verbs_report_the_current_and_the_planned_state() {
     let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
     let container = scene.web_with(|spec| spec.label("muster.nmae", "x"));
     let name = container.inspect("{{.Name}}").unwrap();
@@ -72,7 +72,7 @@ fn verbs_tell_what_is_and_what_would_be() {
         status == 1 && text.contains("there is no container"),
         "{status}: {text}"
     );
-    // The agent asks it how it is, the verbs do not: they believe what it has found.
+    // The agent runs the health check; the verbs do not, and use the agent's result.
     let asked_for = scene.web_with(|spec| spec.label("muster.check.http", "/"));
     scene.service.becomes(&[&container, &asked_for]);
     let (text, _) = asked(&scene, &["plan"]);
@@ -92,7 +92,7 @@ fn verbs_tell_what_is_and_what_would_be() {
 }
 
 #[test]
-fn verbs_beside_an_agent_decide_as_it_was_told() {
+fn verbs_use_the_running_agent_s_settings() {
     let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
     let container = scene.web();
     let (engine, endpoint) = (scene.engine.address(), scene.store.endpoint());
@@ -103,7 +103,7 @@ fn verbs_beside_an_agent_decide_as_it_was_told() {
     assert!(text.contains("it is not published"), "{text}");
     let _agent = scene.agent().started();
     scene.service.becomes(&[&container]);
-    // The agent says how it was told to decide a moment after it has decided.
+    // The agent publishes its settings shortly after it has applied them.
     wait::until("the agent's settings to be known", wait::LONG, || {
         let (text, _) = ask(&["explain", container.short_id()]);
         match text.contains("--internal=true") && text.contains("in the store") {
@@ -115,7 +115,7 @@ fn verbs_beside_an_agent_decide_as_it_was_told() {
     assert!(!text.contains(container.short_id()), "{text}");
 }
 
-/// What `muster registrator` prints with these words, and its exit status.
+/// The output and exit status of `muster registrator` with these arguments.
 fn said(words: &[&str]) -> (String, i32) {
     let mut command = std::process::Command::new(MUSTER);
     let output = command.arg("registrator").args(words).output();
@@ -126,7 +126,7 @@ fn said(words: &[&str]) -> (String, i32) {
 }
 
 #[test]
-fn verbs_speak_for_all_engines() {
+fn verbs_cover_all_engines() {
     let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
     let near = scene.engine.address();
     // The same engine by another path is another engine to the agent.
@@ -273,7 +273,7 @@ fn verbs_read_other_registries() {
         assert!(status == 0, "{registry}: {text}");
         becomes("it to be back", true);
         assert_eq!(ask(&["overrides"]).0, "", "{registry}");
-        // What is said for a time ends by itself.
+        // An override with a duration expires automatically.
         if layout != "consul" {
             let (text, status) = ask(&["maintenance", "node/here", "--for", "8s", "--wait"]);
             assert!(status == 0, "{registry}: {text}");
@@ -340,7 +340,7 @@ fn a_drained_container_leaves_waits_and_stops() {
         states("maintenance");
         // Shortened only now: a stall could hide a state that lasts 2 s.
         verb(&["maintenance", &service, "--for", "2s"]);
-        both_are_offered("the maintenance to end by itself");
+        both_are_offered("the maintenance to expire");
         verb(&["weight", name, "7"]);
         wait::until("the weight", wait::LONG, || {
             let records = scene.service.records()?;

@@ -1,5 +1,5 @@
-//! The whole chain on real parts: containers, store, registrator, confd, nginx. Whatever part is killed whenever, in the
-//! end requests reach exactly the containers that run.
+//! The whole chain on real parts: containers, store, registrator, confd, nginx. After any part is killed at any time, in the end
+//! requests reach exactly the containers that run.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -109,7 +109,7 @@ impl Chain {
             .collect();
         let proxy = self.nginx.address();
         wait::until(
-            &format!("nginx to serve exactly what runs, {when}"),
+            &format!("nginx to serve exactly the running containers, {when}"),
             wait::LONG,
             || {
                 let seen = web::instances_behind(proxy, 4 * expected.len())?;
@@ -140,7 +140,7 @@ fn killed_at_every_stage(maker: Maker) {
         chain.restart(part);
         chain.add();
         chain.converges(&format!("{part:?} killed while nothing changed"));
-        // While a change is on its way: the container has started, and who comes first knows.
+        // While a change is on its way: the container has started, and the first part of the chain knows it.
         chain.add();
         chain.kill(part);
         chain.restart(part);
@@ -149,7 +149,7 @@ fn killed_at_every_stage(maker: Maker) {
         chain.kill(part);
         chain.restart(part);
         chain.converges(&format!("{part:?} killed right after an end"));
-        // While it is away.
+        // While it is down.
         chain.kill(part);
         chain.add();
         chain.remove();

@@ -54,7 +54,7 @@ pub(super) fn register(store: &str, name: &str, port: u16, routes: &[&str]) {
     ]);
 }
 
-/// What a service received.
+/// A request as a service received it.
 #[derive(Debug)]
 pub(super) struct Received {
     pub(super) service: String,

@@ -86,7 +86,7 @@ impl Hosts {
             .push(Process::spawn(line, &mut self.muster(host, line)));
     }
 
-    /// What a command prints that must succeed.
+    /// The output of a command that must succeed.
     #[track_caller]
     fn ask(&self, host: usize, line: &str) -> String {
         let output = self
@@ -211,7 +211,7 @@ fn echo(listener: TcpListener) {
 
 fn labels_of_peers_work(hosts: &Hosts) {
     hosts.serve("www.blog.test", hosts.containers("blog"));
-    // The pattern gets what the host's own route leaves.
+    // The pattern gets the requests that the host's own route does not match.
     hosts.serve("api.wiki.test", hosts.containers("wiki"));
     let expected = format!("{} answers /x\n", hosts.containers("api")[0]);
     for proxy in hosts.proxies() {

@@ -1,5 +1,4 @@
-//! From a label to an answer: containers claim host names as people have it today, and a proxy that nobody configured
-//! serves them.
+//! From a label to an answer: containers claim host names as people have it today, and a proxy without manual configuration serves them.
 
 mod auth;
 mod chain;
@@ -125,7 +124,7 @@ fn labels_are_served_by(proxy: &str) {
     let number = scene.proxy.port();
     let host = |name: &str| format!("{name}-{number}.localhost");
     let start = |spec: Spec| web::start_with(&engine, &spec);
-    // All of one image and without a name: what tells them apart is their routes.
+    // All of one image and without a name: only their routes distinguish them.
     let plain = || Spec::of("muster-demo-web");
     let own = start(plain().label("muster.route", &host("own")));
     let of_nginx_proxy = start(
@@ -249,7 +248,7 @@ fn a_route_stays_with_its_owner_through_a_restart() {
     scene.prints(&["ctl", "del", &lock], 0, &["1"]);
     scene.answers(&host, "/", &second, "/");
 
-    // A claim that arrives during a restart waits too, whatever its priority.
+    // A claim that arrives during a restart waits too, regardless of its priority.
     second.does(&["kill"]);
     is_unserved();
     let free = format!("free-{number}.localhost");
@@ -353,7 +352,7 @@ fn explain_stops_at_the_step_that_fails() {
     scene.stop();
 }
 
-/// An ordinary user has a proxy as well, in front of what was registered by hand.
+/// An ordinary user has a proxy as well, in front of manually registered services.
 #[test]
 fn an_ordinary_user_runs_a_proxy() {
     let scene = Scene::start("nginx");
@@ -403,7 +402,7 @@ fn an_ordinary_user_runs_a_proxy() {
     scene.stop();
 }
 
-/// What curl gets, and where it is led to; it knows the authority of the folder.
+/// curl's response and redirect target; curl trusts the folder's certificate authority.
 fn curl(authority: &Path, url: &str, proxy: SocketAddr) -> Result<String, String> {
     let mut command = Command::new("curl");
     command.args([

@@ -1,5 +1,5 @@
-//! Generated spellings of hosts and paths, sent without a password: whatever a service does to a request that it
-//! receives, the result is never a protected address.
+//! Generated spellings of hosts and paths, sent without a password: however a service normalizes a request that it receives, the
+//! result is never a protected address.
 
 use std::collections::BTreeSet;
 
@@ -152,7 +152,7 @@ fn readings(raw: &str) -> BTreeSet<String> {
     seen.into_iter().map(|(path, _)| path).collect()
 }
 
-/// What `ROUTES` protects, for a service that takes `/metrics/` for `/metrics`.
+/// The addresses that `ROUTES` protects, for a service that takes `/metrics/` for `/metrics`.
 fn is_protected(host: &str, path: &str) -> bool {
     match host {
         "a.test" => {

@@ -55,7 +55,7 @@ fn the_first_claim_survives_a_rolling_update(registry: &[&str], records: impl Fn
 }
 
 #[test]
-fn in_consul() {
+fn the_first_claim_survives_a_rolling_update_in_consul() {
     let consul = Consul::start();
     let uri = format!("consulkv://{}/services", consul.address());
     the_first_claim_survives_a_rolling_update(&[&uri], |service| {

@@ -1,5 +1,5 @@
-//! What nobody should send, and much of it: a real store gets it from many at once. It answers with an error of the
-//! protocol or cuts the connection, takes memory up to a bound, and serves everybody else meanwhile.
+//! A real store gets large amounts of invalid input from many clients at once. It answers with an error of the protocol or cuts the
+//! connection, takes memory up to a bound, and serves other clients meanwhile.
 
 mod answers;
 
@@ -21,7 +21,7 @@ use end_to_end::{processor, programs, wait};
 /// Clients that send the same at once.
 const CROWD: usize = 8;
 
-/// What each of them sends at most, a hundred megabytes: fifty times what may be read of a request.
+/// The most that each client sends: a hundred megabytes, fifty times the request size limit.
 const FLOOD_BYTES: usize = 100_000_000;
 
 /// For how long, where nothing cuts it short: small frames are a hundred megabytes after minutes only.
@@ -30,8 +30,8 @@ const FLOOD_TIME: Duration = Duration::from_secs(1);
 /// How an HTTP/2 connection begins, with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// 96 MiB: three times what the crowd may have read of its requests at once; an eighth of what it sends, and of what its
-/// transactions would take decoded.
+/// 96 MiB: three times the request bytes that may be buffered for all clients at once; an eighth of the bytes that they send, and
+/// of their transactions' decoded size.
 const GROWTH_KIB_MAX: u64 = 96 * 1024;
 
 /// Longest that an ordinary request may take beside a flood, on a machine that does other things.
@@ -60,7 +60,7 @@ fn post(path: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// The head of an answer, and of its body what its length says.
+/// Reads the head of a response, and as much of the body as its length header gives.
 fn answer(stream: &mut TcpStream) -> std::io::Result<String> {
     let mut answer = Vec::new();
     let mut some = [0; 4096];
@@ -84,7 +84,7 @@ fn answer(stream: &mut TcpStream) -> std::io::Result<String> {
     }
 }
 
-/// Somebody with ordinary requests, one after the other.
+/// A client that sends ordinary requests, one after the other.
 struct Bystander {
     end: Arc<AtomicBool>,
     asked: JoinHandle<Vec<Duration>>,
@@ -163,7 +163,7 @@ fn flood(stream: &mut TcpStream, time: Duration, mut piece: impl FnMut(usize) ->
     End::Taken
 }
 
-/// Does the same as many at once, and asserts what it may cost.
+/// Runs the same action from many clients at once, and asserts a bound on its cost.
 fn in_a_crowd(store: &mut Store, what: &str, one: impl Fn(u16) + Sync) {
     let port = store.port();
     a_crowd_at(store.process(), port, what, one);
@@ -190,13 +190,13 @@ fn a_crowd_at(process: &Process, port: u16, what: &str, one: impl Fn(u16) + Sync
     );
 }
 
-/// A chunk of a body whose length nobody knows, 64 KiB.
+/// A chunk of a body of unknown length, 64 KiB.
 fn chunk() -> Vec<u8> {
     let bytes = vec![b'A'; 64 << 10];
     [format!("{:x}\r\n", bytes.len()).as_bytes(), &bytes, b"\r\n"].concat()
 }
 
-/// Sends a request that is too much, and sees it refused in words, if those can be read behind what was cut off.
+/// Sends an oversized request and checks the refusal's message, if it is still readable after the disconnect.
 fn refused(port: u16, request: &[u8], more: bool, status: &str) {
     let mut stream = connect(port);
     let sent = stream.write_all(request);
@@ -240,7 +240,7 @@ fn headers(path: &str, stream: u32) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_oversized_costs_no_memory() {
+fn oversized_requests_cost_no_memory() {
     let _place = processor::busy();
     let mut store = Store::prepare(muster());
     store.restart();
@@ -303,8 +303,8 @@ fn what_is_oversized_costs_no_memory() {
 fn grpc_status(port: u16, message: &[u8]) -> Result<u8, String> {
     let mut stream = connect(port);
     stream.write_all(PREFACE).expect("it is taken");
-    // The windows are as large as the server says once its settings are acknowledged, behind which it enlarges that of
-    // the connection (frame type 8).
+    // The windows are as large as the server announces once its settings are acknowledged, behind which it enlarges that of the
+    // connection (frame type 8).
     while read_frame(&mut stream)
         .map_err(|error| error.to_string())?
         .0
@@ -355,7 +355,7 @@ fn status_of(block: &[u8]) -> Option<u8> {
 }
 
 #[test]
-fn floods_of_frames_are_cut_off_or_held_up() {
+fn frame_floods_are_disconnected_or_throttled() {
     let _place = processor::busy();
     let mut store = Store::prepare(muster());
     store.restart();
@@ -406,7 +406,7 @@ fn floods_of_frames_are_cut_off_or_held_up() {
     assert_eq!(store.client().run(&["put", "k", "v"]), "OK\n");
 }
 
-/// Where members listen for each other, whoever else comes costs them nothing.
+/// Foreign connections to the peer port cost the members nothing.
 #[test]
 fn garbage_between_members_is_cut_off() {
     let _place = processor::busy();
@@ -450,7 +450,7 @@ fn garbage_between_members_is_cut_off() {
 }
 
 #[test]
-fn guessing_passwords_holds_nobody_up() {
+fn password_guessing_does_not_block_other_clients() {
     let _place = processor::busy();
     const GUESSES: usize = 200;
     const AWAITED: usize = 8;
@@ -480,7 +480,7 @@ fn guessing_passwords_holds_nobody_up() {
     let bystander = Bystander::start(store.port(), &token);
     let threads = store.process().threads();
     let begun = Instant::now();
-    // Those who do not wait for the answer...
+    // Clients that do not wait for the response...
     for _ in 0..GUESSES {
         let mut stream = connect(store.port());
         stream
@@ -490,7 +490,7 @@ fn guessing_passwords_holds_nobody_up() {
     let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
     let more = store.process().threads().saturating_sub(threads);
     assert!(more <= cores, "{more} threads more");
-    // ...and those who do. A name may be anything.
+    // ...and clients that do. A name may be anything.
     let long = "n".repeat(100_000);
     let port = store.port();
     thread::scope(|scope| {
@@ -527,7 +527,7 @@ fn guessing_passwords_holds_nobody_up() {
 }
 
 #[test]
-fn certificates_that_are_no_good_are_refused_again_and_again() {
+fn invalid_certificates_are_refused_repeatedly() {
     let _place = processor::busy();
     const ATTEMPTS: usize = 60;
     let folder = tempfile::tempdir().expect("temporary folder");
@@ -589,7 +589,7 @@ fn certificates_that_are_no_good_are_refused_again_and_again() {
     for (what, pair) in &bad {
         let [out, errors] = curl(pair, ATTEMPTS);
         assert_eq!(out, "", "{what}");
-        // The alert came through, where curl looks for it and where it does not: nobody was cut off.
+        // The alert came through, where curl looks for it and where it does not: no connection was cut off.
         let told: Vec<&str> = errors.lines().collect();
         assert_eq!(told.len(), ATTEMPTS, "{what}: {errors}");
         let cut = told.iter().find(|line| !line.contains("errno 0"));

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use end_to_end::store::{Maker, Store};
 use end_to_end::{http, programs};
 
-/// What a script prints when all it asked was answered as it should be.
+/// A script's output when all its requests were answered correctly.
 const SAYS: &str = "all is well";
 
 fn store() -> Store {
@@ -69,13 +69,13 @@ fn python_aetcd() {
     python("aetcd", "aetcd_client.py", store().port(), "");
 }
 
-/// Of etcd's API 2, and what version 3 writes at the same time.
+/// A client of etcd's API 2, with concurrent writes through version 3.
 #[test]
 fn python_python_etcd() {
     python("python_etcd", "python_etcd_client.py", store().port(), "");
 }
 
-/// The lines of the document are what is run.
+/// Runs the lines from the document itself.
 #[test]
 fn python_lines_of_the_recipes() {
     let document = programs::source().join("docs/recipes.md");
@@ -92,14 +92,14 @@ fn node_etcd3() {
     node("etcd3_node.js", store().port());
 }
 
-/// Of etcd's API 2, and what version 3 writes at the same time.
+/// A client of etcd's API 2, with concurrent writes through version 3.
 #[test]
 fn node_node_etcd() {
     node("etcd_node.js", store().port());
 }
 
 #[test]
-fn metrics_are_what_prometheus_reads() {
+fn prometheus_can_parse_the_metrics() {
     let store = store();
     let client = store.client();
     assert_eq!(client.run(&["put", "k", "v"]), "OK\n");

@@ -1,5 +1,5 @@
-//! Started as `etcd`, the store knows every flag the official etcd has, with the same default or for a reason, and
-//! tells version and help in etcd's shape.
+//! Started as `etcd`, the store knows every flag the official etcd has, with the same default or for a reason, and prints version
+//! and help in etcd's shape.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,7 +34,7 @@ const OTHER_DEFAULTS: &[(&str, &str, &str, &str)] = &[
     ),
 ];
 
-/// Defaults of flags that change nothing here are not told, and none of theirs matters.
+/// Defaults of flags without effect are not printed, and etcd's defaults for them do not matter.
 const UNTOLD: &str = "Accepted for compatibility; has no effect.";
 
 /// A flag of a help in etcd's shape.
@@ -58,7 +58,7 @@ fn flags(help: &str) -> BTreeMap<String, Flag> {
                     said: String::new(),
                 },
             );
-            assert!(known.is_none(), "{name} stands in it twice");
+            assert!(known.is_none(), "{name} is listed twice");
             last = Some(name);
         } else if let Some(flag) = last.and_then(|name| flags.get_mut(name)) {
             flag.said.push_str(line.trim());
@@ -67,7 +67,7 @@ fn flags(help: &str) -> BTreeMap<String, Flag> {
     flags
 }
 
-/// What a program prints.
+/// Runs a program and returns its output.
 fn run(program: &Path, words: &[String]) -> Output {
     let ran = Command::new(program).env_clear().args(words).output();
     ran.unwrap_or_else(|error| panic!("{}: {error}", program.display()))
@@ -112,7 +112,7 @@ fn every_flag_of_etcd_is_known_with_its_default() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-    // All of them at once, as a script would write them that says what holds anyway.
+    // All flags at once, as in a script that spells out the defaults.
     let mut words: Vec<String> = vec!["--print-config".to_owned()];
     let given = theirs
         .iter()
@@ -123,7 +123,7 @@ fn every_flag_of_etcd_is_known_with_its_default() {
 }
 
 #[test]
-fn versions_are_told_as_etcd_tells_them() {
+fn version_output_has_etcd_s_format() {
     let folder = tempfile::tempdir().unwrap();
     let ours = stdout(&as_etcd(folder.path()), "--version");
     let theirs = stdout(&programs::etcd_3_5("etcd"), "--version");
@@ -146,9 +146,9 @@ fn versions_are_told_as_etcd_tells_them() {
     }
 }
 
-/// `… | head`: who has read enough closes the pipe.
+/// `… | head`: the reader closes the pipe early.
 #[test]
-fn a_reader_who_leaves_is_no_fault() {
+fn a_closed_stdout_pipe_is_not_an_error() {
     for words in [
         &["store", "--print-config"][..],
         &["store", "--help"],

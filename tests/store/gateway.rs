@@ -1,5 +1,5 @@
-//! `etcd gateway start` in front of real clusters: it goes on when a member ends, learns of members nobody told it of, takes
-//! its endpoints from a domain, and lets in so many at a time.
+//! `etcd gateway start` in front of real clusters: it goes on when a member ends, learns of members that were not configured, takes
+//! its endpoints from a domain, and limits concurrent connections.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -19,7 +19,7 @@ const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 /// A gateway that runs, and where.
 fn gateway(words: &[&str]) -> (Process, String) {
     let folder = tempfile::tempdir().expect("a folder");
-    // Started as etcd, as the scripts of those who use one do.
+    // Started as etcd, as existing scripts do.
     let etcd = folder.path().join("etcd");
     std::os::unix::fs::symlink(MUSTER, &etcd).expect("a link");
     let address = format!("127.0.0.1:{}", port::free());
@@ -37,7 +37,7 @@ fn gateway(words: &[&str]) -> (Process, String) {
 fn clients_reach_the_cluster_while_members_come_and_go() {
     let mut cluster = Cluster::start(Path::new(MUSTER), 3);
     let first = cluster.address(0).to_string();
-    // It is told of one member and learns of the others.
+    // It is configured with one member and discovers the others.
     let (mut gateway, address) = gateway(&["--endpoints", &first]);
     for release in RELEASES {
         let client = Etcdctl::new(release, &address);
@@ -95,7 +95,7 @@ fn an_etcd_is_served_and_a_domain_s_records_name_it() {
     );
     let client = Etcdctl::new(Release::V3_5, &address);
     assert_eq!(client.value("k"), Ok(Some("v".to_owned())));
-    // What is in the clear is taken only when that is said.
+    // Plaintext endpoints are accepted only when explicitly allowed.
     let refused = Command::new(MUSTER)
         .args(["gateway", "start"])
         .args(flags)
@@ -110,7 +110,7 @@ fn an_etcd_is_served_and_a_domain_s_records_name_it() {
 }
 
 #[test]
-fn as_many_as_may_be_are_served_and_the_others_wait() {
+fn connections_beyond_the_limit_wait() {
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let (_gateway, address) = gateway(&["--endpoints", &endpoint, "--max-connections=1"]);
@@ -145,7 +145,7 @@ fn as_many_as_may_be_are_served_and_the_others_wait() {
 }
 
 #[test]
-fn wrong_words_are_told() {
+fn invalid_arguments_are_reported() {
     for (words, status, said) in [
         // As etcd does: a command that needs another one shows which there are.
         (&["gateway"][..], 0, "start"),

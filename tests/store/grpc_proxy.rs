@@ -1,5 +1,5 @@
-//! `etcd grpc-proxy start` in front of real stores, ours and an etcd: official clients see no difference, a hundred watchers
-//! are one upstream, serializable reads are kept until what they saw changes, and members may go and come back.
+//! `etcd grpc-proxy start` in front of real stores, ours and an etcd: official clients see no difference, a hundred watchers are
+//! one upstream, serializable reads are cached until their keys change, and members may go and come back.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -156,7 +156,7 @@ fn a_hundred_watchers_are_one_upstream() {
 }
 
 #[test]
-fn watchers_see_what_they_asked_for_across_a_restart_of_the_member() {
+fn watchers_receive_their_events_across_a_member_restart() {
     for maker in makers() {
         let mut store = Store::start(maker);
         let proxy = Proxy::start(&store.endpoint(), &[]);
@@ -198,7 +198,7 @@ fn watchers_see_what_they_asked_for_across_a_restart_of_the_member() {
 }
 
 #[test]
-fn a_compacted_start_is_said() {
+fn a_compacted_start_revision_is_reported() {
     for maker in makers() {
         let store = Store::start(maker);
         let proxy = Proxy::start(&store.endpoint(), &[]);
@@ -220,7 +220,7 @@ fn a_compacted_start_is_said() {
 }
 
 #[test]
-fn serializable_reads_are_kept_until_what_they_saw_changes() {
+fn serializable_reads_are_cached_until_their_keys_change() {
     for maker in makers() {
         let store = Store::start(maker);
         let proxy = Proxy::start(&store.endpoint(), &[]);
@@ -234,7 +234,7 @@ fn serializable_reads_are_kept_until_what_they_saw_changes() {
                 _ => Ok(()),
             }
         });
-        // A change that does not come by the proxy is heard of.
+        // A change that bypasses the proxy is detected.
         assert_eq!(direct.run(&["put", "k", "2"]), "OK\n");
         wait::until("the new value", wait::LONG, || match read().as_str() {
             "2\n" => Ok(()),
@@ -250,7 +250,7 @@ fn serializable_reads_are_kept_until_what_they_saw_changes() {
 }
 
 #[test]
-fn a_namespace_is_all_its_clients_see() {
+fn clients_see_only_the_keys_of_their_namespace() {
     for maker in makers() {
         let store = Store::start(maker);
         let proxy = Proxy::start(&store.endpoint(), &["--namespace=/n/"]);
@@ -272,7 +272,7 @@ fn a_namespace_is_all_its_clients_see() {
 }
 
 #[test]
-fn tokens_are_passed_through_and_answers_are_their_owners() {
+fn tokens_are_passed_through_and_responses_cached_per_user() {
     for maker in makers() {
         let store = Store::start(maker);
         let proxy = Proxy::start(&store.endpoint(), &[]);
@@ -328,7 +328,7 @@ fn another_member_takes_over_from_one_that_ends() {
     proxy.wait_metric("muster_grpc_proxy_watchers", 1.0);
     assert_eq!(client.run(&["put", "k", "first"]), "OK\n");
     watcher.wait_line("first", wait::LONG);
-    // The proxy is connected to the first it was told of.
+    // The proxy is connected to the first configured endpoint.
     cluster.kill(0);
     wait::until("a write past the dead member", wait::LONG, || {
         client.try_run(&["put", "k", "second"])
@@ -339,7 +339,7 @@ fn another_member_takes_over_from_one_that_ends() {
 }
 
 #[test]
-fn members_that_nobody_named_are_found() {
+fn auto_sync_discovers_unlisted_members() {
     let mut cluster = Cluster::start(Path::new(MUSTER), 3);
     let first = cluster.address(0).to_string();
     let mut proxy = Proxy::start(&first, &["--endpoints-auto-sync-interval=1s"]);
@@ -362,7 +362,7 @@ fn members_that_nobody_named_are_found() {
 }
 
 #[test]
-fn tls_is_spoken_on_both_sides() {
+fn tls_is_used_on_both_sides() {
     for maker in makers() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut authority = Authority::new(folder.path(), "ca");
@@ -437,7 +437,7 @@ fn a_certificate_that_names_a_user_is_refused() {
 }
 
 #[test]
-fn all_the_way_goes_over_socket_files() {
+fn store_proxy_and_gateway_connect_over_unix_sockets() {
     let folder = tempfile::tempdir().expect("a folder");
     let url = |name: &str| format!("unix://{}", folder.path().join(name).display());
     let store = Store::prepare(Maker::Muster(MUSTER.into()));
@@ -460,7 +460,7 @@ fn all_the_way_goes_over_socket_files() {
     let client = Etcdctl::new(Release::V3_5, &url("proxy"));
     assert_eq!(client.run(&["put", "k", "v"]), "OK\n");
     assert_eq!(client.value("k"), Ok(Some("v".to_owned())));
-    // A second one is told that the file is taken; an end takes its own away.
+    // A second proxy reports that the file is in use; a proxy removes its own file when it exits.
     let mut second = Command::new(MUSTER);
     second.args(["gateway", "start", "--listen-addr", &url("gateway")]);
     let second = second.output().expect("it runs");
@@ -475,13 +475,13 @@ fn all_the_way_goes_over_socket_files() {
 }
 
 #[test]
-fn proxies_of_both_kinds_stand_in_one_register() {
+fn muster_and_etcd_proxies_share_one_resolver_prefix() {
     // Three: each looks after its lease once a second.
     let register = ["--resolver-prefix=proxies", "--resolver-ttl=3"];
     for maker in makers() {
         let mut store = Store::start(maker);
         let told = |proxy: &Etcdctl, wanted: &[&str]| {
-            wait::until("the proxies to be told of", wait::LONG, || {
+            wait::until("the proxies to be listed", wait::LONG, || {
                 let list = proxy.try_run(&["member", "list"])?;
                 let urls = list.lines().filter_map(|line| line.split(", ").nth(4));
                 let mut urls: Vec<_> = urls.collect();
@@ -508,7 +508,7 @@ fn proxies_of_both_kinds_stand_in_one_register() {
         told(&client, &["one:1", "two:2"]);
         told(&their_client, &["one:1", "two:2"]);
 
-        // A member that comes back without the lease finds it anew.
+        // After its lease is revoked, the proxy registers again with a new one.
         let leases = store.client().run(&["lease", "list"]);
         for lease in leases.lines().skip(1) {
             // In a stall the lease expires first.
@@ -520,7 +520,7 @@ fn proxies_of_both_kinds_stand_in_one_register() {
 
         ours.process.signal(end_to_end::process::Signal::TERM);
         assert!(ours.process.wait_exit(wait::LONG).success());
-        // etcd's own goes on telling of whom it has ever seen.
+        // etcd's proxy keeps listing every proxy that it has ever seen.
         // Its key is missing for a moment if its lease has expired in a stall. Ours must be gone at once.
         wait::until("the key of etcd's proxy", wait::LONG, || {
             let left = store.client().keys("proxies/")?;

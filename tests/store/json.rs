@@ -1,6 +1,6 @@
-//! JSON over HTTP: the same requests, one after the other, to the official etcd and to muster, by curl. What they answer
-//! is equal to the byte once the ids of cluster and member and the term are masked, streams line by line. Streams are asked
-//! for as a WebSocket, too.
+//! JSON over HTTP: the same requests, one after the other, to the official etcd and to muster, by curl. Their responses are equal
+//! to the byte once the ids of cluster and member and the term are masked, streams line by line. Streams are asked for as a
+//! WebSocket, too.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
@@ -58,7 +58,7 @@ const REQUESTS: &[Request] = &[
     ("lease/leases", "{}", 1),
     ("kv/lease/leases", "", 1),
     ("lease/timetolive", r#"{"ID":"9","keys":true}"#, 1),
-    // History, then what was just cancelled.
+    // History, then the watcher that was just cancelled.
     (
         "watch",
         r#"{"create_request":{"key":"Zm9v","start_revision":"2","prev_kv":true}}"#,
@@ -118,7 +118,7 @@ const REQUESTS: &[Request] = &[
     ("auth/status", "{}", 1),
 ];
 
-/// The first lines of an answer, as they stand.
+/// The first lines of a response, unparsed.
 fn said(store: &Store, (path, body, lines): Request) -> Vec<String> {
     let url = format!("{}/v3/{path}", store.endpoint());
     let mut curl = Command::new(programs::system("curl"))
@@ -133,13 +133,13 @@ fn said(store: &Store, (path, body, lines): Request) -> Vec<String> {
         .take(lines)
         .map(|line| masked(&line.expect("text")))
         .collect();
-    // A watch does not end by itself.
+    // A watch runs until it is killed.
     let _ = curl.kill();
     curl.wait().expect("curl ends");
     said
 }
 
-/// A line without what differs between any two clusters.
+/// A line without the values that differ between any two clusters.
 fn masked(line: &str) -> String {
     let mut masked = line.to_owned();
     for name in ["cluster_id", "member_id", "raft_term"] {
@@ -157,7 +157,7 @@ fn masked(line: &str) -> String {
 }
 
 #[test]
-fn the_gateway_says_what_etcd_s_says() {
+fn gateway_responses_match_etcd_s() {
     let ours = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
     let theirs = Store::start(Maker::Etcd);
     let mut differ = Vec::new();
@@ -185,11 +185,11 @@ async fn said_as_websocket(store: &Store, (path, body, texts): Request) -> Vec<S
     // Only a lost text takes that long.
     let said = tokio::time::timeout(Duration::from_secs(60), said.collect());
     said.await
-        .unwrap_or_else(|_| panic!("{path} {body}: not all was said"))
+        .unwrap_or_else(|_| panic!("{path} {body}: the response is incomplete"))
 }
 
 #[tokio::test]
-async fn a_websocket_says_what_etcd_s_says() {
+async fn websocket_responses_match_etcd_s() {
     let ours = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
     let theirs = Store::start(Maker::Etcd);
     for store in [&ours, &theirs] {
@@ -199,7 +199,7 @@ async fn a_websocket_says_what_etcd_s_says() {
     }
     let mut asked = 0;
     for request in REQUESTS {
-        // Of those that end by themselves 3.5 waits for the end of the request, which a WebSocket has not.
+        // For calls that end on their own, 3.5 waits for the end of the request, which a WebSocket does not have.
         if !matches!(request.0, "watch" | "lease/keepalive") || request.2 == 0 {
             continue;
         }

@@ -1,4 +1,4 @@
-//! The store as a process: what it survives, and what it says to bad input and broken disks.
+//! The store as a process: the faults it survives, and its errors for bad input and broken disks.
 
 mod bad_input;
 mod clients;
@@ -83,7 +83,7 @@ fn answers_about_itself_over_http_on_the_same_port() {
 }
 
 #[test]
-fn ends_well_when_told_to_and_keeps_everything() {
+fn a_stop_signal_exits_cleanly_and_keeps_all_keys() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut store = Store::start(muster());
         put(&store, 10);
@@ -111,7 +111,7 @@ fn every_acknowledged_write_survives_kill_9() {
                 scope.spawn(move || {
                     for number in 0.. {
                         let key = format!("{round}/{writer}/{number:04}");
-                        // A write fails by the kill or by a stall: what happened to it is unknown, and stays so.
+                        // A write fails by the kill or by a stall: its outcome stays unknown.
                         if client
                             .try_run(&["put", "--command-timeout=2s", &key, "x"])
                             .is_ok()
@@ -186,7 +186,7 @@ fn a_clock_that_jumps_ends_no_lease_and_loses_nothing() {
         let _ = client.run(&["lease", "keep-alive", "--once", &long]);
         assert_eq!(client.keys(""), Ok(written.clone()), "{days}");
     }
-    // What was written in the future is older than nothing after a restart in the past.
+    // Data written while the clock was ahead does not count as old after a restart with an earlier clock.
     process.kill();
     store.restart();
     assert_eq!(client.keys(""), Ok(written));
@@ -255,7 +255,7 @@ fn folder_bytes(folder: &Path) -> u64 {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_said() {
+fn a_torn_tail_is_truncated_and_logged() {
     let mut store = Store::start(muster());
     put(&store, 20);
     store.kill();
@@ -269,7 +269,7 @@ fn a_torn_tail_is_cut_and_said() {
         store.process().tail()
     );
     let kept = keys(&store);
-    // Whatever the last frame held may be gone with it; nothing before.
+    // The content of the last frame may be lost; nothing before it is.
     assert!(
         kept.len() >= 19 && (0..19).all(|number| kept.contains(&format!("k{number:04}"))),
         "{kept:?}"
@@ -312,7 +312,7 @@ fn a_folder_of_another_version_is_refused() {
     store.kill();
     let identity = store.data().join("identity");
     let mut bytes = std::fs::read(&identity).expect("the identity file");
-    // Twelve bytes of magic, then the version; the checksum stands at the end.
+    // Twelve bytes of magic, then the version; the checksum is at the end.
     bytes[12] += 1;
     let end = bytes.len() - 4;
     let checksum = crc32c::crc32c(&bytes[..end]);
@@ -340,7 +340,7 @@ fn a_port_in_use_is_refused() {
 }
 
 #[test]
-fn a_slow_request_is_told_with_where_its_time_went() {
+fn a_slow_request_is_logged_with_a_time_breakdown() {
     let mut store = Store::prepare(muster())
         .with_option("--warning-unary-request-duration=1ns")
         .with_option("--warning-apply-duration=1ns");
@@ -426,13 +426,13 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
-    // Room for four segments of 64 MiB and a little else, most of which somebody else takes.
+    // Room for four segments of 64 MiB and a little else, most of which a filler file takes.
     let disk = SmallDisk::mount(300 << 20);
     let mut store = Store::prepare(muster()).with_data(&disk.folder.path().join("data"));
     store.restart();
     let client = store.client();
     assert_eq!(client.run(&["put", "first", "kept"]), "OK\n");
-    // Somebody else fills the disk.
+    // A filler file fills the disk.
     let filler = disk.folder.path().join("filler");
     fill(&filler);
     let value = "x".repeat(1 << 20);
@@ -492,7 +492,7 @@ fn an_empty_folder_s_parents_are_made_and_an_unusable_one_is_refused() {
     Complaint::by(store.spawn()).names(&[&file.display().to_string()]);
 }
 
-/// Twice what a member takes that has just started; a log file read into the allocator's memory alone is more.
+/// Twice the memory of a member that has just started; a log file read into the allocator's memory alone is more.
 const IDLE_KIB_MAX: u64 = 36 << 10;
 
 #[test]

@@ -12,7 +12,7 @@ use end_to_end::{http, port, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// Writes one key over JSON, one over the v2 API and one over a WebSocket, and reads one. Returns what it could read.
+/// Writes one key over JSON, one over the v2 API and one over a WebSocket, and reads one. Returns the data that it could read.
 const PAGE: &str = r"
     const put = (key) => JSON.stringify({ key: btoa(key), value: btoa('x') });
     const post = (path, body) => fetch(`http://STORE${path}`, { method: 'POST', mode: 'no-cors', body });

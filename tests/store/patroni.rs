@@ -1,5 +1,5 @@
-//! Patroni as the distribution ships it, keeping a PostgreSQL cluster of two nodes by a store of ours: over the keys API of
-//! etcd 2 and over the JSON gateway, its two drivers for etcd. Real processes all, killed as a power cut would.
+//! Patroni as the distribution ships it, keeping a PostgreSQL cluster of two nodes in a muster store: over the keys API of etcd 2
+//! and over the JSON gateway, its two drivers for etcd. Real processes all, killed as a power cut would.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,10 +19,10 @@ const TTL_SECONDS: u32 = 20;
 /// Two minutes: a takeover waits out the time to live, and all else is seconds on a machine that is not busy.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Where Patroni keeps what it knows.
+/// The location of Patroni's state.
 const LEADER: &str = "/service/loop/leader";
 
-/// The user whom the packages of PostgreSQL make: the server refuses to run as root.
+/// The user that the PostgreSQL packages create: the server refuses to run as root.
 const USER: &str = "postgres";
 
 #[test]
@@ -33,7 +33,7 @@ fn over_the_keys_api_of_etcd_2() {
     takes_over_and_goes_on(store, &driver);
 }
 
-/// With a password, so that a store restarted still knows whom it let in.
+/// With a password, so that a restarted store must still accept the login.
 #[test]
 #[ignore = "run by `make long`"]
 fn over_the_json_gateway() {
@@ -50,7 +50,7 @@ fn over_the_json_gateway() {
     ] {
         let _ = client.run(&command.split(' ').collect::<Vec<_>>());
     }
-    // Told of a proxy it does not ask for the members before it has said who it is; strangers do not hear of them.
+    // Configured with a proxy, Patroni does not list the members before it logs in; anonymous clients may not list them.
     let driver = format!(
         "etcd3: {{proxy: 'http://patroni:secret@127.0.0.1:{}'}}",
         store.port()
@@ -87,7 +87,7 @@ fn takes_over_and_goes_on(mut store: Store, driver: &str) {
     });
     for node in [&first, &second] {
         node.has_setting("7MB");
-        // Patroni tells its server of a change by itself, but not while that one is busy finding its primary again.
+        // Patroni reloads its server after a change automatically, but not while the server is reconnecting to its primary.
         node.reload();
         node.answers("show work_mem", "7MB");
     }
@@ -262,7 +262,7 @@ postgresql:
         );
     }
 
-    /// Has it write its settings and tell its server of them, as `patronictl reload` does.
+    /// Makes Patroni write its settings and reload its server, as `patronictl reload` does.
     #[track_caller]
     fn reload(&self) {
         let address = SocketAddr::from(([127, 0, 0, 1], self.rest_port));

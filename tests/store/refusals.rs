@@ -1,6 +1,6 @@
-//! What `muster ctl` and `muster utl` say to what cannot be: wrong words, servers that are missing or never answer, wrong
-//! credentials, files that are no snapshots, transfers that break off. Each ends with its documented exit status, in a
-//! line or two, and leaves nothing half-written.
+//! The errors of `muster ctl` and `muster utl`: invalid arguments, servers that are missing or never answer, wrong credentials,
+//! invalid snapshot files, transfers that break off. Each ends with its documented exit status, in a line or two, and leaves
+//! nothing half-written.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -37,7 +37,7 @@ fn names(folder: &Path) -> Vec<String> {
     names.collect()
 }
 
-/// Ends with `status`, having said nothing but a line that begins with `line` and perhaps a hint.
+/// Ends with `status`, having printed only a line that begins with `line` and perhaps a hint.
 #[track_caller]
 fn refused(words: &[&str], status: i32, line: &str) -> String {
     let output = muster(words);
@@ -56,8 +56,8 @@ fn refused(words: &[&str], status: i32, line: &str) -> String {
 }
 
 #[test]
-fn wrong_words_are_told_in_a_line_before_anybody_is_asked() {
-    // Nobody listens there; who asked would say so.
+fn invalid_arguments_are_reported_in_one_line_before_connecting() {
+    // Nothing listens there, so a connection attempt would give a different error.
     let with = |words: &[&'static str]| [&["ctl", "--endpoints", "127.0.0.1:1"], words].concat();
     for (words, status, line) in [
         (with(&["git"]), 1, "Error: unknown command \"git\" for"),
@@ -132,7 +132,7 @@ fn wrong_words_are_told_in_a_line_before_anybody_is_asked() {
 }
 
 #[test]
-fn servers_that_are_missing_or_never_answer_are_told_of_in_time() {
+fn missing_or_silent_servers_are_reported_within_the_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let half_open = silent.local_addr().expect("its address").to_string();
     let missing = {
@@ -159,14 +159,14 @@ fn servers_that_are_missing_or_never_answer_are_told_of_in_time() {
                 true => "Error: failed to grant lease (context deadline exceeded)",
                 false => "Error: context deadline exceeded",
             };
-            // A login is part of connecting, and what fails there has etcdctl's status for that.
+            // A login is part of connecting, and a failed login has etcdctl's status for a failed connection.
             let status = if words.contains(&"--user") && place == &half_open {
                 2
             } else {
                 1
             };
             let said = refused(&words, status, line);
-            // Which one and why, for who gave several.
+            // The error names the endpoint and the cause, for users who gave several.
             assert!(
                 said.contains(why) || said.lines().count() == 1,
                 "{words:?}: {said}"
@@ -188,7 +188,7 @@ fn servers_that_are_missing_or_never_answer_are_told_of_in_time() {
 }
 
 #[test]
-fn wrong_credentials_are_told_from_no_permission() {
+fn wrong_credentials_are_distinguished_from_missing_permissions() {
     let store = store();
     let endpoint = store.endpoint();
     for words in [
@@ -246,7 +246,7 @@ fn cutting(upstream: &str, limit: usize) -> (String, std::thread::JoinHandle<()>
     let address = listener.local_addr().expect("its address").to_string();
     let upstream = upstream.trim_start_matches("http://").to_owned();
     let relay = std::thread::spawn(move || {
-        let (mut client, _) = listener.accept().expect("somebody comes");
+        let (mut client, _) = listener.accept().expect("a client connects");
         let mut server = TcpStream::connect(upstream).expect("the store is there");
         let (mut asks, mut asked) = (
             client.try_clone().expect("a handle"),
@@ -265,7 +265,7 @@ fn cutting(upstream: &str, limit: usize) -> (String, std::thread::JoinHandle<()>
                 break;
             }
         }
-        // Whoever is gone already need not be cut off.
+        // A client that has already disconnected need not be cut off.
         let _ = client.shutdown(Shutdown::Both);
         let _ = server.shutdown(Shutdown::Both);
         let _ = asking.join();
@@ -274,7 +274,7 @@ fn cutting(upstream: &str, limit: usize) -> (String, std::thread::JoinHandle<()>
 }
 
 #[test]
-fn a_snapshot_that_is_cut_in_the_middle_leaves_what_was_there() {
+fn an_interrupted_snapshot_download_keeps_the_existing_file() {
     let store = store();
     let client = store.client();
     for key in 0..8 {
@@ -316,7 +316,7 @@ fn a_snapshot_that_is_cut_in_the_middle_leaves_what_was_there() {
 }
 
 #[test]
-fn files_that_are_no_snapshots_are_refused_and_nothing_is_written_over() {
+fn invalid_snapshot_files_are_refused_and_nothing_is_overwritten() {
     let store = store();
     let _ = store.client().run(&["put", "a", "1"]);
     let folder = folder();
@@ -355,7 +355,7 @@ fn files_that_are_no_snapshots_are_refused_and_nothing_is_written_over() {
         "Error: stat ",
     );
     refused(&["utl", "snapshot", "status", &gone], 1, "Error: stat ");
-    // A folder that holds something is nobody's to write over.
+    // A non-empty folder is never overwritten.
     std::fs::create_dir(&out).expect("made");
     std::fs::write(path("out/mine"), "kept").expect("written");
     refused(
@@ -366,7 +366,7 @@ fn files_that_are_no_snapshots_are_refused_and_nothing_is_written_over() {
     assert_eq!(names(Path::new(&out)), ["mine"]);
 }
 
-/// What a command writes to a terminal.
+/// A command's output on a terminal.
 fn on_a_terminal(words: &[&str]) -> String {
     let line = [&[MUSTER], words].concat().join(" ");
     let output = Command::new("script")

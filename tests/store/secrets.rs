@@ -1,4 +1,4 @@
-//! What must not come out of a store, however much it is asked to say: passwords and tokens.
+//! A store must not log passwords or tokens at any log level.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use end_to_end::store::{Maker, Store};
 
 /// Wrong tokens tried: enough to show in memory if each left something behind.
 const GUESSES: usize = 2000;
-/// 32 MiB: what a store of tests grows by between any two moments, several times over.
+/// 32 MiB: several times the normal memory growth of a test store between any two moments.
 const GROWTH_KIB_MAX: u64 = 32 * 1024;
 
 /// Longest wait for a line of the log.
@@ -57,7 +57,7 @@ fn no_password_and_no_token_is_ever_logged() {
     let token = login(&store, r#"{"name":"root","password":"Pass-of-root"}"#);
     let read = r#"{"key":"aw=="}"#;
     assert!(post(&store, "/v3/kv/range", &token, read).contains("kvs"));
-    // What is malformed is the likeliest to be quoted.
+    // Malformed input is the most likely to be quoted.
     for body in [
         r#"{"name":"root","password":"Pass-of-root""#,
         r#"{"name":"root","password":["Pass-of-root"]}"#,
@@ -70,7 +70,7 @@ fn no_password_and_no_token_is_ever_logged() {
         );
     }
     let _ = client.run(&["--user=root:Pass-of-root", "user", "add", "bob:Pass-of-bob"]);
-    // What only the level of debugging tells, so that it is seen to be on: a connection of nonsense.
+    // An invalid connection is logged only at debug level, which proves that this level is on.
     let nonsense = TcpStream::connect(("127.0.0.1", store.port()));
     let mut nonsense = nonsense.unwrap_or_else(|cause| panic!("connect to the store: {cause}"));
     let _ = nonsense.write_all(b"no request at all\r\n\r\n");
@@ -122,7 +122,7 @@ fn guessing_tokens_costs_the_store_no_memory() {
     );
     // Served as before.
     assert_eq!(client.run(&["--user=root:secret", "put", "k", "v"]), "OK\n");
-    // A token is good for whoever serves next on these data.
+    // A token is valid for the next process that serves these data.
     let token = login(&store, r#"{"name":"root","password":"secret"}"#);
     store.kill();
     store.restart();

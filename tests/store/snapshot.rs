@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// What the revision is raised by.
+/// The amount by which the revision is raised.
 const BUMP: i64 = 1_000_000_000;
 
 fn muster() -> Maker {
@@ -28,9 +28,9 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// Who has muster run in the place of an etcd must not find an empty store.
+/// A user who runs muster in place of an etcd must not find an empty store.
 #[test]
-fn the_folder_of_an_etcd_is_left_alone_and_the_way_out_is_one() {
+fn an_etcd_data_folder_is_left_untouched_and_the_hinted_restore_works() {
     let mut etcd = Store::start(Maker::Etcd);
     let _ = etcd.client().run(&["put", "/a", "1"]);
     // Its file has everything once it was stopped in order.
@@ -51,7 +51,7 @@ fn the_folder_of_an_etcd_is_left_alone_and_the_way_out_is_one() {
     assert_eq!(store.client().run(&["get", "/a"]), "/a\n1\n");
 }
 
-/// What is said to have a file restored into a folder.
+/// The arguments that restore a file into a folder.
 fn restore_into<'a>(file: &'a Path, data: &'a Path) -> [&'a str; 5] {
     ["snapshot", "restore", text(file), "--data-dir", text(data)]
 }
@@ -60,7 +60,7 @@ fn run(mut command: Command, words: &[&str]) -> Output {
     command.args(words).output().expect("the program runs")
 }
 
-/// What a program that must succeed prints.
+/// The output of a program that must succeed.
 #[track_caller]
 fn printed(command: Command, words: &[&str]) -> String {
     let output = run(command, words);
@@ -80,7 +80,7 @@ fn etcdutl() -> Command {
     Command::new(programs::etcd_3_5("etcdutl"))
 }
 
-/// `ctl` of ours for a store.
+/// `muster ctl` for a store.
 fn ctl(store: &Store) -> Command {
     let mut command = Command::new(MUSTER);
     command
@@ -90,7 +90,7 @@ fn ctl(store: &Store) -> Command {
     command
 }
 
-/// Has a client do something, whatever it prints.
+/// Runs a client command and ignores its output.
 #[track_caller]
 fn tell(client: &Etcdctl, words: &[&str]) {
     let _ = client.run(words);
@@ -130,7 +130,7 @@ fn revision(client: &Etcdctl) -> i64 {
 }
 
 #[test]
-fn etcd_goes_on_with_a_snapshot_of_ours() {
+fn etcd_runs_from_a_muster_snapshot() {
     let ours = Store::start(muster());
     fill(&ours.client());
     let dir = folder();
@@ -153,7 +153,7 @@ fn etcd_goes_on_with_a_snapshot_of_ours() {
     let said = String::from_utf8_lossy(&saved.stdout).into_owned();
     assert!(said.starts_with(&line), "{said}");
     assert_eq!(std::fs::read(&by_theirs).ok(), std::fs::read(&by_ours).ok());
-    // Its tool checks every page, ours says the same in every form.
+    // Its tool checks every page, ours prints the same in every form.
     for format in ["simple", "fields", "json", "table"] {
         let words = ["snapshot", "status", text(&by_ours), "-w", format];
         let said = printed(utl(), &words);
@@ -183,7 +183,7 @@ fn etcd_goes_on_with_a_snapshot_of_ours() {
 }
 
 #[test]
-fn ours_goes_on_with_a_snapshot_of_etcd() {
+fn muster_runs_from_an_etcd_snapshot() {
     let theirs = Store::start(Maker::Etcd);
     fill(&theirs.client());
     let dir = folder();
@@ -217,7 +217,7 @@ fn ours_goes_on_with_a_snapshot_of_etcd() {
 }
 
 #[test]
-fn what_goes_in_and_out_again_is_the_same() {
+fn an_etcd_snapshot_keeps_its_content_through_export() {
     let theirs = Store::start(Maker::Etcd);
     fill(&theirs.client());
     let dir = folder();
@@ -273,7 +273,7 @@ fn the_checksum_of_a_snapshot_is_etcds() {
 }
 
 #[test]
-fn users_and_roles_go_in_and_out() {
+fn users_and_roles_survive_import_and_export() {
     let theirs = Store::start(Maker::Etcd);
     let client = theirs.client();
     tell(&client, &["put", "open", "1"]);
@@ -307,7 +307,7 @@ fn users_and_roles_go_in_and_out() {
     let mut ours = Store::prepare(muster()).with_data(&data);
     ours.restart();
     asks_who_calls(&ours.client());
-    // And what ours saves is the same again.
+    // A snapshot that muster saves has the same content again.
     let again = dir.path().join("again.db");
     let anybody = ours.client().try_run(&["snapshot", "save", text(&again)]);
     assert!(anybody.is_err() && !again.exists());
@@ -323,7 +323,7 @@ fn users_and_roles_go_in_and_out() {
     asks_who_calls(&third.client());
 }
 
-/// A user may do what its role may, and nobody nothing.
+/// A user has the permissions of its role, and an anonymous caller has none.
 #[track_caller]
 fn asks_who_calls(client: &Etcdctl) {
     let one = |words: &[&str]| client.try_run(&[&["--user", "one:password"], words].concat());
@@ -461,7 +461,7 @@ fn members_restored_from_one_file_are_one_cluster() {
 }
 
 #[test]
-fn what_cannot_be_restored_is_refused_before_anything_is_touched() {
+fn an_invalid_restore_is_refused_before_any_change() {
     let store = Store::start(muster());
     fill(&store.client());
     let dir = folder();
@@ -529,7 +529,7 @@ fn what_cannot_be_restored_is_refused_before_anything_is_touched() {
     assert_eq!(left, 1);
 }
 
-/// Bytes in the files of a folder, its own and those below it; 0 when there is nothing but the lock of who works on it.
+/// Bytes in the files of a folder, its own and those below it; 0 when there is nothing but the lock file.
 fn weight(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let entries = entries.filter(|entry| entry.file_name() != "lock");
@@ -543,7 +543,7 @@ fn weight(dir: &Path) -> u64 {
     weights.sum()
 }
 
-/// What a restore that was killed has left.
+/// The state that a killed restore has left.
 #[derive(Debug, PartialEq, Eq)]
 enum Left {
     Nothing,
@@ -551,7 +551,7 @@ enum Left {
     All,
 }
 
-/// Has a member be started on what is left.
+/// Starts a member on the leftover folder.
 #[track_caller]
 fn judge(dir: &Path, expected: &(Value, Value)) -> Left {
     if weight(dir) == 0 {
@@ -579,7 +579,7 @@ fn judge(dir: &Path, expected: &(Value, Value)) -> Left {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn a_restore_that_is_killed_leaves_nothing_half_a_restore_or_all_of_it() {
+fn a_killed_restore_leaves_nothing_a_detectable_partial_or_all_data() {
     /// Kills spread over the bytes that a restore writes.
     const KILLS: u64 = 10;
     let store = Store::start(muster());

@@ -135,7 +135,7 @@ fn official_clients_are_served_over_tls() {
         assert_eq!(etcdctl.run(&with(&words, &["put", "k", "v"])), "OK\n");
         assert_eq!(etcdctl.run(&with(&words, &["get", "k"])), "k\nv\n");
     }
-    // curl speaks HTTP/2 or HTTP/1, as it likes and as it is told.
+    // curl uses HTTP/2 or HTTP/1, by its own choice or as its option demands.
     for version in ["--http2", "--http1.1"] {
         let said = Command::new(programs::system("curl"))
             .args(["-sS", version, "-d", r#"{"key":"aw=="}"#])
@@ -158,7 +158,7 @@ fn official_clients_are_served_over_tls() {
             .expect("muster runs");
         assert_eq!(String::from_utf8_lossy(&said.stdout), "k\nv\n", "{said:?}");
     }
-    // Who is not believed is named, unless nobody needs to be.
+    // The error names the untrusted certificate, unless verification is off.
     let stranger = |more: &[&str]| {
         Command::new(MUSTER)
             .args(["ctl", "--endpoints", &secured.url()])
@@ -176,7 +176,7 @@ fn official_clients_are_served_over_tls() {
         said.contains("UnknownIssuer").then_some(()).ok_or(said)
     });
     assert!(stranger(&["--insecure-skip-tls-verify"]).status.success());
-    // Without a certificate nobody is; the store says who came and why not.
+    // Without a certificate every client is refused; the store logs the client and the reason.
     let etcdctl = Etcdctl::new(RELEASES[1], &secured.url());
     let nobody = format!("--cacert={}", text(&secured.authority_file()));
     // The store logs one rejected connection per second, so it may skip an attempt.
@@ -189,10 +189,10 @@ fn official_clients_are_served_over_tls() {
     });
 }
 
-/// Who shows what certificate, what they ask, and what is said to it.
+/// The certificates that clients present, their requests, and the responses.
 ///
-/// The name in a certificate is a user's, without a password; a login counts more; and over JSON it counts nothing, which is
-/// said to whoever tries.
+/// The name in a certificate is a user name and needs no password. A login takes precedence. Over JSON the name does not count, and
+/// the client gets an error that explains this.
 #[test]
 fn names_in_certificates_are_users() {
     let folder = tempfile::tempdir().expect("temporary folder");
@@ -263,7 +263,7 @@ fn names_in_certificates_are_users() {
             let output = client.output(&with(&words, &step.split(' ').collect::<Vec<_>>()));
             let said = [output.stdout, output.stderr].map(|text| {
                 let text = String::from_utf8_lossy(&text).into_owned();
-                // What the client logs differs in times and addresses.
+                // The client's log lines differ in times and addresses.
                 let lines = text.lines().filter(|line| !line.starts_with("{\"level\""));
                 lines.collect::<Vec<_>>().join(" ")
             });
@@ -273,7 +273,7 @@ fn names_in_certificates_are_users() {
     };
     let ours = play(Maker::Muster(MUSTER.into()));
     let mut theirs = play(Maker::Etcd);
-    // Whom a certificate does not name is a user without a name there, and nobody here.
+    // A certificate without a name is a user with an empty name in etcd, and an anonymous caller here.
     for said in &mut theirs {
         if said.starts_with("nobody: get a: ") {
             *said = said.replace("permission denied", "user name is empty");
@@ -290,7 +290,7 @@ fn names_in_certificates_are_users() {
 }
 
 #[test]
-fn members_speak_tls_with_each_other() {
+fn members_use_tls_with_each_other() {
     let mut cluster = Cluster::prepare(Path::new(MUSTER), 3).over_tls();
     let folder = cluster.folder().to_owned();
     let mut authority = Authority::new(&folder, "authority");
@@ -310,7 +310,7 @@ fn members_speak_tls_with_each_other() {
         cluster.spawn_with(member, &flags);
     }
     serve_each_other(&mut cluster);
-    // A new certificate is taken up without a restart: a member that comes back is let in with it.
+    // A new certificate is taken up without a restart: a member that comes back is accepted with it.
     authority.issue("peer", Holder::default());
     for member in [0, 1] {
         let changed = "reloaded the changed TLS files";
@@ -350,7 +350,7 @@ fn serve_each_other(cluster: &mut Cluster) {
 }
 
 #[test]
-fn what_cannot_be_is_refused_at_the_start() {
+fn invalid_tls_settings_are_refused_at_the_start() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let mut authority = Authority::new(folder.path(), "authority");
     let one = authority.issue("one", Holder::default());
@@ -395,7 +395,7 @@ fn what_cannot_be_is_refused_at_the_start() {
 
 /// Keys of version 2 over TLS, by HTTP/1.1 and by HTTP/2, beside gRPC on the same port.
 #[test]
-fn version_2_is_told_apart_by_content() {
+fn v2_and_grpc_share_a_tls_port() {
     let mut secured = Secured::start();
     let shown = secured.authority.issue("client", Holder::default());
     let (ca, url) = (secured.authority_file(), secured.url());

@@ -1,5 +1,5 @@
-//! The keys API of etcd 2 on our store answers as a real etcd's does: written out requests, generated sequences, real
-//! clients, and what version 3 sees of it.
+//! The keys API of etcd 2 on our store answers as a real etcd's does: written out requests, generated sequences, real clients, and
+//! the view from version 3.
 
 mod auth;
 mod clients;
@@ -26,7 +26,7 @@ fn ours() -> Store {
 fn theirs() -> Store {
     let mut store = Store::prepare(Maker::Etcd).with_option("--enable-v2");
     store.restart();
-    // Its index counts what it settles by itself after its start, too.
+    // Its index also counts its own internal writes after its start.
     wait::until("etcd's cluster version", wait::LONG, || {
         let answer = send(&store, "", "GET", "/version", "", "");
         if answer.body.contains("\"etcdcluster\":\"3.5.0\"") {
@@ -68,8 +68,8 @@ fn send(store: &Store, user: &str, method: &str, path: &str, kind: &str, body: &
     http::request(address, &text).unwrap_or_else(|cause| panic!("{method} {path}: {cause}"))
 }
 
-/// What an answer says, with indexes counted from `base`. What differs by design is left out: `createdIndex` of what was
-/// written over, which stays here; the moment of an end, which is never the same.
+/// The content of a response, with indexes counted from `base`. Omits the intended differences: `createdIndex` of an overwritten
+/// node, which is kept here, and the expiration time, which is never the same.
 fn said(response: &Response, base: i64) -> (u16, Value, Option<i64>) {
     let mut value = serde_json::from_str(&response.body).unwrap_or(Value::Null);
     shift(&mut value, base);
@@ -163,7 +163,7 @@ fn base(store: &Store) -> i64 {
     index.parse().expect("a number")
 }
 
-/// Both stores say the same to each line.
+/// Both stores give the same response to each line.
 #[track_caller]
 fn same<'l>(lines: impl IntoIterator<Item = &'l str>) {
     let (ours, theirs) = (ours(), theirs());

@@ -1,4 +1,4 @@
-//! Documents: links that resolve, paths that exist, and no path of somebody's machine.
+//! Documents: links that resolve, paths that exist, and no path of a developer's machine.
 
 use crate::tree::Tree;
 
@@ -97,7 +97,7 @@ pub(crate) fn path_faults(tree: &Tree, path: &str) -> Vec<String> {
     faults
 }
 
-/// Whether what stands in back quotes is meant as a path in the tree.
+/// Whether the text in back quotes is meant as a path in the tree.
 fn is_path(quoted: &str) -> bool {
     let ends = [".rs", ".md", ".proto", ".toml", "/"]
         .iter()
@@ -110,7 +110,7 @@ fn is_path(quoted: &str) -> bool {
 
 /// Files that name a place on the machine they were written on.
 pub(crate) fn machine_faults(tree: &Tree) -> Vec<String> {
-    // Put together here, so that this file does not hold what it looks for.
+    // Put together here, so that this file does not hold the text that it searches for.
     let places =
         ["root/", "home/", "Users/", "work/", "tmp/setup"].map(|place| format!("/{place}"));
     let mut faults = Vec::new();
@@ -150,7 +150,7 @@ fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut links = Vec::new();
     for (number, line) in prose(text) {
-        // What stands in back quotes is no link.
+        // Text in back quotes is not a link.
         let line: String = line.split('`').step_by(2).collect::<Vec<_>>().join("_");
         for piece in line.split("](").skip(1) {
             if let Some((target, _)) = piece.split_once(')') {
@@ -229,7 +229,7 @@ fn links_that_lead_nowhere_are_faults() {
 }
 
 #[test]
-fn pages_nobody_is_led_to_are_faults() {
+fn pages_missing_from_the_summary_are_faults() {
     let tree = Tree::of(&[
         ("docs/SUMMARY.md", "- [a](a.md)\n- [b](b.md)\n- [b](b.md)\n"),
         ("docs/a.md", "[b](b.md#x) [c](https://c.d) [e](#e)\n"),

@@ -1,7 +1,7 @@
-//! Whether the tree is as its documents say: arrows between crates, purity, sizes, names, links.
+//! Whether the tree matches its documents: arrows between crates, purity, sizes, names, links.
 //!
-//! Each check is a function from text to faults and runs twice: on the tree itself, and on a bad
-//! example, which shows that it can fail. A fault says what to do.
+//! Each check is a function from text to faults and runs twice: on the tree itself, and on a bad example, which shows that it can
+//! fail. Each fault includes a remedy.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,23 +27,23 @@ const CODE_LINES_MAX: usize = 500;
 /// Files that may be longer, up to how many lines, and why. Short, and each with its reason.
 const LONGER: &[(&str, usize, &str)] = &[];
 
-/// Sources of pure rooms that may say a forbidden word, which one, and why.
+/// Pure sources that may use a forbidden word, which one, and why.
 const IMPURE: &[(&str, &str, &str)] = &[];
 
-/// Words that say nothing about what is inside: what two want needs a noun and an owner first.
+/// Names that do not describe their content: shared code needs a specific noun and an owner first.
 const DRAWERS: [&str; 9] = [
     "util", "utils", "common", "core", "types", "helper", "helpers", "misc", "shared",
 ];
 
 #[test]
-fn the_map_and_the_manifests_say_the_same() {
+fn the_map_matches_the_manifests() {
     let tree = Tree::read();
     let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();
     expect_none(&map.faults(&manifests(&tree)));
 }
 
 #[test]
-fn pure_rooms_are_pure() {
+fn modules_marked_pure_use_no_impure_api() {
     let tree = Tree::read();
     let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();
     let mut faults = purity_faults(&Source::all(&tree), |path| map.is_pure(path), IMPURE);
@@ -102,7 +102,7 @@ fn paths_in_the_architecture_exist() {
 }
 
 #[test]
-fn no_file_names_somebody_s_machine() {
+fn no_file_names_a_developer_s_machine() {
     expect_none(&document::machine_faults(&Tree::read()));
 }
 
@@ -208,7 +208,7 @@ fn expect_none(faults: &[String]) {
 }
 
 #[test]
-fn an_impure_word_is_a_fault_and_so_is_a_stale_permission() {
+fn an_impure_word_and_a_stale_exemption_are_faults() {
     let source = |path: &str, code: &str, test_only| Source::new(path, code, test_only);
     let sources = [
         source(
@@ -237,7 +237,7 @@ fn an_impure_word_is_a_fault_and_so_is_a_stale_permission() {
 }
 
 #[test]
-fn a_long_file_is_a_fault_and_so_is_a_stale_permission() {
+fn a_long_file_and_a_stale_exemption_are_faults() {
     let long = |path: &str, lines| Source::new(path, &"let a = 1;\n".repeat(lines), false);
     let sources = [
         long("a.rs", 501),
@@ -260,7 +260,7 @@ fn a_long_file_is_a_fault_and_so_is_a_stale_permission() {
 }
 
 #[test]
-fn a_drawer_is_a_fault() {
+fn a_catch_all_module_name_is_a_fault() {
     let paths = [
         "a/src/lib.rs",
         "a/src/util.rs",

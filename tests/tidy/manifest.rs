@@ -1,4 +1,4 @@
-//! What a `Cargo.toml` says about dependencies.
+//! The dependencies in a `Cargo.toml`.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ pub(crate) struct Manifest {
     pub(crate) folder: String,
     /// Package name.
     pub(crate) name: String,
-    /// Names of what it is built from: dependencies and build-dependencies, of every target.
-    /// What only tests use is no arrow: it is not there when the crate is.
+    /// Names of the crates that it is built from: dependencies and build-dependencies, of every target.
+    /// A test-only dependency is not an arrow: it is not part of the built crate.
     pub(crate) uses: BTreeSet<String>,
     /// Workspace members; empty for all but the root.
     pub(crate) members: Vec<String>,

@@ -1,7 +1,7 @@
-//! The map in `ARCHITECTURE.md`: which crate may use which, and what is pure.
+//! The map in `ARCHITECTURE.md`: which crate may use which, and which code is pure.
 //!
-//! Two Markdown tables, found by the first cell of their heads. The map and the manifests must say
-//! the same in both directions: an arrow that is not drawn, and one drawn that does not exist.
+//! Two Markdown tables, found by the first cell of their heads. The map and the manifests must agree in both directions: an arrow
+//! that is not drawn, and one drawn that does not exist.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ const CRATES: &str = "crate";
 /// See [`CRATES`].
 const PURE_FILES: &str = "pure in";
 
-/// What stands where a crate may use anything from outside.
+/// The cell value for a crate that may use any external dependency.
 const ANY: &str = "any";
 
 /// The whole map.
@@ -213,7 +213,7 @@ fn cells(line: &str) -> Vec<String> {
         .collect()
 }
 
-/// Names in a cell; a dash is none.
+/// Names in a cell; a dash means no names.
 fn names(cell: &str) -> BTreeSet<String> {
     let names = cell.split(',').map(str::trim);
     names

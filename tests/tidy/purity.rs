@@ -1,4 +1,4 @@
-//! Words that a pure source must not say: each brings in time, chance, order or the outside world.
+//! Words that a pure source must not use: each brings in time, chance, order or the outside world.
 
 /// A forbidden word that was found.
 #[derive(Debug, PartialEq, Eq)]
@@ -7,7 +7,7 @@ pub(crate) struct Word {
     pub(crate) line: usize,
     /// The word.
     pub(crate) text: &'static str,
-    /// What to do instead.
+    /// The alternative to use.
     pub(crate) instead: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! Rust sources without what is not code: comments, the insides of literals, and tests.
+//! Rust sources reduced to code: without comments, the insides of literals, and tests.
 
 use std::collections::BTreeSet;
 
@@ -239,7 +239,7 @@ fn only_code_is_left() {
         ("r#type + <'a'> + <'\\''> + <'\\u{1f}'>", ""),
         ("fn f@'a>(x: &'a str) {}", "<"),
     ] {
-        // What stands between < and > must become blanks; @ stands for < itself.
+        // The text between < and > must become blanks; @ represents < itself.
         let mut expected = String::new();
         let mut inside = false;
         for char in text.chars() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What nobody wrote: folders, and the file that stands for `.git` in a second work tree.
+/// Generated entries: folders, and the file that replaces `.git` in a second work tree.
 const SKIPPED: [&str; 6] = [
     "target",
     ".git",

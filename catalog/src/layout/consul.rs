@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn what_consul_would_refuse_is_left_out() {
+    fn attributes_that_consul_would_refuse_are_omitted() {
         let mut record = example();
         record.address = "fd00::5".parse().unwrap();
         record.weight = 5;

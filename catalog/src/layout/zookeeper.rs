@@ -75,7 +75,7 @@ mod tests {
     use crate::record::tests::example;
 
     #[test]
-    fn there_and_back() {
+    fn zookeeper_entries_round_trip() {
         for (address, key) in [
             ("10.0.0.5", "/base/a/web/10.0.0.5:32768"),
             ("fd00::5", "/base/a/web/[fd00::5]:32768"),

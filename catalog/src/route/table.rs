@@ -163,7 +163,7 @@ mod tests {
         }
     }
 
-    /// `host/path service instances`, then what is refused.
+    /// `host/path service instances`, then the rejected claims.
     fn table(claims: &[(i64, &Record)]) -> Vec<String> {
         let claims = claims.iter().map(|(since, record)| Claim {
             since: *since,
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_stand_in_the_order_in_which_they_are_tried() {
+    fn routes_are_sorted_in_matching_order() {
         let texts = [
             "*",
             "*.a.test",
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_instance_says_how_and_foreign_text_does_not_count() {
+    fn the_newest_instance_sets_the_options_and_invalid_routes_are_rejected() {
         let old = record("a", "i1", &["a.test/x"]);
         let mut new = record("a", "i2", &["a.test/x"]);
         new.routes[0].timeout_seconds = Some(9);

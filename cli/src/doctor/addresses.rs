@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_lead_nowhere_are_found() {
+    fn unreachable_advertised_addresses_are_reported() {
         let local = member("http://127.0.0.1:2379", "http://localhost:2380");
         let far = member("https://10.0.0.5:2379", "https://10.0.0.5:2380");
         let clear = member("http://10.0.0.6:2379", "https://10.0.0.6:2380");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_listened_on_is_said() {
+    fn an_address_that_cannot_be_bound_is_reported() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let found = check_bindable(&format!("http://127.0.0.1:{port}"));

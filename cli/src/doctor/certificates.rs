@@ -114,7 +114,7 @@ mod tests {
     use crate::doctor::finding::Severity;
 
     #[test]
-    fn what_ends_soon_is_warned_of() {
+    fn certificates_near_or_outside_their_validity_limits_are_reported() {
         for (begins, ends, state) in [
             (-1, 31 * DAY, Severity::Ok),
             (-1, 30 * DAY - 1, Severity::Warning),

@@ -114,7 +114,7 @@ mod tests {
     use crate::doctor::finding::Severity;
 
     #[test]
-    fn rounding_is_no_skew() {
+    fn rounding_of_the_date_is_not_counted_as_skew() {
         let at = |ms: u64| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
         for (date, asked, answered, expected) in [
             (10_000, 10_000, 10_010, None),

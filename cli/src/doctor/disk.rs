@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_full_and_forgetful_disks_are_told_apart() {
+    fn slow_full_and_in_memory_disks_are_reported() {
         let room = FREE_BYTES_MIN;
         for (ms, free_bytes, in_memory, state) in [
             (1, room, false, Severity::Ok),

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_nobody_listens_at_is_wrong_and_none_is_no_fault() {
+    async fn a_dead_socket_is_an_error_and_a_missing_default_socket_is_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("docker.sock");
         let host = format!("unix://{}", path.display());

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_s_host_is_what_is_asked_for() {
+    fn host_returns_the_authority_of_a_url() {
         assert_eq!(host("https://h:1/"), "h:1");
         assert_eq!(host("h:1"), "h:1");
     }

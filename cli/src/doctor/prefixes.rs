@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    /// The dumb twin: every prefix in a map, the rule applied at the end.
+    /// The reference model: every prefix in a map, the rule applied at the end.
     fn twin(keys: &BTreeMap<String, (usize, u64)>, measure: fn(&Sum) -> u64) -> Vec<u64> {
         let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
         let mut parents: BTreeSet<(String, String)> = BTreeSet::new();
@@ -239,7 +239,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_largest_are_those_of_the_dumb_twin(
+        fn the_largest_prefixes_match_a_naive_implementation(
             keys in prop::collection::btree_map("[ab/]{1,12}", (0_usize..50, 0_u64..9), 0..40)
         ) {
             let mut prefixes = Prefixes::new();

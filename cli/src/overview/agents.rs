@@ -258,7 +258,7 @@ n1    /etc/web.conf  current   44        5s   ba9876543210
     }
 
     #[test]
-    fn one_node_a_line_each_and_none() {
+    fn a_node_filter_gives_one_line_per_agent_or_an_empty_page() {
         let view = Agents {
             nodes: vec!["n1".into()],
         };

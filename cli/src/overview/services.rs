@@ -256,7 +256,7 @@ web      up        10.0.0.6:81                                     h:c:81
     }
 
     #[test]
-    fn one_service_and_none() {
+    fn a_service_filter_gives_its_instances_or_an_empty_page() {
         let view = services(&["db"]);
         let mut rows = Rows::new();
         let changes = replace(&view, &mut rows, &listed());

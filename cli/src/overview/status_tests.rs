@@ -67,7 +67,7 @@ LEASE  LEFT  OF   KEYS  FIRST KEY
 }
 
 #[test]
-fn what_is_not_known_is_said() {
+fn unavailable_values_are_shown_as_not_known() {
     let mut cluster_status = cluster_status();
     cluster_status.members.truncate(1);
     cluster_status.leases = Err("etcdserver: permission denied".into());
@@ -88,7 +88,7 @@ fn what_is_not_known_is_said() {
 }
 
 #[test]
-fn objects_and_news() {
+fn the_status_is_rendered_as_json_and_as_changes() {
     let before = cluster_status();
     let json = before.json();
     assert_eq!(

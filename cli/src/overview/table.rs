@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_below_each_other_and_colours_take_no_room() {
+    fn columns_are_aligned_and_colour_codes_have_no_width() {
         let rows = vec![
             vec![
                 Cell::from("web"),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_are_for_those_who_look_and_want_them() {
+    fn colours_need_a_capable_terminal_and_respect_no_color() {
         let with = |name: &'static str, value: &'static str| {
             move |asked: &str| (asked == name).then(|| value.to_owned())
         };

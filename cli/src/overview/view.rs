@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_follow_from_events_and_listings_alike() {
+    fn events_and_listings_both_produce_changes() {
         let mut rows = Rows::new();
         let mut told = |key: &[u8], value: Option<&[u8]>| {
             let change = apply(&Words, &mut rows, key, value.map(|value| (value, 1)));

@@ -9,7 +9,7 @@ fn get(path: &str) -> Response<Bytes> {
 }
 
 #[test]
-fn whatever_a_file_refers_to_is_there() {
+fn every_referenced_file_is_served() {
     let mut checked = 0;
     for file in FILES {
         assert_eq!(get(&format!("/ui/{}", file.name)).body(), file.text);
@@ -36,7 +36,7 @@ fn whatever_a_file_refers_to_is_there() {
 }
 
 #[test]
-fn it_is_small_and_needs_nobody_else() {
+fn the_page_is_small_and_self_contained() {
     let bytes: usize = FILES.iter().map(|file| file.text.len()).sum();
     assert!(bytes < BYTES_MAX, "{bytes} bytes");
     for file in FILES {
@@ -47,7 +47,7 @@ fn it_is_small_and_needs_nobody_else() {
 }
 
 #[test]
-fn paths_methods_and_what_is_known_already() {
+fn paths_methods_and_etags_are_handled() {
     assert_eq!(get("/ui/").headers()[CONTENT_TYPE], HTML);
     assert_eq!(get("/ui/").headers()[CONTENT_SECURITY_POLICY], POLICY);
     assert_eq!(get("/ui").headers()[LOCATION], PATH_PREFIX);

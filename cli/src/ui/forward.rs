@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_may_say_whose_it_is() {
+    fn the_user_name_is_read_from_a_jwt() {
         // {"alg":"none"} and {"username":"ann","revision":1}
         let token = "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6ImFubiIsInJldmlzaW9uIjoxfQ.";
         assert_eq!(user_of(token).as_deref(), Some("ann"));

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_lets_in_and_strangers_stay_out() {
+    fn the_gate_admits_only_requests_with_the_key_and_its_own_origin() {
         let gate = Gate::new(8230);
         let key = format!("/ui/?key={}", gate.key());
         let cookie = format!("a=b; muster-ui-8230={}", gate.key());
@@ -134,7 +134,7 @@ mod tests {
                 Some(&cookie),
                 Err(Refused::Origin),
             ),
-            // A page on another port of this machine is a stranger, too.
+            // A page on another port of this machine is a foreign origin, too.
             (
                 "/v3/kv/txn",
                 here,

@@ -186,7 +186,7 @@ mod tests {
 
     /// Checks each kind of result both after a complete read and as the first read.
     #[test]
-    fn what_is_not_known_whole_changes_nothing() {
+    fn an_incomplete_read_keeps_the_last_known_keys() {
         let held = ["/a/1", "/a/2"];
         for (answer, later, first) in [
             (
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_may_say_that_what_is_shown_is_all() {
+    fn partial_reads_are_accepted_if_the_user_opts_in() {
         let mut known = LastKnown::new(true);
         for reason in [Reason::Hidden, Reason::Unconfirmed] {
             let (now, trouble) = known.merge(vec![part("/a", partial(reason, &[]))]).unwrap();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_in_doubt_does_not_hold_up_the_others() {
+    fn a_failed_part_does_not_block_the_other_parts() {
         let mut known = LastKnown::new(false);
         let read = |known: &mut LastKnown, a, b| {
             let (now, trouble) = known.merge(vec![part("/a", a), part("/b", b)]).unwrap();

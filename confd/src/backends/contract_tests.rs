@@ -1,5 +1,5 @@
-//! What each backend's server may answer, and what becomes of a good file then: it stays until the server has shown all keys
-//! again, and follows by itself as soon as it has.
+//! The responses that each backend's server may give, and their effect on a good file. The file is kept until the server returns
+//! all keys again, and is then updated automatically.
 
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
@@ -100,7 +100,7 @@ impl Drop for Scene {
     }
 }
 
-/// What a played server knows, and how it answers.
+/// The data and the response mode of a mock server.
 struct State<M> {
     mode: M,
     /// Of each of the two keys below `/app`.
@@ -118,7 +118,7 @@ fn set<M>(shared: &Shared<M>, mode: M, value: usize) {
     shared.1.notify_all();
 }
 
-/// Plays each answer to a confd that runs and to one that starts. A reason: the file must stay until the server is well again.
+/// Plays each answer to a confd that runs and to one that starts. If a row has a reason, the file must stay until the server recovers.
 fn play<M: Copy + std::fmt::Debug>(
     shared: &Shared<M>,
     well: M,
@@ -139,7 +139,7 @@ fn play<M: Copy + std::fmt::Debug>(
             running.confdir.becomes("out", &text(value));
             continue;
         };
-        // One after the other: what was begun before may be read to its end.
+        // One change at a time: a read that began earlier may still finish.
         set(shared, *mode, value - 1);
         running.says(reason, &row);
         set(shared, *mode, value);
@@ -240,7 +240,7 @@ fn consul(shared: &Shared<ConsulSays>, request: &Request) -> Reply {
 }
 
 #[test]
-fn consul_s_answers_and_a_good_file() {
+fn consul_failures_keep_the_last_good_file() {
     use ConsulSays::*;
     let shared = Shared::new((
         Mutex::new(State {
@@ -269,7 +269,7 @@ fn consul_s_answers_and_a_good_file() {
     ];
     let flags = format!("--backend consul --node {}", server.address());
     play(&shared, Well, &rows, (&flags, "/app"));
-    // What is shown counts if the user says so.
+    // A partial listing is accepted if the user opts in.
     set(&shared, SomeAndSaysSo, 7);
     let accepts = Scene::start(&format!("{flags} --accept-partial"), "/app", "old");
     accepts.confdir.becomes("out", "7 ");
@@ -298,7 +298,7 @@ enum VaultSays {
     NotMounted,
     Sealed,
     Limited,
-    /// A token younger than what this server has heard of.
+    /// A token that is newer than this server's state.
     TooYoung,
     /// Sends clients to the active server.
     Standby,
@@ -373,7 +373,7 @@ fn a_vault_mount_is_followed_through_its_upgrade_to_kv_2() {
 }
 
 #[test]
-fn vault_s_answers_and_a_good_file() {
+fn vault_failures_keep_the_last_good_file() {
     use VaultSays::*;
     let shared = Shared::new((
         Mutex::new(State {
@@ -406,7 +406,7 @@ fn vault_s_answers_and_a_good_file() {
     let flags = format!("--backend vault --node http://{node} --auth-token t --poll-interval 50ms");
     play(&shared, Well, &rows, (&flags, "/kv/app"));
 
-    // A token that may read and not list still learns that a secret is absent, and nothing about what is below it.
+    // A token that may read and not list still learns that a secret is absent, and nothing about the paths below it.
     set(&shared, NoList, 9);
     let scene = Scene::prepared(|confdir| {
         confdir.add("absent", "/kv/app", "{{ exists(key='/kv/app') }}", "");
@@ -443,7 +443,7 @@ fn backend(server: &MockHttp, token: usize) -> Consul {
     }
 }
 
-/// Answers of a Consul that holds a number under `<folder>/n`, whatever the folder.
+/// Answers of a Consul that holds a number under `<folder>/n`, for any folder.
 fn number(shared: &Shared<()>, request: &Request) -> Reply {
     let mut state = shared.0.lock().unwrap();
     let (path, question) = request.path.split_once('?').unwrap_or((&request.path, ""));
@@ -524,7 +524,7 @@ async fn consul_serves_hundreds_of_resources_over_a_few_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn agents_that_start_at_once_come_again_when_consul_says_so() {
+async fn rate_limited_agents_wait_for_consul_s_retry_after() {
     const AGENTS: usize = 100;
     let shared = numbered();
     let refused: Arc<Mutex<Vec<Option<Instant>>>> = Arc::new(Mutex::new(vec![None; AGENTS]));

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_told_even_if_there_is_nothing() {
+    fn the_first_listing_is_emitted_even_if_empty() {
         let mut differ = Differ::new(vec![KeyRange::tree("/k")]);
         let (listed, snapshot, changes) = parts(differ.advance(whole(Keys::new())).unwrap());
         assert!(listed && snapshot.is_empty() && changes.is_empty());

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_name_with_records_counts() {
+    async fn the_first_srv_name_with_records_is_used() {
         let dns = Dns::start(&[
             ("_consul._tcp.example.test", 2, 0, 8500, "b.example.test"),
             ("_consul._tcp.example.test", 1, 0, 8501, "a.example.test"),

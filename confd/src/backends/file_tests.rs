@@ -56,7 +56,7 @@ fn names_are_paths_and_later_files_win() {
 }
 
 #[test]
-fn directories_are_read_through_the_filter() {
+fn directory_entries_are_selected_by_the_filter() {
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("sub")).unwrap();
     for (name, text) in [
@@ -77,7 +77,7 @@ fn directories_are_read_through_the_filter() {
 }
 
 #[test]
-fn faults_of_content_name_the_file() {
+fn content_errors_name_the_file() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("x.yaml");
     let nested = format!("{}1{}", "[".repeat(40), "]".repeat(40));
@@ -93,7 +93,7 @@ fn faults_of_content_name_the_file() {
 }
 
 #[tokio::test]
-async fn a_saved_file_is_told_and_a_broken_one_is_not() {
+async fn a_saved_file_emits_changes_and_a_broken_one_does_not() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("x.yaml");
     std::fs::write(&path, "a: 1\nb: 2\n").unwrap();
@@ -135,7 +135,7 @@ async fn a_saved_file_is_told_and_a_broken_one_is_not() {
 
 /// Each way to have nothing, after a file with keys and as the first thing seen.
 #[tokio::test]
-async fn nothing_in_a_file_is_not_taken_for_no_keys() {
+async fn an_empty_file_is_not_treated_as_an_empty_key_set() {
     let home = tempfile::tempdir().unwrap();
     let (folder, path) = (home.path().join("keys"), home.path().join("keys/x.yaml"));
     let other = home.path().join("other.yaml");
@@ -163,10 +163,10 @@ async fn nothing_in_a_file_is_not_taken_for_no_keys() {
         );
         std::fs::write(&path, "a: 1\n").unwrap();
         let on_event = status.wait_for(|status| status.error.is_none());
-        // Nothing was told of meanwhile: the revision is that of the first listing.
+        // No event was emitted meanwhile: the revision is that of the first listing.
         assert_eq!(on_event.await.unwrap().revision, 1);
     }
-    // What a person writes is meant.
+    // An explicitly empty document is intentional.
     std::fs::write(&path, "{}\n").unwrap();
     let Event::Advanced { snapshot, .. } = next(&mut source).await else {
         panic!("then changes");

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_in_other_words() {
+    fn ranges_convert_to_a_key_prefix_and_a_root_path() {
         for (range, starts, path) in [
             (KeyRange::tree("/app/db"), "/app/db", "/app/db"),
             (KeyRange::tree("/app/db/"), "/app/db/", "/app/db"),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_a_range_begins_so_and_lies_there() {
+    fn keys_in_a_range_start_with_its_prefix_and_root() {
         let keys = ["/a", "/a/b", "/a/b/c", "/a-b", "/ab", "/b", "/a/bc"];
         for range in [
             KeyRange::tree("/a"),

@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_with_none_below_are_keys() {
+    fn only_leaf_nodes_are_keys() {
         let nodes = [
             "/",
             "/a",

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_in_a_few_words_failures_first() {
+    fn the_status_summary_lists_failures_first() {
         let mut stale = of("b", Phase::Working);
         stale.stale = Some(Stale {
             step: "check",
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn passes_that_change_nothing_are_no_news_and_long_lists_are_cut() {
+    fn the_summary_ignores_no_op_passes_and_truncates_long_lists() {
         let status = |state, revision| {
             let mut one = of("a", state);
             one.revision = revision;

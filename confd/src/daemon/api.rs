@@ -156,7 +156,7 @@ mod tests {
         );
         sender.send_modify(|status| status.ready = true);
         assert!(get("GET /readyz").await.starts_with("HTTP/1.1 200"));
-        // A file that cannot be made for a while is no reason; for a long one it is.
+        // A file that is stale for a short time is tolerated; one that is stale for a long time is not.
         let stale_since = |since: Duration| status::Resource {
             name: "web".to_owned(),
             succeeded_unix_ms: Some(1),

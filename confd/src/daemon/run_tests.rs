@@ -21,7 +21,7 @@ const LONG: Duration = Duration::from_secs(20);
 
 type Keys = BTreeMap<String, String>;
 
-/// Keys in memory. Each opened source lists what is there and then follows.
+/// Keys in memory. Each opened source lists the current keys and then watches them.
 #[derive(Clone)]
 struct Memory {
     keys: watch::Sender<(i64, Keys)>,
@@ -269,14 +269,14 @@ async fn keys_become_files_and_reloads() {
     assert_eq!(
         resource(&status, "web").passes,
         2,
-        "what it does not read wakes nobody"
+        "a key that the resource does not read triggers no pass"
     );
     agent.stop().await;
     assert_eq!(names(&home.path("out")), ["web"]);
 }
 
 #[tokio::test]
-async fn a_check_that_fails_keeps_the_old_file_and_heals_with_its_cause() {
+async fn a_failed_check_keeps_the_old_file_until_its_cause_is_fixed() {
     let home = Home::new();
     home.template("web", "{{ getv(key='/a') }}");
     let allowed = home.path("allowed");
@@ -314,7 +314,7 @@ async fn a_check_that_fails_keeps_the_old_file_and_heals_with_its_cause() {
 }
 
 #[tokio::test]
-async fn a_reload_that_fails_is_tried_again_also_by_the_next_life() {
+async fn a_failed_reload_is_retried_even_after_a_restart() {
     let home = Home::new();
     home.template("web", "{{ getv(key='/a') }}");
     let up = home.path("up");
@@ -378,7 +378,7 @@ async fn a_template_that_does_not_render_changes_nothing_until_it_does() {
 }
 
 #[tokio::test]
-async fn a_render_that_lacks_something_of_the_machine_is_tried_again() {
+async fn a_failed_render_that_depends_on_a_local_file_is_retried() {
     let home = Home::new();
     let there = home.path("there");
     let text = "{% if file_exists(path='THERE') %}there{% else %}{{ getv(key='/no') }}{% endif %}";
@@ -396,7 +396,7 @@ async fn a_render_that_lacks_something_of_the_machine_is_tried_again() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_to_stay_must_be_there() {
+async fn missing_keys_keep_is_ready_only_once_the_file_exists() {
     let home = Home::new();
     home.template("web", "{{ getv(key='/a') }}");
     home.resource("web", "missing_keys: keep\n");
@@ -590,7 +590,7 @@ async fn a_port_in_use_is_an_error_with_a_hint() {
 }
 
 #[tokio::test]
-async fn an_unusable_state_directory_is_a_problem_not_the_end() {
+async fn an_unusable_state_directory_is_reported_and_not_fatal() {
     let home = Home::new();
     home.template("web", "x");
     home.resource("web", "");
@@ -689,7 +689,7 @@ async fn a_resource_sees_its_own_backends_on_top_of_each_other() {
 }
 
 #[tokio::test]
-async fn a_backend_that_is_away_holds_up_nobody_but_those_who_name_it() {
+async fn an_unreachable_backend_blocks_only_the_resources_that_use_it() {
     let home = Home::new();
     for name in ["all", "own"] {
         home.template(name, "{{ getv(key='/name') }}");
@@ -718,7 +718,7 @@ async fn a_backend_that_is_away_holds_up_nobody_but_those_who_name_it() {
         assert_eq!(resource(&status, name).state, Phase::Waiting);
     }
     assert!(!status.ready, "{status:?}");
-    // It is there: on with what has waited. Gone again, none of its names is.
+    // The backend is available, so the waiting resources proceed. When it disappears again, its names are kept.
     home.write("live.yaml", "name: live\nsites: {a: ''}\n");
     let here = format!(
         "backends: [{{backend: file, file: ['{}']}}]\n",
@@ -737,7 +737,7 @@ async fn a_backend_that_is_away_holds_up_nobody_but_those_who_name_it() {
 }
 
 #[tokio::test]
-async fn copies_are_kept_where_a_service_is_told() {
+async fn generations_are_kept_only_with_a_reload_or_verify_command() {
     for (more, goes_back) in [
         ("reload_cmd: 'true'\nrollback: false\n", true),
         ("verify_cmd: 'true'\n", true),
@@ -750,7 +750,7 @@ async fn copies_are_kept_where_a_service_is_told() {
         for value in ["one", "two"] {
             home.memory.put(&[("/a", value)]);
             wait_for(&agent, value, |status| {
-                // Its pass has ended: nobody goes back in the middle of one.
+                // Its pass has ended: a rollback is not possible during a pass.
                 let web = status.resources.iter().find(|one| one.name == "web");
                 web.is_some_and(|web| web.state == Phase::Current) && home.read("out/web") == value
             })

@@ -136,7 +136,7 @@ impl Script {
                 done: Done::Started,
             }),
             "crash" => {
-                // What a new life knows is the manifest.
+                // A restarted agent knows only the manifest.
                 let manifest = Manifest::from_json(&self.agent.manifest.to_json());
                 self.agent = Machine::new(options(), manifest);
                 self.keys.clear();
@@ -314,7 +314,7 @@ impl Script {
     }
 }
 
-/// Runs every transcript. `REWRITE=1` writes what comes out; the difference is reviewed like code.
+/// Runs every transcript. `REWRITE=1` saves the actual output; the difference is reviewed like code.
 #[test]
 fn transcripts() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/decide/agent/transcripts");
@@ -358,14 +358,14 @@ struct World {
     keys: BTreeMap<String, String>,
     effects: Vec<Effect>,
     staged: Option<Arc<str>>,
-    // What survives a crash:
+    // State that survives a crash:
     disk: Option<Arc<str>>,
     service: Option<Arc<str>>,
     saved: Manifest,
     kept: BTreeMap<ContentHash, Arc<str>>,
-    /// Content the service refuses though it is well.
+    /// Valid content that the service rejects.
     poison: Option<u8>,
-    // What is broken just now:
+    // The steps that currently fail:
     broken: [bool; 5],
 }
 
@@ -378,7 +378,7 @@ enum Move {
     /// Step 0 render, 1 stage, 2 check, 3 replace, 4 reload.
     Break(usize, bool),
     Crash,
-    /// Somebody edits the file.
+    /// An external edit of the file.
     Edit,
     /// From now on the service refuses this content, well as it may be.
     Poison(u8),
@@ -532,7 +532,7 @@ impl World {
                 content,
                 manifest,
             } => {
-                // Somebody edited the file before it could be copied.
+                // The file was edited externally before it could be copied.
                 let copy = self.kept.get(&content).cloned();
                 let restored = result(3).and_then(|()| copy.ok_or_else(|| fault("no copy")));
                 let restored = restored.map(|copy| {
@@ -587,13 +587,16 @@ impl World {
             .is_bad(Path::new("/dest/web"), ContentHash::of(wanted.as_bytes()));
         if refused {
             assert_ne!(self.disk.as_ref(), Some(&wanted));
-            assert!(self.agent.reports()["web"].stale.is_some(), "which is told");
+            assert!(
+                self.agent.reports()["web"].stale.is_some(),
+                "the fault is reported"
+            );
             // The service may have come to refuse the old content as well.
             let poison = self.poison.map(|value| format!("value {value}"));
             if self.disk.as_deref() != poison.as_deref() {
                 assert_eq!(
                     self.disk, self.service,
-                    "gone back, and the service runs on what is there"
+                    "rolled back, and the service runs on the current file"
                 );
             }
             return;
@@ -602,7 +605,7 @@ impl World {
         if self.poison == Some(self.value) && report.phase != Phase::Current {
             assert!(
                 report.stale.is_some(),
-                "nothing to go back to: it is told and tried for ever"
+                "without a rollback target the fault is reported and retried for ever"
             );
             return;
         }
@@ -629,9 +632,9 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
     proptest::collection::vec(one, 1..80)
 }
 
-/// Found by the test below: content that was taken back, edited and put back again, and the reload after that failed.
+/// Found by the test below: content that was rolled back, edited and restored again, and the reload after that failed.
 #[test]
-fn what_was_put_back_after_an_edit_is_reloaded_until_it_holds() {
+fn a_rollback_after_an_edit_is_reloaded_until_the_reload_succeeds() {
     use Move::{Break, Crash, Edit, Perform, Poison, Write};
     let perform = |times| vec![Perform; times];
     let moves = [
@@ -649,12 +652,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn whatever_fails_or_crashes_it_converges(moves in moves()) {
+    fn the_agent_converges_after_any_failures_and_crashes(moves in moves()) {
         live(moves);
     }
 }
 
-/// A life of these moves, and then peace.
+/// Runs these moves, then a phase without faults.
 fn live(moves: Vec<Move>) {
     let mut world = World::new();
     for one in moves {
@@ -677,7 +680,7 @@ fn live(moves: Vec<Move>) {
 }
 
 #[test]
-fn only_what_was_read_wakes_a_resource() {
+fn only_keys_that_a_resource_read_trigger_it() {
     let mut reads = ReadSet::default();
     reads.record_key("/a");
     assert!(
@@ -700,7 +703,7 @@ fn only_what_was_read_wakes_a_resource() {
 }
 
 #[test]
-fn a_listing_by_a_new_source_tells_of_keys_that_are_gone() {
+fn a_listing_from_a_new_source_detects_deleted_keys() {
     let mut script = Script::new();
     script.command("resources web");
     script.command("store /a=1 /b=1");
@@ -718,7 +721,7 @@ fn a_listing_by_a_new_source_tells_of_keys_that_are_gone() {
         })
     };
     script.step(listed("/a"));
-    assert!(!script.agent.is_debouncing(), "nobody has read /b");
+    assert!(!script.agent.is_debouncing(), "no resource has read /b");
     script.step(listed("/b"));
     assert!(script.agent.is_debouncing());
 }

@@ -48,7 +48,7 @@ mod tests {
     use crate::decide::resource::parse;
 
     #[test]
-    fn a_bundle_holds_what_each_file_holds() {
+    fn a_bundle_splits_into_the_content_of_each_file() {
         let set = "keys: [/]\nfiles: [{src: b, dest: /b}, {src: a, dest: /a}]\n";
         let set = parse("web.yaml", set, &Defaults::default()).unwrap();
         let (a, b) = (Path::new("/a"), Path::new("/b"));

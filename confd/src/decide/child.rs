@@ -203,7 +203,7 @@ mod tests {
         Machine::new(settings, 1)
     }
 
-    /// Feeds inputs at their seconds; what was ordered, a line for each input.
+    /// Feeds inputs at the given seconds. Returns the effects, one line per input.
     fn told(machine: &mut Machine, inputs: &[(u64, Input)]) -> Vec<String> {
         let step = |(at, input): &(u64, Input)| {
             let mut effects = Vec::new();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn it_starts_when_all_files_are_there_and_is_told_of_changes() {
+    fn the_child_starts_when_all_files_exist_and_is_signalled_on_changes() {
         let mut child = machine(Some("HUP"));
         let lines = told(
             &mut child,
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_only_starts_anew_ends_first() {
+    fn a_child_without_a_reload_signal_is_stopped_before_its_restart() {
         let mut child = machine(None);
         let lines = told(
             &mut child,
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_ends_by_itself_waits_longer_each_time() {
+    fn a_child_that_exits_is_restarted_with_growing_backoff() {
         let mut child = machine(Some("HUP"));
         let mut effects = Vec::new();
         let mut now = Duration::ZERO;

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn each_name_has_its_file_and_what_is_left_over_is_found() {
+    fn each_name_gets_a_file_and_leftover_files_are_found() {
         let keys = [
             "/sites/a/port",
             "/sites/b",

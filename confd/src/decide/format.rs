@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_parses_and_what_does_not() {
+    fn format_checks_accept_valid_text_and_reject_invalid_text() {
         let table: &[(&str, &str, Option<&str>)] = &[
             ("json", "{\"a\": [1]}\n", None),
             ("json", "{\"a\": [1]\n", Some("not JSON: EOF")),

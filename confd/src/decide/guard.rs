@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn some_groups_may_go_but_not_too_many_and_never_all() {
+    fn the_guard_refuses_to_remove_too_many_groups_or_all() {
         let file = |names: &[&str], servers: usize| -> String {
             let server = |_| "  server x:1;\n".to_owned();
             let servers: String = (0..servers).map(server).collect();
@@ -193,7 +193,7 @@ mod tests {
             let objection = guard(share).violation(&file(&all, 4), &file(left, 4));
             assert_eq!(objection.is_some(), refused, "{share}: {left:?}");
         }
-        // The servers of those that stay are judged as ever.
+        // The servers of the remaining groups are checked as usual.
         let objection = guard(50).violation(&file(&all, 4), &file(&all[..3], 1));
         assert_eq!(
             objection.as_deref(),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_takes_nobody_does_not_count() {
+    fn a_server_that_takes_no_traffic_is_not_counted() {
         for (text, expected) in [
             ("upstream a { server 127.0.0.1:1 down; }", None),
             (
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_gone_has_lost_all() {
+    fn a_removed_group_counts_as_losing_all_its_servers() {
         let guard = Guard {
             lose_max_percent: 100,
             keep_min: 1,

@@ -151,7 +151,7 @@ mod tests {
     use crate::render::engine::{CompileOptions, for_file};
 
     #[test]
-    fn a_hash_stands_for_the_text_around_it() {
+    fn config_hash_depends_on_the_surrounding_text() {
         let of = |tera: &str, go: &str| {
             String::from_utf8(rendered("", tera, go).result.unwrap().to_vec()).unwrap()
         };
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_missing_key_comes_to() {
+    fn a_missing_key_follows_the_missing_keys_policy() {
         let read = ("{{ getv(key='/k') }}", "{{getv \"/k\"}}");
         let own = (
             "{{ getv(key='/k', default='own') }}",
@@ -202,7 +202,7 @@ mod tests {
             ("missing_keys: {default: none}", read, Some("none"), None),
             ("missing_keys: {default: none}", own, Some("own"), None),
             ("missing_keys: keep", own, Some("own"), None),
-            // Another fault is one, whatever keys are missing.
+            // Other errors still fail the render, regardless of missing keys.
             ("missing_keys: keep", broken, None, None),
         ] {
             let output = rendered(policy, tera, go);

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_keeps_what_the_keys_give_away() {
+    fn rollback_marks_the_replaced_content_as_bad() {
         let dest = Path::new("/d");
         let mut manifest = Manifest::default();
         assert!(manifest.plan_rollback(dest, None).is_err());
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_of_the_resource_is_not_to_blame() {
+    fn a_bad_mark_is_cleared_when_the_resource_version_changes() {
         let dest = Path::new("/d");
         let mut manifest = Manifest::default();
         for text in ["one", "two"] {
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn books_survive_as_text_and_damage_is_an_empty_book() {
+    fn the_manifest_round_trips_and_a_damaged_one_reads_as_empty() {
         let mut manifest = Manifest::default();
         manifest.begin_replace(Path::new("/d"), hash("a"), 5);
         manifest.confirm(Path::new("/e"), hash("b"), 6);

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_change_is_fast_and_what_follows_is_joined() {
+    fn the_first_change_fires_at_once_and_later_ones_are_coalesced() {
         assert_eq!(eager(50, 1000, &[100]), [100]);
         assert_eq!(eager(50, 1000, &[100, 110, 120, 130]), [100, 180]);
         assert_eq!(eager(50, 1000, &[100, 5000, 5001]), [100, 5000, 5051]);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_joined_but_not_for_ever() {
+    fn a_burst_is_coalesced_up_to_the_maximum_wait() {
         let burst: Vec<u64> = (0..300).map(|n| n * 2000 / 300).collect();
         assert!(
             firings(50, 1000, &burst).len() <= 3,
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn churn_slows_down_and_calm_speeds_up() {
+    fn the_wait_grows_under_churn_and_resets_when_idle() {
         // One change per 60 ms is never joined by 50 ms; the wait doubles until they are.
         let churn: Vec<u64> = (0..100).map(|n| n * 60).collect();
         assert!(

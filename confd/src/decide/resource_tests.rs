@@ -7,7 +7,7 @@ fn yaml(text: &str) -> Result<Resource, ResourceError> {
 const MINIMAL: &str = "src: a.tera\ndest: /etc/a\nkeys: [/a]\n";
 
 #[test]
-fn both_file_forms_say_the_same() {
+fn toml_and_yaml_resources_parse_identically() {
     let toml = r#"
 [template]
 src = "nginx.tera"
@@ -93,7 +93,7 @@ fn the_global_prefix_replaces_the_own_one() {
 }
 
 #[test]
-fn the_mode_trap() {
+fn a_mode_without_a_leading_zero_is_octal_and_warns() {
     for (mode, bits, warned) in [
         ("\"0644\"", Some(0o644), false),
         ("\"644\"", Some(0o644), true),
@@ -110,7 +110,7 @@ fn the_mode_trap() {
 }
 
 #[test]
-fn faults_name_their_line_and_what_to_do() {
+fn errors_have_a_line_number_and_a_hint() {
     let shown = |error: ResourceError| match error.hint() {
         Some(hint) => format!("{error} | {hint}"),
         None => error.to_string(),
@@ -224,7 +224,7 @@ fn faults_name_their_line_and_what_to_do() {
 }
 
 #[test]
-fn one_destination_obeys_one_resource() {
+fn a_destination_belongs_to_one_resource() {
     let resource =
         |name: &str| parse(&format!("{name}.yaml"), MINIMAL, &Defaults::default()).unwrap();
     let losers = duplicates(&[resource("a"), resource("b")]);
@@ -344,11 +344,11 @@ fn policies_for_keys_that_do_not_exist() {
 }
 
 #[test]
-fn backends_of_a_resource_s_own() {
+fn a_resource_may_have_its_own_backends() {
     assert_eq!(yaml(MINIMAL).unwrap().space(), "");
     let some = yaml(&format!("{MINIMAL}backends: [base, live]\n")).unwrap();
     assert_eq!(some.space(), "(base,live)");
-    // What it sees is told apart from what all see.
+    // Its keys are kept separate from the keys that all resources share.
     let ranges = some.scope().ranges();
     assert!(ranges[0].contains(b"(base,live)/a") && !ranges[0].contains(b"/a"));
     let fork = "[template]\nsrc = \"a.tmpl\"\ndest = \"/etc/a\"\nkeys = [\"/a\"]\n\

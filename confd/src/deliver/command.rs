@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_hangs_is_killed_with_its_children() {
+    async fn a_hanging_command_is_killed_with_its_children() {
         // The shell and one child ignore SIGTERM.
         let (error, took) = time_out_after("trap '' TERM; sleep 100 & echo $!", "sleep 100").await;
         assert!(
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_polite_command_ends_at_the_first_signal() {
+    async fn a_command_that_honours_the_first_signal_exits_on_it() {
         let setup = "trap 'echo bye; exit 0' TERM";
         let (error, took) = time_out_after(setup, "while :; do sleep 0.01; done").await;
         assert!(error.output().contains("bye"), "{error}");

@@ -245,7 +245,7 @@ mod tests {
     };
 
     #[test]
-    fn a_file_that_cannot_be_overwritten_whole_holds_what_it_held() {
+    fn a_failed_overwrite_keeps_the_old_content() {
         // It may not grow: the first page can be written, the second cannot.
         let file = memfd_create("full", MemfdFlags::ALLOW_SEALING).unwrap();
         let mut file = File::from(file);

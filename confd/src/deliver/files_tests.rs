@@ -74,7 +74,7 @@ fn mode_and_owner_are_kept_unless_set() {
     assert_eq!(
         (stat.mode, stat.uid, stat.gid),
         (0o600, 0, 34),
-        "only what is set changes, even with the same content"
+        "only the configured attributes change, even with the same content"
     );
     let error = apply(
         &OsDisk,
@@ -162,7 +162,7 @@ fn unfit_destinations_are_refused() {
 }
 
 #[test]
-fn leftovers_of_another_life_are_overwritten() {
+fn staged_files_left_by_an_earlier_run_are_overwritten() {
     let home = tempfile::tempdir().unwrap();
     let dest = home.path().join("a.conf");
     std::fs::write(home.path().join(".a.conf.staged"), "half").unwrap();
@@ -266,7 +266,7 @@ impl Disk for Shared {
 }
 
 #[test]
-fn killed_at_any_operation_the_file_is_old_or_new_and_the_next_life_heals() {
+fn a_kill_at_any_step_leaves_the_old_or_new_file_and_a_restart_recovers() {
     let mut reached = 0;
     for left in 0..10 {
         let home = tempfile::tempdir().unwrap();
@@ -291,7 +291,7 @@ fn killed_at_any_operation_the_file_is_old_or_new_and_the_next_life_heals() {
 }
 
 #[test]
-fn a_mount_point_is_written_in_place_and_says_so() {
+fn a_mount_point_is_written_in_place_with_a_note() {
     let home = tempfile::tempdir().unwrap();
     let dest = home.path().join("a.conf");
     std::fs::write(&dest, "old and longer").unwrap();

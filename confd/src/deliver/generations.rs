@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_comes_back_and_the_rest_goes() {
+    fn retained_generations_are_readable_and_others_are_deleted() {
         let home = tempfile::tempdir().unwrap();
         for state in [None, Some(home.path().join("state"))] {
             let generations = Generations::open(state).unwrap();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_ours_alone_and_a_changed_one_is_refused() {
+    fn copies_are_private_and_a_modified_one_is_refused() {
         let home = tempfile::tempdir().unwrap();
         let generations = Generations::open(Some(home.path().to_owned())).unwrap();
         let hash = ContentHash::of(b"secret");

@@ -74,7 +74,7 @@ mod tests {
     use crate::render::hash::ContentHash;
 
     #[test]
-    fn the_newest_book_stays() {
+    fn the_newest_manifest_is_kept() {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().join("a/b");
         let (file, mut manifest) = StateFile::open(Some(directory.clone())).unwrap();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn nowhere_is_fine_and_no_directory_is_not() {
+    fn no_state_path_is_allowed_and_an_unusable_one_is_an_error() {
         let (file, manifest) = StateFile::open(None).unwrap();
         file.save(&manifest).unwrap();
         assert!(StateFile::open(Some("/dev/null/x".into())).is_err());

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_child_is_started_told_started_again_and_ended() {
+    async fn a_child_is_started_signalled_restarted_and_stopped() {
         let home = tempfile::tempdir().unwrap();
         let (log, script) = (home.path().join("log"), home.path().join("service"));
         let text = format!(
@@ -300,7 +300,7 @@ mod tests {
             .await
             .unwrap();
         says(&log, "start\ntold\nother\n").await;
-        // It ends by itself, and is started again.
+        // The child exits and is restarted.
         order
             .send(SupervisorCommand::Signal(Signal::TERM))
             .await

@@ -70,7 +70,7 @@ impl Disk for Failing {
     }
 }
 
-/// A set of three files, of which the last does not exist yet, staged anew.
+/// A set of three files, of which the last does not exist yet, with new content staged.
 fn staged(home: &Path) -> (Resource, Vec<Staged>) {
     let dest = |name: &str| home.join(name).display().to_string();
     let text = format!(
@@ -112,7 +112,7 @@ fn is_new(home: &Path, when: u32) -> bool {
 }
 
 #[test]
-fn whenever_it_ends_all_are_new_or_all_are_old() {
+fn recovery_from_a_crash_at_any_step_leaves_all_files_new_or_all_old() {
     let mut seen = Vec::new();
     for operations in 1.. {
         let home = tempfile::tempdir().unwrap();
@@ -122,7 +122,7 @@ fn whenever_it_ends_all_are_new_or_all_are_old() {
         if failing.is_whole() {
             break;
         }
-        // The next life ends within healing as well.
+        // The recovery after the restart is interrupted too.
         for more in 1..6 {
             let _ = recover(&Failing::new(more, false), &set);
         }
@@ -140,7 +140,7 @@ fn whenever_it_ends_all_are_new_or_all_are_old() {
 }
 
 #[test]
-fn one_failure_puts_all_back_at_once() {
+fn one_failure_rolls_back_all_files() {
     for operations in 1.. {
         let home = tempfile::tempdir().unwrap();
         let (set, staged) = staged(home.path());
@@ -158,7 +158,7 @@ fn one_failure_puts_all_back_at_once() {
 }
 
 #[test]
-fn what_is_switched_leaves_nothing_behind() {
+fn a_successful_switch_leaves_no_temporary_files() {
     let home = tempfile::tempdir().unwrap();
     let (set, staged) = staged(home.path());
     assert_eq!(
@@ -168,7 +168,7 @@ fn what_is_switched_leaves_nothing_behind() {
     assert!(is_new(home.path(), 0));
     let left = std::fs::read_dir(home.path()).unwrap().count();
     assert_eq!(left, 3);
-    // A journal that was torn says nothing.
+    // A torn journal is ignored.
     std::fs::write(journal_path(&set), "[{\"staged\"").unwrap();
     assert_eq!(recover(&OsDisk, &set).unwrap(), Recovery::Nothing);
     assert!(!journal_path(&set).exists());

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn remarks_are_about_what_is_written_out() {
+    fn lint_checks_calls_with_literal_arguments() {
         let text = "{{getv \"/a/x\"}}{{getv \"/b\"}}{{range gets \"/up*\"}}{{lookupIP \"h\"}}";
         let calls = calls(EngineName::GoTemplates, [("t.tmpl", text)]);
         let keys = ["/a", "/upstream", "/c"].map(str::to_owned);

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_wakes_whom() {
+    fn a_read_set_matches_only_relevant_changes() {
         use ChangeKind::{Created, Deleted, Modified, Rewritten};
         let mut reads = ReadSet::default();
         reads.record_key("/one");
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_root_holds_everything() {
+    fn a_read_of_the_root_tree_matches_every_key() {
         let mut reads = ReadSet::default();
         reads.record_tree("/");
         assert!(reads.matches("/a/b", ChangeKind::Modified));

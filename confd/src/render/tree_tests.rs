@@ -98,7 +98,7 @@ fn keys_that_do_not_exist_may_hold_something() {
     let mut reader = reader("", &["/"], PAIRS).with_default(Some("none"));
     assert_eq!(reader.get("/none").unwrap().value, "none");
     assert_eq!(reader.get("/app/name").unwrap().value, "n");
-    // Who asks whether it is there is told so.
+    // An existence check returns false.
     assert!(!reader.exists("/none"));
     assert_eq!(reader.find("/none"), None);
     assert_eq!(reader.gets("/none/*").unwrap(), []);
@@ -123,7 +123,7 @@ fn the_prefix_is_stripped_and_the_scope_is_kept() {
 }
 
 #[test]
-fn keys_may_be_beginnings() {
+fn scope_keys_may_be_plain_prefixes() {
     let pairs = [("/app/db", "a"), ("/apple", "b"), ("/b", "c")];
     let scope = Scope::from_prefixes("", "", &["/app".to_owned()]);
     assert_eq!(scope.ranges(), [KeyRange::prefix(b"/app")]);
@@ -134,7 +134,7 @@ fn keys_may_be_beginnings() {
 }
 
 #[test]
-fn a_folder_made_by_version_2_is_no_value() {
+fn a_v2_directory_marker_is_not_a_value() {
     let pairs = [("/up/", ""), ("/up/a", "1"), ("/up/b/", "")];
     let mut reader = reader("", &["/up"], &pairs);
     assert_eq!(reader.getvs("/up/*").unwrap(), ["1"]);

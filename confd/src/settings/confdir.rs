@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_none_of_the_text() {
+    fn a_leading_byte_order_mark_is_stripped() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("a.tera");
         for (bytes, text) in [
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_there_is_nothing_to_do() {
+    fn an_empty_confdir_has_no_resources() {
         assert!(
             load(Path::new("/nonexistent/confd"), &Defaults::default())
                 .unwrap()

@@ -133,7 +133,7 @@ fn the_file_of_the_fork_is_read() {
             "read_timeout"
         ]
     );
-    // As the original reads what it has no name for, and our own name before another's.
+    // Settings without a name in the original are read as the original reads them; muster's own name takes precedence.
     let file = "OneTime = true\nKeepStageFile = true\ndebounce = \"2s\"\nquiet_min = \"1s\"\n";
     std::fs::write(home.path().join("confd.toml"), file).unwrap();
     let config = args(home.path()).resolve().unwrap();
@@ -142,7 +142,7 @@ fn the_file_of_the_fork_is_read() {
 }
 
 #[test]
-fn faults_say_where_and_what_to_do() {
+fn errors_have_a_location_and_a_hint() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("confd.toml");
     for (file, message, hint) in [
@@ -196,7 +196,7 @@ fn faults_say_where_and_what_to_do() {
 }
 
 #[test]
-fn what_the_original_ignores_in_its_file_is_a_note() {
+fn config_keys_that_the_original_ignores_produce_a_note() {
     let home = tempfile::tempdir().unwrap();
     let notes = |name: &str, text: &str| {
         let path = home.path().join(name);

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn both_dialects_become_ours() {
+    fn both_dialects_translate_to_muster_flags() {
         let table = [
             ("", ""),
             (
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_without_effect_is_told_of() {
+    fn a_flag_without_effect_produces_a_note() {
         let (words, notes) =
             translated("etcd --retry-max-attempts 3 --template-cache=false --diff --watch");
         assert_eq!(words, "--backend etcd --prefix-rule=join --watch");
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_are_not_text_stay() {
+    fn non_utf8_arguments_are_kept() {
         use std::os::unix::ffi::OsStringExt as _;
         let odd = OsString::from_vec(vec![b'-', b'-', 0xff]);
         assert_eq!(translate(vec![odd.clone()]).args, vec![odd.clone()]);

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn go_stays_go_whatever_its_text_contains() {
+    fn go_templates_are_detected_despite_tera_like_text() {
         for text in [
             "",
             "static",
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn doubt_is_an_error_whose_hint_names_engine() {
+    fn an_ambiguous_language_is_an_error_whose_hint_names_engine() {
         for (text, message) in [
             ("{% if true %}{{ hostname }}{% endif %}", "is valid as a Go"),
             ("{% raw %}{{ getv \"/a\" }}{% endraw %}", "is valid as a Go"),

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_inotify_files_are_looked_at() {
+    fn without_inotify_files_are_polled() {
         let home = tempfile::tempdir().unwrap();
         let (on_event, told) = mpsc::channel();
         let mut tries = 0;
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_up_can_be_raised() {
+    fn an_exhausted_inotify_limit_has_a_hint_naming_its_setting() {
         for (kind, setting) in [
             (ErrorKind::MaxFilesWatch, Some("max_user_watches")),
             (
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_watched_is_an_error() {
+    fn watching_a_missing_folder_is_an_error() {
         let begin = |watcher: &mut dyn Watcher| {
             watcher.watch("/nonexistent/folder".as_ref(), RecursiveMode::NonRecursive)
         };

@@ -1,4 +1,4 @@
-//! The list of measurements. A case starts what it needs, runs once against one store and returns its figures.
+//! The list of measurements. A case starts its own servers, runs once against one store and returns its figures.
 
 mod agents;
 mod chain;

@@ -15,7 +15,7 @@ use crate::{Result, usage};
 
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Longest wait for a fixed amount of work: several times what etcd needs to load five million keys.
+/// Longest wait for a fixed amount of work: several times the time that etcd needs to load five million keys.
 const WORK_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Clients that repeat an operation, and the latencies of the completed ones in milliseconds.

@@ -28,7 +28,7 @@ fn ticks(stat: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn cpu_is_read_behind_any_name() {
+    fn cpu_ticks_are_parsed_for_any_process_name() {
         for name in ["etcd", "a b", "x) S 1 2 (y"] {
             let stat = format!("7 ({name}) S 1 7 7 0 -1 4194560 2000 0 1 0 150 25 0 0 20 0 9 0 1");
             assert_eq!(super::ticks(&stat), Some(175), "{name}");

@@ -21,7 +21,7 @@ pub fn expect(row: &str, found: Check, expected: Expected) {
         (Err(violation), Some((promise, words))) => {
             assert_eq!(violation.promise, promise, "{row}: {violation}");
             let told = violation.detail.contains(words);
-            assert!(told, "{row}: {violation}\n  says nothing of: {words}");
+            assert!(told, "{row}: {violation}\n  does not mention: {words}");
         }
         (found, expected) => panic!("{row}: {found:?}, expected {expected:?}"),
     }

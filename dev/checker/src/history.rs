@@ -1,4 +1,4 @@
-//! What clients asked and were told: the record the promises are checked against.
+//! The clients' requests and responses: the record that the promises are checked against.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub type Time = u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpId(pub usize);
 
-/// What is asked.
+/// A client's request.
 #[derive(Clone, Debug)]
 pub enum What {
     /// A command for the log.
@@ -31,7 +31,7 @@ pub enum What {
     KeepAlive(LeaseId),
 }
 
-/// What became of it, as far as its client can know.
+/// The outcome of a request, as far as its client can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// No answer, or one that leaves it open: it may happen yet, or have happened.
@@ -44,14 +44,14 @@ pub enum State {
     Absent,
 }
 
-/// Where a write stands in the log.
+/// The position of a write in the log.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// Index of its entry.
     pub index: u64,
     /// Revision after it.
     pub revision: i64,
-    /// What the model answered.
+    /// The model's reply.
     pub reply: Result<Reply, Refusal>,
 }
 
@@ -60,17 +60,17 @@ pub struct Place {
 pub struct Op {
     /// Number of its client.
     pub client: usize,
-    /// What is asked.
+    /// The request.
     pub what: What,
     /// When.
     pub asked: Time,
-    /// Highest revision any client had been told of when this was asked.
+    /// Highest revision that any client had seen when this request was made.
     pub floor: i64,
     /// Highest log index of any write some client knew to be done when this was asked.
     pub floor_index: u64,
-    /// What became of it.
+    /// The outcome.
     pub state: State,
-    /// Where it stands in the log; `None` for a read, and for a write that has not happened so far.
+    /// Its position in the log; `None` for a read, and for a write that has not happened so far.
     pub place: Option<Place>,
     /// The process it has arrived at, by host and life.
     pub asked_of: Option<(usize, u64)>,
@@ -85,7 +85,7 @@ pub struct History {
     pub ops: Vec<Op>,
     /// Writes by the body of their entry. Each write has one of its own.
     bodies: BTreeMap<Vec<u8>, OpId>,
-    /// Highest revision any client has been told of.
+    /// Highest revision that any client has seen.
     floor: i64,
     floor_index: u64,
     /// Operations that succeeded.
@@ -119,7 +119,7 @@ impl History {
         self.bodies.get(&command[..]).copied()
     }
 
-    /// Somebody is shown that the store is at a revision.
+    /// Records that a client has seen the store at a revision.
     pub fn see(&mut self, revision: i64) {
         self.floor = self.floor.max(revision);
     }

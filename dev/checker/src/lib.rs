@@ -1,8 +1,8 @@
-//! Checks what clients of the store were told against what etcd's API guarantees.
+//! Checks the store's responses to its clients against etcd's API guarantees.
 //!
-//! `history.rs` holds what was asked and answered, `model.rs` is the store written a second time and as plainly
-//! as possible, `promises.rs` compares the two. The simulator feeds it from inside its world; `recorded.rs`
-//! takes the history of real clients of real members.
+//! `history.rs` holds the requests and responses, `model.rs` is the store written a second time and as plainly as possible,
+//! `promises.rs` compares the two. The simulator feeds it from inside its world; `recorded.rs` takes the history of real clients of
+//! real members.
 
 pub mod example;
 pub mod history;

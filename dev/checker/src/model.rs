@@ -1,7 +1,7 @@
-//! The store in a few lines: what the machine must answer, written a second time and as plainly as
-//! possible. It forgets nothing, so that any revision can be looked at.
+//! A minimal reference model of the store, which gives the replies that the machine must give. It keeps all history, so that any
+//! revision can be read.
 //!
-//! Knows only what the workload asks for: no nested transactions, no sorting, no quota.
+//! Supports only the workload's requests: no nested transactions, no sorting, no quota.
 
 mod members;
 
@@ -173,7 +173,7 @@ impl Model {
                 self.members.change(change)?;
                 Ok(Reply::Members(self.members.list()))
             }
-            // Nobody logs in there.
+            // The workload does not use authentication.
             Command::As { command, .. } => self.run(command, events),
             Command::Auth(_) => Ok(Reply::Auth),
         }
@@ -328,7 +328,7 @@ impl Model {
         })
     }
 
-    /// What a range is answered by a member at `revision` that knows of a compaction at `compacted`.
+    /// The reply to a range from a member at `revision` that knows of a compaction at `compacted`.
     ///
     /// # Errors
     /// The revision is compacted, or has not come so far.
@@ -352,7 +352,7 @@ impl Model {
         Ok(answer(range, self.pairs(&range.keys, at)))
     }
 
-    /// What a transaction without writes is answered by a member at `revision`.
+    /// The reply to a read-only transaction from a member at `revision`.
     #[must_use]
     pub fn read_txn(&self, txn: &TxnRequest, revision: i64) -> TxnReply {
         let succeeded = self.holds(txn, revision);

@@ -1,5 +1,5 @@
-//! What the store promises its clients, a file each: a check takes the model that has applied the log, and
-//! returns the first promise that is broken.
+//! The store's promises to its clients, one per file: a check takes the model that has applied the log, and returns the first
+//! promise that is broken.
 
 pub mod lease;
 pub mod reads;

@@ -1,5 +1,5 @@
-//! The promises, held against what clients of real members recorded: what they asked, when, and what they
-//! were told. One checker, two feeders: the checks are those of the simulated world.
+//! Checks the promises against histories recorded by clients of real members: requests, times and responses. The checks are the
+//! same as in the simulator.
 //!
 //! The log of real members cannot be seen, but each write that changes something has a revision of its own,
 //! and a watch of everything from revision 1 on shows which: `recorded/order.rs` puts the writes in that
@@ -40,33 +40,33 @@ use order::Order;
 /// A request of a client.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// What. A put's value is its own: no other request of the history writes it. A transaction that
-    /// writes does so in both branches, and a delete on its own leaves keys under leases alone, else it
-    /// could not be told what happened when nobody was told.
+    /// The request. A put's value is its own: no other request of the history writes it. A transaction that writes does so in both
+    /// branches, and a delete on its own leaves keys under leases alone, because otherwise the outcome of an unanswered request
+    /// could not be determined.
     pub what: What,
     /// Before it was sent: microseconds of the clients' clock.
     pub asked: u64,
-    /// What became of it; `None` = nobody can say, it may happen yet.
+    /// The outcome; `None` = unknown, the request may still take effect.
     pub answer: Option<Answer>,
 }
 
-/// What a client was told.
+/// A response that a client received.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// After it was received: microseconds of the clients' clock.
     pub at: u64,
-    /// As it stands in the answer, revision 0 where none does.
+    /// The response's header; revision 0 if the response has none.
     pub header: Header,
     /// Success, or a failure that leaves nothing open.
     pub outcome: Result<Body, Failure>,
 }
 
-/// What one watcher, over all its connections, was shown. It resumes where it was.
+/// The events that one watcher received over all its connections. It resumes where it stopped.
 #[derive(Clone, Debug)]
 pub struct Watched {
-    /// What it asked for at first.
+    /// Its initial request.
     pub spec: WatchSpec,
-    /// What came, in order, with the microsecond in which it did.
+    /// The received batches, in order, each with its arrival time in microseconds.
     pub batches: Vec<(u64, Batch)>,
     /// It was waited for: nothing may be left to be shown.
     pub finished: bool,
@@ -83,16 +83,16 @@ pub struct Recorded {
     pub log: Vec<Event>,
 }
 
-/// What a history that breaks nothing consists of.
+/// The statistics of a history without violations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Account {
     /// Last revision.
     pub revision: i64,
     /// Writes that were acknowledged.
     pub acknowledged: usize,
-    /// Writes nobody was told about that have happened.
+    /// Unanswered writes that took effect.
     pub happened: usize,
-    /// Requests nobody was told about.
+    /// Unanswered requests.
     pub unknown: usize,
     /// Reads answered.
     pub reads: usize,
@@ -129,8 +129,7 @@ impl Recorded {
         walk.finish()
     }
 
-    /// Everything anybody did or was told, along the clock. What was asked in the same microsecond in which
-    /// something was told was asked before.
+    /// All requests and responses, in time order. Within one microsecond, requests come before responses.
     fn moments(&self) -> Vec<(Time, Moment)> {
         let mut moments = Vec::new();
         for (number, asked) in self.asked.iter().enumerate() {
@@ -151,12 +150,12 @@ impl Recorded {
     }
 }
 
-/// What happened at a moment; sorted as if in this order where the clock cannot tell.
+/// An event in the history. Events with the same time are sorted in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Moment {
     Asked(usize),
     Answered(usize),
-    /// Somebody has seen that the store is at a revision.
+    /// A client has seen that the store is at a revision.
     Shown(i64),
 }
 
@@ -205,7 +204,7 @@ impl Walk<'_> {
                 known = revision;
             }
         }
-        // Whatever ended later, nobody was there to miss it.
+        // No client could observe leases that ended later.
         self.ended(known, i64::MAX, Time::MAX / 2)
     }
 
@@ -237,7 +236,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// A client is told; the revision it knows of from now on.
+    /// Handles a response. Returns the revision that the client knows from now on.
     fn answered(&mut self, number: usize) -> Result<i64, Violation> {
         let (id, asked) = (self.ids[&number], &self.recorded.asked[number]);
         let Some(answer) = &asked.answer else {
@@ -299,7 +298,7 @@ impl Walk<'_> {
         if op.place.is_some() {
             return writes::answered(op, id, &answer.header, &answer.outcome);
         }
-        // A refusal does not say at which revision, so that it has no place.
+        // A refusal carries no revision, so it has no position in the log.
         op.state = State::Refused;
         let lease = match &op.what {
             What::Write(Command::Put(put)) if *refusal == Refusal::LeaseNotFound => put.lease,
@@ -308,7 +307,7 @@ impl Walk<'_> {
         self.gone(lease, answer.at)
     }
 
-    /// A holder is told that there is no such lease.
+    /// A holder receives "lease not found".
     fn gone(&self, lease: LeaseId, at: Time) -> Check {
         if self.order.revoked.contains(&lease) {
             return Ok(());
@@ -316,7 +315,7 @@ impl Walk<'_> {
         self.leases.holds(0, lease, at)
     }
 
-    /// The write has happened, if it has: what is known about its place is known now.
+    /// If the write took effect, its position in the log is known by now.
     fn place(&mut self, number: usize) -> Check {
         match self.order.places.get(&number) {
             Some(place) => writes::placed(&mut self.history, self.ids[&number], place.clone()),

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_of_an_instance_is_read_off_the_observations_in_any_order() {
+    fn an_instance_s_timeline_is_built_from_observations_in_any_order() {
         let at = |ms: u64| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
         let journal = Journal::default();
         journal.record_file("server 10.0.0.1:80 weight=100;\n".into(), at(1));

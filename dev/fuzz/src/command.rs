@@ -1,7 +1,6 @@
 //! Bodies of log entries.
 //!
-//! Whatever decodes survives its own encoding, and no row of commands that decode brings a machine down or
-//! two machines apart.
+//! Every decoded command round-trips. No sequence of decoded commands crashes a machine or makes two machines diverge.
 
 use bytes::Bytes;
 use store_machine::command::Command;
@@ -11,7 +10,7 @@ use store_machine::{Limits, Machine};
 /// Small enough for a fuzzer to reach.
 const QUOTA_BYTES: u64 = 4096;
 
-/// Applies a row of commands, each behind its length in one byte; 255 stands for all that is left.
+/// Applies a sequence of commands, each prefixed with a one-byte length; 255 means all remaining bytes.
 ///
 /// # Panics
 /// When a promise above is broken.

@@ -1,4 +1,4 @@
-//! A snapshot file of etcd, as anybody may hand it to a restore.
+//! An untrusted etcd snapshot file, as passed to a restore.
 //!
 //! It is refused, or it is a machine that can be snapshotted, and written as such a file again is the same machine.
 

@@ -1,6 +1,6 @@
 //! Requests in the words of etcd 2: path, parameters of the URL, form in the body.
 //!
-//! They are refused, or decided by what there is and done, and the answer is JSON.
+//! They are refused, or evaluated against the current state and applied. The response is JSON.
 
 use store_machine::command::Command;
 use store_machine::reply::Reply;
@@ -15,7 +15,7 @@ const NOW_MS: i64 = 1_700_000_000_000;
 /// A verb in the first byte, then path, query and form, a line each; the rest of a form may hold lines.
 ///
 /// # Panics
-/// When what was decided makes no sense to the machine, or the answer is no JSON.
+/// When the machine rejects the resulting command, or the response is not JSON.
 pub fn run(data: &[u8]) {
     let Some((verb, text)) = data.split_first() else {
         return;
@@ -38,7 +38,7 @@ pub fn run(data: &[u8]) {
         return;
     }
     let path = params.target(machine.revision().0);
-    let look = look(path).expect("an answer to what was asked");
+    let look = look(path).expect("a response to the request");
     let plan = match decide(&params, &look, &LeaseTtls::new(), NOW_MS) {
         Ok(plan) => plan,
         Err(error) => return is_json(&error.json()),
@@ -54,7 +54,7 @@ pub fn run(data: &[u8]) {
         Command::Txn(plan.txn(lease.filter(|id| *id != LeaseId::NONE))),
     );
     if let Ok(Reply::Txn(txn)) = applied.reply {
-        assert!(txn.succeeded, "nobody else writes here");
+        assert!(txn.succeeded, "there is no other writer");
         is_json(&plan.finish(txn.revision.0).json());
     }
 }

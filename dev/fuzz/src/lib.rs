@@ -1,4 +1,4 @@
-//! What the fuzzer feeds with bytes: one function for each place where bytes come in that nobody vouches for.
+//! The fuzz targets: one function for each place where untrusted bytes come in.
 //!
 //! Each panics when a promise breaks. Without a fuzzer, `tests/corpus.rs` runs them over what is kept in
 //! `dev/fuzz/corpus/`.
@@ -14,7 +14,7 @@ pub mod seeds;
 pub mod snapshot;
 pub mod snapshot_file;
 
-/// Runs a target by its name; false when there is none of that name.
+/// Runs a target by its name. Returns false if no target has that name.
 ///
 /// # Panics
 /// When a promise of the target breaks.

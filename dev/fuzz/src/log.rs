@@ -1,7 +1,6 @@
-//! The files of a log after the disk did with them what it wanted.
+//! The files of a log after arbitrary disk damage.
 //!
-//! The folder is refused, or it opens; and when it opens, it can be written to, and opens again with what it
-//! had and what was written.
+//! The folder is either refused or opened. An opened log accepts writes, and reopens with its old and its new entries.
 
 use std::path::Path;
 
@@ -18,7 +17,7 @@ pub const IDENTITY: Identity = Identity {
 /// A small log in a folder, closed in order: two segments, a vote, entries of two terms, a snapshot.
 ///
 /// # Panics
-/// When the log does not do what it is for.
+/// When the log breaks a guarantee.
 #[must_use]
 pub fn folder() -> SimDisk {
     let disk = SimDisk::new();
@@ -68,7 +67,7 @@ pub fn run(data: &[u8]) {
 /// Opens the folder, writes, opens again.
 ///
 /// # Panics
-/// When what was there and what was written is not there again.
+/// When old or new entries are missing after reopening.
 pub fn check(disk: &SimDisk) {
     let Some((mut wal, recovered)) = open(disk) else {
         return;

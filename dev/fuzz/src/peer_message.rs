@@ -1,4 +1,4 @@
-//! What another member may send.
+//! Messages from another member.
 //!
 //! It is refused or it survives its own encoding.
 

@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 /// See the module.
 ///
 /// # Panics
-/// When a question is answered with something that is no answer to it, or what was taken out of the registry leaves traces.
+/// When a response does not match its query, or a removed instance leaves traces.
 pub fn run(data: &[u8]) {
     let [way, length, rest @ ..] = data else {
         return;
@@ -51,7 +51,7 @@ pub fn run(data: &[u8]) {
     assert_eq!(
         table.counts(),
         Counts::default(),
-        "what is gone leaves nothing"
+        "removed instances leave no traces"
     );
 }
 

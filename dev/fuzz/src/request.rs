@@ -1,7 +1,7 @@
 //! Requests of clients, in the form of gRPC and in that of the gateway.
 //!
-//! What is understood in one form is understood as the same in the other and when it is written again. What it asks
-//! brings no machine down, and whoever may touch some keys only is shown and changes no others.
+//! A request that parses in one form parses identically in the other form and after re-encoding. No request crashes the machine. A
+//! user who is restricted to some keys neither reads nor changes other keys.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use crate::seeds;
 /// Small, so that a fuzzer meets it.
 const OPS_MAX: usize = 8;
 
-/// The keys somebody may touch: from here...
+/// The keys that the restricted user may access: from here...
 const FROM: &[u8] = b"b";
 /// ...to before here.
 const TO: &[u8] = b"d";
 
-/// Methods whose messages say most, as the first byte of a message names them.
+/// Methods with the richest messages, as the first byte of a message names them.
 pub const PATHS: [&str; 8] = [
     "kv/range",
     "kv/put",
@@ -66,12 +66,12 @@ pub fn run_json(data: &[u8]) {
 }
 
 fn check(path: &str, decoded: Decoded) {
-    let again = from_protobuf(path, &decoded.protobuf, OPS_MAX).expect("what was understood");
+    let again = from_protobuf(path, &decoded.protobuf, OPS_MAX).expect("the parsed request");
     assert_eq!(
         (&again.protobuf, &again.json),
         (&decoded.protobuf, &decoded.json)
     );
-    let again = from_json(path, decoded.json.as_bytes(), OPS_MAX).expect("what was understood");
+    let again = from_json(path, decoded.json.as_bytes(), OPS_MAX).expect("the parsed request");
     assert_eq!(
         (&again.protobuf, &again.json),
         (&decoded.protobuf, &decoded.json)
@@ -105,7 +105,7 @@ fn check(path: &str, decoded: Decoded) {
             assert_eq!(Command::decode(Bytes::from(encoded)).as_ref(), Ok(&command));
             let may = machine.authorize(Some(&somebody(&machine)), Access::Command(&command));
             let next = Index(machine.applied().0 + 1);
-            // Without anybody to judge: the one who may would be judged the same way.
+            // With authentication off: an authorized user would get the same result.
             disable(&mut machine);
             let applied = machine.apply(Index(next.0 + 1), command);
             if may.is_ok() {
@@ -137,7 +137,7 @@ fn permitted_txn(txn: &TxnReply) {
     }
 }
 
-/// Who may read and write from [`FROM`] to before [`TO`].
+/// A user who may read and write from [`FROM`] to before [`TO`].
 fn somebody(machine: &Machine) -> Actor {
     Actor::User {
         name: Arc::from("u"),

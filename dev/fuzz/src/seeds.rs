@@ -60,7 +60,7 @@ const FORMS: &[&str] = &[
     "\u{3}/b\nrecursive=true&dir=true\n",
 ];
 
-/// What a DNS server is asked about [`REGISTRY`], as types and names.
+/// DNS queries about [`REGISTRY`], as types and names.
 const QUESTIONS: [(u16, &str); 5] = [
     (1, "shop.muster.internal"),
     (33, "_http._tcp.v2.shop.muster.internal"),

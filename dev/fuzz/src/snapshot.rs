@@ -1,7 +1,7 @@
 //! A snapshot of the state on its way in, in pieces of any size.
 //!
-//! What is accepted is a machine that can be asked, written to and snapshotted again; all else is refused, and
-//! stays so.
+//! An accepted snapshot gives a machine that can be read, written and snapshotted again. All other input is refused, and the error
+//! persists.
 
 use bytes::Bytes;
 use store_machine::command::Command;
@@ -14,7 +14,7 @@ const LIMITS: Limits = Limits {
     quota_bytes: u64::MAX,
 };
 
-/// Feeds pieces of a size that the first byte says.
+/// Feeds chunks whose size is given by the first byte.
 ///
 /// # Panics
 /// When a promise above is broken.
@@ -38,7 +38,7 @@ pub fn run(data: &[u8]) {
     assert_eq!(
         again.feed(&written),
         Ok(()),
-        "what a machine writes is read"
+        "a machine's own snapshot can be restored"
     );
     let again = again.finish().map(|machine| self::written(&machine));
     assert_eq!(again, Ok(written));

@@ -1,4 +1,4 @@
-//! What the fuzzer has kept, and its seeds with every byte changed and at every length: without a fuzzer, on every run.
+//! Runs the saved corpus, and the seeds with every byte changed and at every length. Needs no fuzzer and is part of every test run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ fn corpus(target: &str) -> PathBuf {
 }
 
 #[test]
-fn what_was_kept_breaks_nothing() {
+fn corpus_inputs_do_not_crash_their_targets() {
     for target in TARGETS {
         let mut files = 0;
         for file in fs::read_dir(corpus(target)).expect("each target has a corpus") {
@@ -45,7 +45,7 @@ fn cut_and_changed_seeds_break_nothing() {
 }
 
 #[test]
-fn there_is_no_other_target() {
+fn an_unknown_target_does_not_run_and_has_no_seeds() {
     assert!(!fuzz_targets::run("none", b""));
     assert!(seeds::of("none").is_empty());
 }

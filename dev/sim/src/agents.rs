@@ -2,9 +2,9 @@
 //! on members that are being broken. The agents' machines are the shipped ones; their shells are written again here, over simulated
 //! engines and the members' own requests and answers.
 //!
-//! Not in every world: whatever is done here is drawn from a chance of its own, so that a world without
-//! agents is what it would be if there were none. Start at `agents/registrar.rs` and
-//! `agents/renderer.rs`; what must hold is in `promises/`: `registered.rs`, `kept.rs`, `rendered.rs`, `whole.rs`.
+//! Not in every world: agents use their own random generator, so that they do not change a world without agents. Start at
+//! `agents/registrar.rs` and `agents/renderer.rs`; the invariants are in `promises/`: `registered.rs`, `kept.rs`, `rendered.rs`,
+//! `whole.rs`.
 
 mod desk;
 mod editor;
@@ -62,7 +62,7 @@ pub(crate) const fn token_of(ask: usize) -> Token {
 pub(crate) enum Happening {
     /// A container of a site starts, ends, or changes.
     Churn { site: usize },
-    /// A container that was told to stop has.
+    /// A container exits after its stop signal.
     Dies {
         site: usize,
         id: String,
@@ -116,7 +116,7 @@ pub(crate) struct Agents {
     /// All watch streams there were.
     lines: Vec<Line>,
     asks: Vec<Ask>,
-    /// What is to be put into the world's queue.
+    /// Events to add to the world's queue.
     queue: Vec<(Time, Event)>,
     kept: Kept,
     /// Marks of the transactions that are in the log.
@@ -158,7 +158,7 @@ impl Agents {
         })
     }
 
-    /// What is first.
+    /// Returns the initial events.
     pub(crate) fn begin(&mut self) -> Vec<(Time, Event)> {
         let mut first = Vec::new();
         for site in 0..self.sites.len() {
@@ -186,7 +186,7 @@ impl Agents {
         first
     }
 
-    /// Lets it happen; what follows from it is for the world's queue.
+    /// Handles an event; the resulting events go to the world's queue.
     pub(crate) fn happen(&mut self, world: &World, happening: Happening) -> Check {
         let mut desk = Desk {
             world,
@@ -274,7 +274,7 @@ impl Agents {
         Ok(())
     }
 
-    /// What is to go into the world's queue.
+    /// Takes the events to add to the world's queue.
     pub(crate) fn take_queue(&mut self) -> Vec<(Time, Event)> {
         std::mem::take(&mut self.queue)
     }
@@ -285,7 +285,7 @@ impl Agents {
         Some(wish.input(token_of(ask)))
     }
 
-    /// A batch goes to its stream, when that is a confd's: what happens then, and when.
+    /// Delivers a batch to its stream if that belongs to a confd. Returns the resulting event and its time.
     pub(crate) fn shown(
         &mut self,
         at: Time,
@@ -305,7 +305,7 @@ impl Agents {
         Some((line.down, shown))
     }
 
-    /// What a request was about: the lease whose life an answer tells of.
+    /// The lease whose TTL the response to this request reports.
     pub(crate) fn lease_of(&self, ask: usize) -> Option<(LeaseId, Time)> {
         let ask = &self.asks[ask];
         Some((ask.lease?, ask.asked))
@@ -347,9 +347,9 @@ impl Agents {
         Ok(())
     }
 
-    /// Nothing goes wrong from now on, and what did is put right.
+    /// Stops injecting faults and repairs the existing ones.
     pub(crate) fn end_faults(&mut self, now: Time) {
-        // Without a last edit what failed last must be put right by itself.
+        // Without a final edit, the last failure must heal automatically.
         self.quiet = !self.plan.last_edit;
         for (number, renderer) in self.renderers.iter_mut().enumerate() {
             renderer.end_faults();
@@ -373,7 +373,7 @@ impl Agents {
         self.quiet = true;
     }
 
-    /// What is not yet as it must be at the end.
+    /// Checks that the required end state is reached.
     pub(crate) fn unsettled(&self, world: &World) -> Check {
         for site in &self.sites {
             site.registrar.unsettled(world, &site.engine)?;

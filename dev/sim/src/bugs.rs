@@ -1,7 +1,7 @@
-//! Known bugs, to be put back on purpose: the net is only as good as what it has been seen to catch.
+//! Known bugs, to be put back on purpose: the checks are proven only by the bugs that they catch.
 //!
-//! Each is a mistake of the shell around the member (`host.rs`), so that the member, the machine, the
-//! hub and the log stay as they are. `simulate --hunt` says which is found how fast.
+//! Each is a mistake of the shell around the member (`host.rs`), so that the member, the machine, the hub and the log stay as they
+//! are. `simulate --hunt` reports how fast each is found.
 
 /// A bug put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,8 +9,8 @@ pub enum Bug {
     /// Appends are reported durable when they are written (etcd issue 14370: a write acknowledged
     /// before it was durable).
     AckBeforeDurable,
-    /// What waits for a sync is sent when the append is written (Raft paper, figure 2: "updated on
-    /// stable storage before responding").
+    /// Messages that must wait for a sync are sent when the append is written (Raft paper, figure 2: "updated on stable storage
+    /// before responding").
     ThenBeforeSync,
     /// A sync is taken to cover appends that were queued while it ran (a slip of group commit).
     SyncCoversLater,
@@ -18,17 +18,17 @@ pub enum Bug {
     LostVote,
     /// Entries that a leader replaced are not overwritten on disk.
     ConflictNotOverwritten,
-    /// A leader answers linearizable reads without asking anybody (stale read after a pause or behind a
-    /// partition; etcd issue 20418 is a late relative of it).
+    /// A leader answers linearizable reads without confirming its leadership (stale read after a pause or behind a partition; etcd
+    /// issue 20418 is a late relative of it).
     ReadWithoutRound,
     /// An answer to an earlier heartbeat confirms the round of reads that is out now (etcd issue 20418,
     /// etcd-io/raft pull request 397).
     RoundConfirmedByOldAnswer,
-    /// A follower answers linearizable reads by itself.
+    /// A follower answers linearizable reads without the leader.
     ReadFromFollower,
     /// An outcome that is unknown is reported as "not proposed".
     UnknownAsAbsent,
-    /// The shell proposes again what has no certain outcome: it may be applied twice.
+    /// The shell proposes again a command with an unknown outcome: it may be applied twice.
     ProposedAgain,
     /// A delete exactly at the compacted revision is not shown to watchers (etcd issues 18089, 19179).
     DeleteLostAtCompaction,
@@ -38,17 +38,16 @@ pub enum Bug {
     ResumeSkipsOne,
     /// A batch is dropped when its stream is starved (etcd issue 17529).
     StarvedStreamLoses,
-    /// A leader that was paused revokes leases it believes ended, through whoever leads now (etcd issue
-    /// 15247).
+    /// A leader that was paused revokes leases it believes ended, through the current leader (etcd issue 15247).
     OldLeaderRevokes,
     /// A restart begins from the snapshot and forgets the log behind it (revision goes back, etcd issue
     /// 17780).
     LogForgottenAtRestart,
     /// A member that joins is started as one of a new cluster.
     JoinsAsFounder,
-    /// What a learner has on disk is counted for the majority.
+    /// A learner's durable entries count toward the majority.
     LearnerCounted,
-    /// A member that was removed while it was away is not told.
+    /// A member that was removed while it was away is not notified.
     RemovedNotTold,
     /// A member takes part on an empty disk without asking the others: its disk may have been wiped (etcd issue 13196).
     WipedComesBack,
@@ -62,11 +61,11 @@ pub enum Bug {
     ReplaysLookNew,
     /// An engine that does not answer is taken for one that has no such container.
     SilenceIsAbsence,
-    /// A registrator that finds its lease alive does not read what hangs on it.
+    /// A registrator that finds its lease alive does not read the lease's keys.
     LeaseNotRead,
     /// A registrator puts its keys without its lease.
     PutWithoutLease,
-    /// A mirror reads its keys and then watches from now on, not from what it has read.
+    /// A mirror reads its keys and then watches from now on, not from the revision of its read.
     WatchFromNow,
     /// A mirror reads each page of a listing at another revision.
     PagesOfManyRevisions,

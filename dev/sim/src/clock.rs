@@ -8,10 +8,10 @@ use store_member::Moment;
 /// Parts per million in one.
 const MILLION: u64 = 1_000_000;
 
-/// Converts between the world's time and one life's [`Moment`]s.
+/// Converts between the world's time and one process's [`Moment`]s.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// World time of the life's moment 0.
+    /// World time of the process's moment 0.
     epoch: Time,
     /// Speed in parts per million of the world's.
     rate_ppm: u64,
@@ -22,7 +22,7 @@ impl Clock {
         Self { epoch, rate_ppm }
     }
 
-    /// What the member's clock shows.
+    /// The time on the member's clock.
     pub(crate) const fn moment(&self, now: Time) -> Moment {
         Moment(now.saturating_sub(self.epoch) * self.rate_ppm / MILLION / 1_000)
     }

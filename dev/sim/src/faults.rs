@@ -1,4 +1,4 @@
-//! What goes wrong, and when it is well again.
+//! Faults, and when they are repaired.
 
 use std::io::ErrorKind;
 
@@ -15,7 +15,7 @@ enum Fault {
     Stop,
     Kill,
     PowerCut,
-    /// Power cut in the middle of what the log does next.
+    /// Power cut in the middle of the log's next operation.
     CutWithin,
     /// The power of all goes at once.
     Blackout,
@@ -24,7 +24,7 @@ enum Fault {
     SlowDisk,
     FullDisk,
     FailedDisk,
-    /// A disk is gone for good.
+    /// A disk is lost permanently.
     Loss,
     /// A member's folder is deleted, and it starts with its old flags.
     Wipe,
@@ -168,7 +168,7 @@ impl World {
         host.disk.set_free_bytes(None);
     }
 
-    /// Nothing goes wrong from now on, and what did is put right.
+    /// Stops injecting faults and repairs the existing ones.
     pub(crate) fn end_faults(&mut self) {
         self.net.well = true;
         self.net.heal();

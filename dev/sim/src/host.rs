@@ -1,8 +1,8 @@
-//! The shell around one member, as `store/server` has it, with simulated time in place of threads:
-//! what has arrived is told in one turn, what the member orders is handed back to the world.
+//! The shell around one member, as `store/server` has it, with simulated time in place of threads: pending inputs are delivered in
+//! one turn, and the member's effects are returned to the world.
 //!
-//! Owns what a process owns and what outlives it: the disk. The part of the disk thread is in
-//! `host/log.rs`, opening a folder in `host/open.rs`. Knows nothing of promises.
+//! Owns the state of a process, and the disk that outlives it. The part of the disk thread is in `host/log.rs`, opening a folder in
+//! `host/open.rs`. Knows nothing of promises.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +28,7 @@ pub(crate) struct Slot {
     pub(crate) body: Bytes,
 }
 
-/// What a member's log holds, seen from outside: from its snapshot on, durable or not.
+/// The content of a member's log, seen from outside: from its snapshot on, durable or not.
 #[derive(Debug, Default)]
 pub(crate) struct Shadow {
     /// Index and term of the entry before the first.
@@ -70,7 +70,7 @@ impl Shadow {
     }
 }
 
-/// What a disk holds for certain, as its host was told.
+/// The content of a disk that was reported to its host as durable.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
     /// Term by index.
@@ -115,7 +115,7 @@ impl Durable {
 pub(crate) struct Life {
     pub(crate) member: Member,
     pub(crate) clock: Clock,
-    /// Arrived and not told yet.
+    /// Inputs that have not been delivered to the member yet.
     pub(crate) inbox: Vec<Input>,
     /// A turn is on its way.
     pub(crate) turn_due: bool,
@@ -139,28 +139,28 @@ pub(crate) struct Life {
     pub(crate) deferred: Vec<Event>,
 }
 
-/// What becomes of a host in the long run.
+/// The long-term state of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// Its process runs, or starts again when it has ended.
     Runs,
     /// It is not needed any more: its member was removed, or never came to be one.
     Retired,
-    /// It is gone with its disk, and nobody can bring it back.
+    /// It is gone with its disk, and cannot be restarted.
     Lost,
 }
 
-/// A place where a member lives: a disk, and mostly a process.
+/// The host of a member: a disk, and usually a process.
 pub(crate) struct Host {
     pub(crate) id: u64,
     pub(crate) fate: Fate,
     pub(crate) config: Config,
     pub(crate) disk: SimDisk,
     pub(crate) segment_bytes: u64,
-    /// Do not compare what is found at a start with what was durable.
+    /// Do not compare the state recovered at a start with the state that was durable.
     pub(crate) blind: bool,
     pub(crate) durable: Durable,
-    /// What its disk held before it was emptied, if it was: promises that others count on.
+    /// The content of its disk before it was wiped, if it was. Other members rely on that content.
     pub(crate) wiped: Option<Durable>,
     /// Number of the present or last process.
     pub(crate) life: u64,
@@ -173,7 +173,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Tells the member what has arrived and ends the turn.
+    /// Delivers the pending inputs to the member and ends the turn.
     pub(crate) fn turn(&mut self, now: Time, effects: &mut Effects) {
         let Some(life) = &mut self.up else { return };
         let moment = life.clock.moment(now);

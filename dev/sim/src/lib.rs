@@ -2,7 +2,7 @@
 //!
 //! The member, the machine, the watch hub and the log's recovery are the real ones; time, network, disks
 //! and clients are simulated. A seed is a run: it can be repeated, traced, and debugged.
-//! Start at `world.rs` (the events), then `promises.rs` (what is checked) and `host.rs` (the shell).
+//! Start at `world.rs` (the events), then `promises.rs` (the checks) and `host.rs` (the shell).
 
 mod agents;
 mod bugs;

@@ -1,4 +1,4 @@
-//! The network between members: what becomes of a message.
+//! The network between members: whether and when a message arrives.
 
 use std::collections::{BTreeMap, BTreeSet};
 

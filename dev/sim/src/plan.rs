@@ -1,5 +1,5 @@
-//! What a run does to its members: drawn from the seed before anything happens ("swarm testing":
-//! each run has some kinds of fault and lacks others, which finds more than all of them always).
+//! The faults that a run applies to its members: drawn from the seed before anything happens ("swarm testing": each run has some
+//! kinds of fault and lacks others, which finds more than all of them always).
 
 use crate::chance::Chance;
 use crate::clock::Time;
@@ -36,7 +36,7 @@ pub(crate) struct Plan {
     pub(crate) overtake: bool,
     /// Largest delay of a message.
     pub(crate) delay_max: Time,
-    /// Largest time of a sync while the disk is well.
+    /// Largest time of a sync while the disk is healthy.
     pub(crate) sync_max: Time,
     /// Clocks run at most this many per mille too fast or too slow.
     pub(crate) skew: u64,
@@ -53,13 +53,13 @@ pub(crate) struct Plan {
     pub(crate) segment_bytes: u64,
     /// Bytes of a part of a snapshot that goes to another member.
     pub(crate) snapshot_part_bytes: usize,
-    /// Mean time between two wishes of the operator who changes members; 0 = there is none.
+    /// Mean time between two membership requests of the operator; 0 = no operator.
     pub(crate) change_every: Time,
-    /// Disks may be lost for good, and their members are removed.
+    /// Disks may be lost permanently, and their members are removed.
     pub(crate) losses: bool,
     /// Members' folders may be deleted while they are in use.
     pub(crate) wipes: bool,
-    /// In the end a majority of the folders is deleted: what comes then is no peace, but no service either.
+    /// In the end a majority of the folders is deleted: the cluster then does not recover, and must not serve.
     pub(crate) ruin: bool,
     /// Longest pause of a client between two requests.
     pub(crate) think_max: Time,

@@ -35,7 +35,7 @@ pub(crate) struct Point {
 /// The log as far as any member has applied it.
 #[derive(Debug)]
 pub(crate) struct Canon {
-    /// From index 2 on; what comes before is the same by construction.
+    /// From index 2 on; earlier entries are the same by construction.
     slots: Vec<Slot>,
     /// Term of the member that applied each first: it was committed in that term or before.
     terms: Vec<u64>,

@@ -1,4 +1,4 @@
-//! What is going to happen, in order: by time, and among equals by who came first.
+//! Future events, ordered by time and then by insertion.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -12,10 +12,10 @@ use crate::agents::Happening;
 use crate::clock::Time;
 use crate::history::OpId;
 
-/// Something that happens. `life` names the process it is meant for: a later one is not told.
+/// An event. `life` names the process it is meant for: a later process does not receive it.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The driver of a member takes what has arrived.
+    /// The driver of a member takes its pending inputs.
     Turn { host: usize, life: u64 },
     /// A member asked to be woken.
     Wake { host: usize, life: u64 },
@@ -25,7 +25,7 @@ pub(crate) enum Event {
     SyncEnd { host: usize, life: u64 },
     /// A snapshot thread writes its next chunk.
     Snapshot { host: usize, life: u64 },
-    /// A message arrives at whatever process is there.
+    /// A message arrives at the host's current process.
     Deliver {
         from: u64,
         host: usize,
@@ -62,7 +62,7 @@ pub(crate) enum Event {
     Watcher { watcher: usize },
     /// The operator thinks of something to do.
     Operator,
-    /// What it wishes arrives.
+    /// The operator's request arrives.
     Wish { host: usize, order: usize },
     /// A host is set up for a member to be.
     Joins { host: usize },
@@ -72,7 +72,7 @@ pub(crate) enum Event {
     Start { host: usize },
     /// A paused process goes on.
     Resume { host: usize, life: u64 },
-    /// A disk is well again.
+    /// A disk recovers.
     DiskWell { host: usize },
     /// A cut network is whole again.
     Heal,
@@ -84,7 +84,7 @@ pub(crate) enum Event {
 
 struct Entry {
     at: Time,
-    /// What was pushed ahead comes before what was not.
+    /// Events that were pushed ahead come before the others.
     queued: bool,
     sequence: u64,
     event: Event,

@@ -1,4 +1,4 @@
-//! One run from its seed to what came of it.
+//! One run from its seed to its result.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,14 +13,13 @@ use crate::world::World;
 pub struct Options {
     /// The bug to put back.
     pub bug: Option<Bug>,
-    /// Write what happens to standard error.
+    /// Write a trace to standard error.
     pub trace: bool,
-    /// Check only what comes of it (answers, events, states), not how: neither what disks hold nor
-    /// what logs look like. A bug is then found when it does harm.
+    /// Check only observable results (responses, events, states), not disks or logs. A bug is then found only when it does harm.
     pub blind: bool,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The seed that repeats it.
@@ -35,7 +34,7 @@ pub struct Outcome {
     pub members: u64,
     /// Faults injected.
     pub faults: u64,
-    /// Terms in which somebody led.
+    /// Terms that had a leader.
     pub leaders: usize,
     /// Entries committed.
     pub committed: u64,
@@ -57,11 +56,11 @@ pub struct Outcome {
     pub placed: u64,
 }
 
-/// Characters of what a broken promise says that are printed: a state may hold thousands of values.
+/// Maximum printed length of a violation, in characters: a state may hold thousands of values.
 const DETAIL_CHARS: usize = 2_000;
 
 impl Outcome {
-    /// What to print of a run in which a promise was broken: seed, step, promise, and the line that replays it.
+    /// The report of a run in which a promise was broken: seed, step, promise, and the line that replays it.
     #[must_use]
     pub fn failure(&self, options: Options) -> Option<String> {
         let violation = self.violation.as_ref()?;

@@ -59,7 +59,7 @@ impl Watcher {
         }
     }
 
-    /// What to ask for at the next connection.
+    /// The watch request for the next connection.
     pub(crate) fn spec(&self) -> WatchSpec {
         let mut spec = self.shown.spec.clone();
         spec.start = Revision(self.shown.next.unwrap_or(0));

@@ -1,5 +1,5 @@
-//! Clients: what they ask, whom, and how long they wait. Each has one request under way at a time and
-//! talks to a member until that one fails it.
+//! Clients: their requests, target members and timeouts. Each has one request under way at a time and talks to a member until that
+//! one fails it.
 
 use bytes::Bytes;
 use store_machine::command::Command;
@@ -25,7 +25,7 @@ pub(crate) struct Client {
     pub(crate) lease: Option<LeaseId>,
 }
 
-/// What all clients share: counters that make each write different from all others.
+/// State that all clients share: counters that make each write different from all others.
 #[derive(Debug, Default)]
 pub(crate) struct Workload {
     leases: i64,
@@ -33,7 +33,7 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// What a client asks next. `revision` is the highest any client knows of.
+    /// A client's next request. `revision` is the highest any client knows of.
     pub(crate) fn next(
         &mut self,
         plan: &Plan,

@@ -1,9 +1,8 @@
-//! The world: hosts, clients, watchers, the network and the queue of what happens next, in one thread.
+//! The world: hosts, clients, watchers, the network and the event queue, in one thread.
 //!
-//! Takes one event after the other and lets it happen. What a member's orders come to is in
-//! `world/perform.rs`, what it has applied in `world/applied.rs`, what its disk does in `world/disk.rs`, what clients do in
-//! `world/clients.rs`, who changes members in `world/operator.rs`, the peace after the faults in
-//! `world/peace.rs`. One generator decides everything, so that a seed is a run.
+//! Handles one event after the other. A member's effects are in `world/perform.rs`, its applied entries in `world/applied.rs`, its
+//! disk in `world/disk.rs`, clients in `world/clients.rs`, membership changes in `world/operator.rs`, and the fault-free phase in
+//! `world/peace.rs`. One generator decides everything, so a seed determines a run.
 
 mod agents;
 mod applied;
@@ -149,7 +148,7 @@ impl World {
         world
     }
 
-    /// What every member is told, and what this one says of itself.
+    /// The shared configuration, plus this member's own settings.
     fn config_of(&self, id: u64) -> Config {
         Config {
             members: vec![World::named(id)],
@@ -236,7 +235,7 @@ impl World {
         Ok(())
     }
 
-    /// What is meant for a process that is paused waits; what is meant for one that is gone is nothing.
+    /// An event for a paused process waits; an event for a dead process is dropped.
     fn meets(&mut self, host: usize, meant: Option<u64>, event: Event) -> Option<Event> {
         let host = &mut self.hosts[host];
         let number = host.life;
@@ -308,7 +307,7 @@ impl World {
         }
     }
 
-    /// What does not happen to a process.
+    /// Handles an event that is not addressed to a process.
     fn happen_outside(&mut self, event: Event) -> Check {
         match event {
             Event::Answer {
@@ -450,7 +449,7 @@ impl World {
         }
     }
 
-    /// One that joins is told by the others who they are.
+    /// A joining member gets the member list from the others.
     fn list_members(&mut self, place: usize) {
         let host = &self.hosts[place];
         if host.config.joining {
@@ -462,7 +461,7 @@ impl World {
         }
     }
 
-    /// A paused process goes on: what happened to it meanwhile happens now.
+    /// Resumes a paused process and delivers its pending events.
     pub(crate) fn resume(&mut self, place: usize) {
         let now = self.now;
         let Some(life) = &mut self.hosts[place].up else {
@@ -472,7 +471,7 @@ impl World {
             return;
         };
         let deferred = std::mem::take(&mut life.deferred);
-        // What the network held back comes at its pace, each link in order; the rest is there at once.
+        // Messages that the network held back arrive at its pace, in order per link; other events arrive at once.
         let gap = self.chance.skewed(0, 20 * MS);
         let mut links: BTreeMap<u64, Time> = BTreeMap::new();
         for event in deferred {
@@ -483,7 +482,7 @@ impl World {
                     let at = *last;
                     self.queue.push(at, event);
                 }
-                // What arrives just now has come after it.
+                // Events that arrive at this moment come after it.
                 _ => self.queue.push_ahead(now, event),
             }
         }

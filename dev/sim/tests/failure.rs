@@ -1,4 +1,4 @@
-//! What people see of a run that breaks a promise: seed, step, promise, and a line that shows the same again.
+//! The output of a run that breaks a promise: seed, step, promise, and a line that reproduces it.
 
 use std::process::{Command, Output};
 
@@ -15,12 +15,12 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
-fn a_failure_says_seed_step_and_promise_and_how_to_see_it_again() {
+fn a_failure_reports_seed_step_promise_and_replay_command() {
     let first = simulate(&BROKEN);
     let told = said(&first);
     assert_eq!(first.status.code(), Some(1), "{told}");
     let mut lines = told.lines();
-    let what = lines.next().expect("what broke");
+    let what = lines.next().expect("the line with the violation");
     let words = what.strip_prefix("seed 1 broke a promise at step ");
     let (step, rest) = words
         .and_then(|words| words.split_once(", after "))
@@ -42,7 +42,7 @@ fn a_failure_says_seed_step_and_promise_and_how_to_see_it_again() {
 }
 
 #[test]
-fn a_run_that_keeps_its_promises_says_how_fast_it_was() {
+fn a_passing_run_reports_its_speed() {
     let output = simulate(&["--seeds", "2", "--threads", "1"]);
     let told = said(&output);
     assert!(output.status.success(), "{told}");
@@ -57,7 +57,7 @@ fn a_run_that_keeps_its_promises_says_how_fast_it_was() {
 }
 
 #[test]
-fn what_cannot_be_run_is_refused() {
+fn invalid_arguments_are_refused() {
     let unknown = simulate(&["--seed", "1", "--bug", "Nonsense"]);
     assert_eq!(unknown.status.code(), Some(2));
     let told = String::from_utf8_lossy(&unknown.stderr);

@@ -20,7 +20,7 @@ fn sound_worlds_keep_every_promise() {
 }
 
 #[test]
-fn a_seed_is_a_run() {
+fn the_same_seed_gives_the_same_run() {
     for seed in 7..10 {
         let (first, second) = (run(seed, Options::default()), run(seed, Options::default()));
         assert_eq!(format!("{first:?}"), format!("{second:?}"));

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page() {
+    fn a_metrics_page_is_formatted() {
         let mut page = Exposition::default();
         page.single("up", Kind::Gauge, "It runs.", 1);
         page.metric("calls_total", Kind::Counter, "Calls.");

@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_says_how_long_to_wait() {
+    fn retry_after_is_parsed_as_seconds_or_a_date() {
         let wait = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("retry-after", text.parse().unwrap());

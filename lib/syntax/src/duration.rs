@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_limit_is_not_at_once() {
+    fn a_limit_of_zero_means_no_limit() {
         for (text, read) in [
             ("0s", NO_LIMIT),
             ("0", NO_LIMIT),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_reads() {
+    fn durations_are_parsed_as_in_go() {
         for (text, nanos) in [
             ("0", 0),
             ("0s", 0),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_refuses_in_its_words() {
+    fn invalid_durations_are_refused_with_go_s_messages() {
         for (text, said) in [
             ("", r#"time: invalid duration """#),
             ("-", r#"time: invalid duration "-""#),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_writes() {
+    fn durations_are_formatted_as_in_go() {
         for (nanos, text) in [
             (0, "0s"),
             (1, "1ns"),
@@ -264,7 +264,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn written_and_read_again(nanos in 0..i64::MAX as u64) {
+        fn durations_round_trip(nanos in 0..i64::MAX as u64) {
             let time = Duration::from_nanos(nanos);
             prop_assert_eq!(parse(&format(time)), Ok(time));
         }

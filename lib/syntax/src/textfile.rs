@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_with_the_place() {
+    fn other_encodings_are_refused_with_the_position() {
         let unmarked = utf16_of("port: 80\n", u16::to_le_bytes);
         assert_eq!(decode(unmarked), Err(EncodingError::Utf16WithoutBom));
         let unmarked = utf16_of("port: 80\n", u16::to_be_bytes);

@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_leaves_from_the_address_that_is_said() {
+    async fn a_stream_uses_the_configured_source_address() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let place = Destination::Host("127.0.0.1".to_owned(), port);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_say_where_and_how() {
+    fn urls_are_parsed_into_destination_and_tls_mode() {
         let host = |host: &str, port| Destination::Host(host.to_owned(), port);
         for (url, secure, place, authority) in [
             ("h:1", None, host("h", 1), "h:1"),

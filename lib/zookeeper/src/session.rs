@@ -361,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_hears_of_its_tree_only() {
+    fn a_watch_matches_only_paths_in_its_tree() {
         for (path, root, heard) in [
             ("/a", "/a", true),
             ("/a/b/c", "/a", true),

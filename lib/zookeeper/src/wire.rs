@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn written_values_round_trip() {
         let written = Writer::default()
             .int(-7)
             .long(1 << 40)
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_answer() {
+    fn malformed_bytes_are_refused() {
         assert_eq!(frame(b"HTTP/1.1 400"), Err(Error::Malformed));
         assert_eq!(frame(&[0xff; 8]), Err(Error::Malformed));
         let mut long = Reader(&[0x7f, 0xff, 0xff, 0xff, 1]);

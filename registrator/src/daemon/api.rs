@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn readiness_says_what_is_missing() {
+    fn readiness_reports_the_unmet_condition() {
         let up = Link {
             up: true,
             detail: String::new(),

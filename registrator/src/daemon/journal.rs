@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_keeps_the_last_changes() {
+    fn the_journal_keeps_the_latest_changes() {
         let journal = Journal::default();
         for number in 0..ENTRIES_MAX + 3 {
             journal.add(

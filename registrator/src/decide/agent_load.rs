@@ -8,7 +8,7 @@ use catalog::layout::Kind;
 use super::*;
 
 const CONTAINERS: usize = 1_000;
-/// 2 s of the processor's time for all of them, in a build without optimisation: what else the machine does has no say.
+/// 2 s of the processor's time for all of them, in a build without optimisation: other load on the machine does not count.
 const LIMIT: Duration = Duration::from_secs(2);
 
 #[test]
@@ -44,8 +44,8 @@ fn a_thousand_containers_from_nothing() {
     assert!(spent < LIMIT, "{spent:?}");
 }
 
-/// Gives the agent these facts and good answers to everything it orders; says how many inspections and transactions it
-/// ordered, and how long it thought.
+/// Feeds these inputs to the agent and answers all its effects successfully. Returns the numbers of inspections and transactions,
+/// and the processing time.
 fn run(
     agent: &mut Agent,
     containers: &BTreeMap<String, Container>,
@@ -99,8 +99,8 @@ fn summary(container: &Container) -> Summary {
     }
 }
 
-/// Each of a thousand containers says it has the same id. One gets the key, the others wait, each asks a few times and
-/// not with every change of any other.
+/// A thousand containers claim the same id. One gets the key and the others wait. Each retries a few times, not at every change of
+/// another container.
 #[test]
 fn a_thousand_containers_that_contend_for_one_key() {
     let mut agent = Agent::new(rules(Kind::Registrator), SETTINGS);
@@ -150,8 +150,7 @@ fn a_thousand_containers_that_contend_for_one_key() {
     assert!(tried <= 100 * 8, "{tried} tries for a hundred changes");
 }
 
-/// What this thread has had of the processor (proc(5): behind the name in brackets, user and system time in hundredths of a
-/// second).
+/// The CPU time of this thread (proc(5): behind the name in brackets, user and system time in hundredths of a second).
 fn worked() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
     let (_, behind) = stat.rsplit_once(") ").unwrap();

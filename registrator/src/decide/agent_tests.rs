@@ -1,5 +1,5 @@
-//! Transcripts: each file in `testdata/agent` is a story of inputs, each followed by `----` and what
-//! the agent orders. `MUSTER_REWRITE=1 cargo test -p registrator transcripts` writes them anew.
+//! Transcripts: each file in `testdata/agent` is a sequence of inputs, each followed by `----` and the agent's effects.
+//! `MUSTER_REWRITE=1 cargo test -p registrator transcripts` rewrites them.
 //! The words of the inputs are those of [`Story::input`]; times are milliseconds on both clocks.
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ struct Story {
     agent: Agent,
     now_ms: u64,
     revision: i64,
-    /// Questions without an answer: what is asked, by token.
+    /// Unanswered requests, by token.
     open: BTreeMap<Token, String>,
 }
 
@@ -94,7 +94,7 @@ impl Story {
             .iter()
             .find(|(_, asked)| asked.as_str() == question);
         let (token, _) =
-            found.unwrap_or_else(|| panic!("nobody asked {question}: {:?}", self.open));
+            found.unwrap_or_else(|| panic!("no open request {question}: {:?}", self.open));
         let token = *token;
         self.open.remove(&token);
         token
@@ -268,7 +268,7 @@ impl Story {
                     .map(|(key, value)| (key.as_str(), value.as_bytes()));
                 Input::Overrides(catalog::overrides::Overrides::read(said))
             }
-            // probed <instance> ok, probed <instance> <what was wrong>
+            // probed <instance> ok, probed <instance> <error>
             "probed" => Input::Probed {
                 token: self.answer_to(&format!("probe {}", rest[0])),
                 instance: rest[0].to_owned(),
@@ -319,7 +319,7 @@ impl Story {
     }
 }
 
-/// `key=value@revision`, with `!foreign` when it hangs on another lease, or `key=` when absent.
+/// `key=value@revision`, with `!foreign` when it is attached to another lease, or `key=` when absent.
 fn held(word: &str) -> Option<(String, Option<StoredKey>)> {
     let (key, rest) = word.split_once('=')?;
     if rest.is_empty() {
@@ -340,7 +340,7 @@ fn held(word: &str) -> Option<(String, Option<StoredKey>)> {
     ))
 }
 
-/// Runs a story; gives it back with what really follows each input.
+/// Runs a transcript and returns it with the actual effects after each input.
 fn retell(text: &str) -> String {
     let mut story = Story::new();
     let mut out = String::new();
@@ -394,7 +394,7 @@ fn transcripts() {
     }
     assert!(
         wrong.is_empty(),
-        "told differently (see the line, then the whole story):{wrong}"
+        "the transcript differs (first the line, then the whole transcript):{wrong}"
     );
 }
 
@@ -457,7 +457,7 @@ fn an_adopted_record_that_differs_only_in_its_time_is_not_written_again() {
 }
 
 #[test]
-fn gaps_are_counted_and_what_the_engine_forgot_in_them() {
+fn event_gaps_and_gaps_with_lost_events_are_counted() {
     let mut agent = Agent::new(rules(Kind::Native), SETTINGS);
     let mut effects = Vec::new();
     let mut at = |mono_ms: u64, input: Input| {
@@ -480,11 +480,11 @@ fn gaps_are_counted_and_what_the_engine_forgot_in_them() {
     let down = || Input::EngineDown {
         reason: "gone".into(),
     };
-    // The wait for the first stream is no gap, and nothing was known that could be forgotten.
+    // The wait for the first stream is not a gap: no earlier event could have been lost.
     assert_eq!(at(0, down()), (0, 0, 0));
     assert_eq!(at(100, Input::EngineUp), (0, 0, 0));
     assert_eq!(at(200, start(200)), (0, 0, 0));
-    // A gap is as long as all tries together; its replay begins with what was known.
+    // A gap spans all attempts; its replay begins with an event that is already known.
     assert_eq!(at(1_000, down()), (0, 0, 0));
     assert_eq!(at(1_500, down()), (0, 0, 0));
     assert_eq!(at(2_000, Input::EngineUp), (1, 1_000, 0));
@@ -514,7 +514,7 @@ impl Agent {
             );
         }
         for (key, ids) in &self.contenders {
-            assert!(!ids.is_empty(), "nobody waits for {key}");
+            assert!(!ids.is_empty(), "no container waits for {key}");
             for id in ids {
                 let waits = self.containers.get(id);
                 assert!(

@@ -1,6 +1,6 @@
-//! A world of random misfortune around the agent: containers that come and go, an engine that loses
-//! its stream and answers late, a store that refuses, forgets its answers and loses the lease, a
-//! second writer. When the misfortune ends, the store must say exactly what runs.
+//! Random faults around the agent: containers start and stop; the engine loses its stream and answers late; the store refuses
+//! requests, loses responses and loses the lease; a second writer interferes. When the faults end, the store must list exactly the
+//! running containers.
 
 use catalog::layout::Kind;
 use proptest::prelude::*;
@@ -15,12 +15,12 @@ struct World {
     agent: Agent,
     random: u64,
     now_ms: u64,
-    /// What runs, with the time it started; paused ones negative.
+    /// The running containers with their start times; negative for paused ones.
     running: BTreeMap<&'static str, i64>,
     paused: Vec<&'static str>,
     /// Whose health check fails.
     sick: Vec<&'static str>,
-    /// Orders nobody has answered yet, in any order.
+    /// Effects that have not been answered yet, in any order.
     open: Vec<Effect>,
     engine_up: bool,
     store_up: bool,
@@ -233,7 +233,7 @@ impl World {
             }
         }
         if fail {
-            // It happened, and nobody will know.
+            // The commit succeeded, but its response is lost.
             return self.tell(Input::CommitFailed {
                 token,
                 reason: "no answer".into(),
@@ -320,7 +320,7 @@ impl World {
                 self.tell(Input::Tick);
             }
             40 if self.roll(4) == 0 => self.agent_restarts(),
-            // A second writer deletes what is ours, or puts its own value where ours could stand.
+            // A second writer deletes the agent's keys, or writes its own value to one of them.
             39 => {
                 self.revision += 1;
                 let id = IDS[usize::try_from(self.roll(3)).unwrap()];
@@ -378,7 +378,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn after_any_misfortune_the_store_says_what_runs(seed: u64, steps in 1_usize..400) {
+    fn after_any_faults_the_store_matches_the_running_containers(seed: u64, steps in 1_usize..400) {
         let mut world = World::new(seed);
         for _ in 0..steps {
             world.misfortune();
@@ -410,7 +410,7 @@ proptest! {
     }
 }
 
-/// Anything anybody could say, true or not, with tokens near the ones in use.
+/// Any input, valid or not, with tokens near the ones in use.
 fn any_input() -> impl Strategy<Value = Input> {
     let id = prop::sample::select(IDS.to_vec()).prop_map(str::to_owned);
     let token = 0_u64..40;
@@ -514,7 +514,7 @@ fn any_input() -> impl Strategy<Value = Input> {
 
 proptest! {
     #[test]
-    fn nothing_anybody_says_breaks_it(
+    fn arbitrary_inputs_keep_the_agent_s_invariants(
         inputs in prop::collection::vec((any_input(), any::<u32>(), any::<i64>()), 0..120),
     ) {
         let mut agent = Agent::new(rules(Kind::Native), SETTINGS);

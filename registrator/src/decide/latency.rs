@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_bounds_of_their_bucket() {
+    fn percentiles_are_bucket_bounds() {
         let mut latency = Latency::default();
         assert_eq!(latency.summary(), LatencySummary::default());
         for ms in 1..=100 {

@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 
-/// A store that does what a transaction says, and counts.
+/// A store that applies transactions and counts revisions.
 #[derive(Clone, Default)]
 struct Model {
     keys: BTreeMap<String, StoredKey>,
@@ -39,7 +39,7 @@ impl Model {
     }
 }
 
-/// The dumb twin: every key that anybody mentions, looked at one by one.
+/// The reference model: examines every mentioned key one by one.
 fn twin(
     wanted: &BTreeMap<String, String>,
     held: &BTreeMap<String, StoredKey>,
@@ -75,7 +75,7 @@ fn any_held() -> impl Strategy<Value = BTreeMap<String, StoredKey>> {
 
 proptest! {
     #[test]
-    fn the_same_writes_as_the_twin_and_then_none(
+    fn the_plan_matches_the_reference_model_and_is_idempotent(
         wanted in prop::collection::btree_map(small_key(), "[xyz]", 0..20),
         held in any_held(),
     ) {
@@ -88,13 +88,13 @@ proptest! {
         let mut model = Model { keys: held, revision: 100 };
         for txn in &plan_now {
             prop_assert!(!txn.writes.is_empty());
-            prop_assert!(model.commit(txn), "a guard failed although nobody else wrote");
+            prop_assert!(model.commit(txn), "a guard failed without a concurrent write");
         }
         prop_assert!(plan(&wanted, &model.keys).is_empty());
     }
 
     #[test]
-    fn what_another_writer_changed_stays(
+    fn a_key_changed_by_another_writer_is_not_overwritten(
         wanted in prop::collection::btree_map(small_key(), "[xyz]", 1..10),
         held in any_held(),
         changed in small_key(),

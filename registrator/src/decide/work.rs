@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fact_is_in_one_bucket() {
+    fn every_input_is_counted_in_one_bucket() {
         let mut work = Work::default();
         for nanos in [0, 5_000, 5_001, 1_000_000_000, 1_000_000_001] {
             work.record(nanos);

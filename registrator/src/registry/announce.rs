@@ -116,7 +116,7 @@ mod tests {
     use crate::decide::status::Fault;
 
     #[test]
-    fn the_picture_in_a_few_words() {
+    fn the_status_value_summarizes_the_agent() {
         let status = Status {
             node: "n1".into(),
             addresses: vec!["10.0.0.5".parse().unwrap()],

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_ended() {
+    fn has_exited_detects_dead_agents_and_reused_pids() {
         let own = Identity::current(1);
         assert!(
             own.ticks > 0 && !own.boot.is_empty() && !own.namespace.is_empty(),

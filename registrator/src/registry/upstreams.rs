@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_it_gave() {
+    fn ids_and_keys_written_by_upstream_are_recognized() {
         let upstreams = UpstreamIds::for_node("h1");
         for (id, wrote) in [
             ("h1:web:80", true),

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_in_a_row_decide() {
+    fn consecutive_check_results_decide_the_state() {
         let mut spec = read(&[("tcp", ""), ("rise", "2"), ("fall", "3")], false)
             .0
             .unwrap();

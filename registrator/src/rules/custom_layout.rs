@@ -90,7 +90,7 @@ mod tests {
     use crate::rules::desired::{Outcome, Rules, evaluate};
 
     #[test]
-    fn records_as_the_user_wants_them() {
+    fn a_custom_layout_renders_keys_and_values() {
         let mut rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);
         rules.internal = true;
         let text = "/vulcand/backends/{{ name }}/servers/{{ instance }} = {\"URL\":\"http://{{ address }}:{{ port }}\"}";
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_layout_is_refused() {
+    fn an_invalid_layout_is_refused() {
         for (text, part) in [
             ("/x/{{ name }}", "no \" = \""),
             ("{{ name }}/x = y", "fixed folder"),

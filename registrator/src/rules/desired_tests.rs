@@ -64,7 +64,7 @@ fn rules(told: &[&str], detected: &[&str]) -> Rules {
     }
 }
 
-/// The decisions as text: keys with values, then what was left out.
+/// The decisions as text: keys with values, then the omissions.
 fn decide(container: &Container, rules: &Rules) -> String {
     let evaluation = evaluate(container, rules, State::Up, "now");
     let mut lines: Vec<String> = evaluation
@@ -96,7 +96,7 @@ fn decide(container: &Container, rules: &Rules) -> String {
 fn addresses_of_published_ports() {
     let v4 = &["192.168.1.102"][..];
     let both = &["192.168.1.102", "fd00::102"][..];
-    // What it is, its bindings, told addresses, detected addresses, what comes of it.
+    // Description, bindings, configured addresses, detected addresses, expected result.
     type Case<'a> = (
         &'a str,
         &'a [&'a str],
@@ -341,7 +341,7 @@ fn container_addresses() {
         decide(&container, &told),
         "/s/nginx-53/h1:front:53:udp = 172.17.0.2:53\n/s/nginx-80/h1:front:80 = 172.17.0.2:80"
     );
-    // A label may name a port that nobody declared.
+    // A label may name an undeclared port.
     container.exposed.clear();
     container.published.clear();
     container
@@ -372,7 +372,7 @@ fn container_addresses() {
         decide(&container, &told),
         "/s/app/h1:front:9000 = [fd00::7]:9000"
     );
-    // Swarm's mesh is the last choice, unless somebody names it.
+    // Swarm's mesh is the last choice, unless it is named explicitly.
     let network = |name: &str, v4: [u8; 4]| Network {
         name: name.into(),
         v4: Some(v4.into()),
@@ -429,7 +429,7 @@ fn other_ways_to_be_attached() {
     container.listening = Some([port("80")].into());
     let want = "/s/nginx/h1:front:80 = 10.0.0.1:80";
     assert_eq!(decide(&container, &told), want);
-    // A label on the port, or a name where only one port can be meant, says the same.
+    // A label on the port, or a name where only one port can be meant, has the same effect.
     container.listening = None;
     for (label, want) in [
         ("SERVICE_80_X", "/s/nginx/h1:front:80 = 10.0.0.1:80"),
@@ -452,7 +452,7 @@ fn other_ways_to_be_attached() {
 }
 
 #[test]
-fn what_does_not_serve() {
+fn stopped_paused_and_restarting_containers_are_skipped() {
     for (run, why) in [
         (Run::Stopped, "skipped: it does not run"),
         (Run::Paused, "skipped: it is paused"),
@@ -543,7 +543,7 @@ fn any_container() -> impl Strategy<Value = Container> {
 }
 
 #[test]
-fn a_layout_that_cannot_take_a_record_spares_the_others() {
+fn a_record_refused_by_one_layout_is_still_written_to_the_others() {
     let mut rules = rules(&[], &[]);
     rules.internal = true;
     rules.layouts = ["native=n", "skydns=cluster.local", "traefik"]
@@ -576,7 +576,7 @@ fn a_layout_that_cannot_take_a_record_spares_the_others() {
 
 proptest! {
     #[test]
-    fn whatever_is_registered_can_be_reached_and_read(
+    fn every_registered_record_is_reachable_and_readable(
         container in any_container(),
         internal: bool,
         told: bool,

@@ -171,7 +171,7 @@ mod tests {
     use crate::rules::desired::{Rules, evaluate};
 
     #[test]
-    fn every_port_says_why() {
+    fn explain_gives_a_reason_for_every_port() {
         let mut container = web("a", 0);
         container.exposed.insert(Port::parse("443").unwrap());
         container

@@ -73,7 +73,7 @@ fn the_wait_for_a_first_result_ends() {
 }
 
 #[test]
-fn labels_beat_the_agent_and_a_wrong_one_is_told() {
+fn labels_override_the_agent_s_gate_and_invalid_ones_warn() {
     for (label, text, closed, again_ms, warnings) in [
         ("muster.gate", "off", false, None, 0),
         ("muster.gate", "mark", false, None, 0),

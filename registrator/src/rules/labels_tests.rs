@@ -73,7 +73,7 @@ fn precedence() {
 }
 
 #[test]
-fn ignore_means_what_it_says() {
+fn service_ignore_is_parsed_as_a_boolean() {
     for (text, ignore, warnings) in [
         ("true", true, 0),
         ("1", true, 0),
@@ -140,13 +140,13 @@ fn everything_else_is_an_attribute_of_the_ports_it_names() {
     assert_eq!(of(80)["check_http"], "/up");
     assert_eq!(of(81)["region"], "us2");
     assert!(!of(81).contains_key("check_http"));
-    // Upstream treats a number that is no port as part of the name; so do we.
+    // Upstream treats a number that is not a port as part of the name; so do we.
     assert_eq!(of(81)["99999_a"], "b");
     assert_eq!(found.ports().collect::<Vec<_>>(), [tcp(80), tcp(80)]);
 }
 
 #[test]
-fn ranges_and_protocols_stand_in_order_of_precedence() {
+fn port_range_and_protocol_labels_follow_their_precedence() {
     let found = labels(
         &[
             ("SERVICE_NAME", "all"),

@@ -2,8 +2,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The routes of a container with these ports as `port host/path`, then faults and what is not supported. Lines with a
-/// name in capitals are its environment, others its labels.
+/// The routes of a container with these ports as `port host/path`, then faults and unsupported settings. Lines with a name in
+/// capitals are its environment, others its labels.
 fn told_of(ports: &[&str], settings: &[&str], allowed: Option<&str>) -> Vec<String> {
     let (env, labels): (Vec<&str>, Vec<&str>) = settings
         .iter()
@@ -98,7 +98,7 @@ fn own_labels() {
             &["label muster.route: its option body-max: …"],
         ),
         (&["muster.route="], &["label muster.route: \"\" is empty"]),
-        // It takes back what other labels say.
+        // It cancels the routes of other labels.
         (&["muster.route=none", "VIRTUAL_HOST=a.test"], &[]),
     ] {
         check(settings, want);
@@ -340,7 +340,7 @@ fn routers_of_traefik() {
 }
 
 #[test]
-fn what_stands_beside_a_rule_of_traefik() {
+fn traefik_labels_beside_a_rule_are_applied_or_reported() {
     let rule = "traefik.http.routers.web.rule=Host(`a.test`) && PathPrefix(`/api`)";
     let middleware = "traefik.http.routers.web.middlewares=m";
     let refused = "no route from traefik.http.routers.web.rule: ";
@@ -538,7 +538,7 @@ fn sites_of_caddy() {
     }
 }
 
-/// Each setting stands beside a working route of its proxy. `!` marks those that must close it.
+/// Each setting is combined with a working route of its proxy. `!` marks those that must close it.
 #[test]
 fn every_unused_setting_of_another_proxy_is_reported_by_name() {
     let traefik = ["traefik.http.routers.a.rule=Host(`a.test`)"];
@@ -586,7 +586,7 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
 }
 
 #[test]
-fn an_agent_limits_what_its_containers_claim() {
+fn the_routes_flag_limits_the_routes_that_containers_claim() {
     let of = |allowed: &str, route: &str| {
         told_of(&["80"], &[&format!("muster.route={route}")], Some(allowed))[0].clone()
     };
@@ -612,7 +612,7 @@ fn an_agent_limits_what_its_containers_claim() {
 }
 
 proptest! {
-    /// Text in any label that is read: what comes of it has the canonical form, which holds no syntax of any proxy.
+    /// For any text in a label that is read, the result has the canonical form, which contains no syntax of any proxy.
     #[test]
     fn text_of_labels_stays_text(text in "[\\PC\n\t]{0,30}", inner in "[a-z.*;{}`\"'$# \n/]{0,15}") {
         for value in [text, inner.clone(), format!("Host(`{inner}`)"), format!("Host(`a.test`) && PathPrefix(`/{inner}`)")] {

@@ -14,7 +14,7 @@ fn applied(pairs: &[(&str, &str)], port: Option<&str>) -> PortLabels {
 }
 
 #[test]
-fn a_port_s_own_label_beats_the_general_one() {
+fn a_port_s_own_label_overrides_the_general_one() {
     let pairs = [
         ("name", "shop"),
         ("tags", "a,b"),
@@ -56,7 +56,7 @@ fn a_port_s_own_label_beats_the_general_one() {
 }
 
 #[test]
-fn sources_say_where_an_address_comes_from() {
+fn source_labels_select_the_address_source() {
     for (key, text, want) in [
         ("source", "host", Some(Source::Host)),
         ("source", "container", Some(Source::Container)),
@@ -96,7 +96,7 @@ fn sources_say_where_an_address_comes_from() {
 }
 
 #[test]
-fn what_is_wrong_is_named_and_the_rest_holds() {
+fn an_invalid_label_is_reported_and_the_others_apply() {
     for (key, text, part) in [
         (
             "enable",
@@ -121,7 +121,7 @@ fn what_is_wrong_is_named_and_the_rest_holds() {
         assert_eq!(scheme.all.priority, Some(7));
         assert_eq!(scheme.ports().count(), 0, "{key}={text}");
     }
-    // A port may be called by its number, which then says which it is.
+    // A port's name may be its number, which then identifies the port.
     let scheme = Scheme::new(&labels(&[("ports.80.name", "web")]));
     assert_eq!(scheme.faults, [""; 0]);
     assert_eq!(

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn services_are_read_as_people_write_them() {
+    fn static_service_entries_are_parsed() {
         let clean =
             "services: [{name: '7', address: 10.0.0.9, port: 53, proto: udp, tags: ['1.10']}]";
         let typed =

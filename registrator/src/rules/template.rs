@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_a_fault_in_one_line() {
+    fn undefined_variables_and_syntax_errors_are_one_line_errors() {
         for text in [
             "{{ labels.none }}",
             "{{ swarm.service }}",
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_let_through_what_they_say() {
+    fn filters_match_according_to_their_expression() {
         for (text, want) in [
             ("labels.tier == \"front\"", true),
             ("labels.tier == \"back\"", false),

@@ -14,7 +14,7 @@ fn file(text: &str) -> Result<Config, ConfigError> {
 }
 
 #[test]
-fn a_file_says_the_same_as_flags() {
+fn a_config_file_is_equivalent_to_flags() {
     let config = file(concat!(
         "endpoints: [a, 'https://b:1']\nttl: 15\nlayout: registrator\nprefix: /x\nnode: n\n",
         "ip: 10.0.0.5\ninternal: true\nresync: 2m\non-stop: revoke\nlisten: 127.0.0.1:0\ngate: mark\n",
@@ -40,7 +40,7 @@ fn a_file_says_the_same_as_flags() {
 }
 
 #[test]
-fn a_flag_beats_the_file() {
+fn a_flag_overrides_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.yaml");
     std::fs::write(&path, "ttl: 15s\nnode: file\n").unwrap();
@@ -57,7 +57,7 @@ fn a_flag_beats_the_file() {
 }
 
 #[test]
-fn errors_say_where_and_what_was_meant() {
+fn errors_have_a_location_and_a_suggestion() {
     for (text, part, hint) in [
         ("a: 1\nttl: 3\n", ".yaml:1: unknown option", "known options"),
         (
@@ -231,7 +231,7 @@ fn layouts_replace_those_of_the_file_and_templates_add_to_them() {
 }
 
 #[test]
-fn the_file_counts_for_other_registries_too() {
+fn the_config_file_applies_to_other_registries_too() {
     let dir = tempfile::tempdir().unwrap();
     let (path, cacert) = (
         dir.path().join("registrator.yaml"),

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upstream_s_words_become_ours() {
+    fn upstream_arguments_translate_to_muster_flags() {
         for (given, want) in [
             (
                 "consul://localhost:8500",

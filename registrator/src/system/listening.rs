@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_not_the_container_s_says_nothing() {
+    fn a_process_outside_the_container_yields_no_ports() {
         assert_eq!(
             ports(i64::from(std::process::id()), "0123456789abcdef"),
             None

@@ -1,5 +1,5 @@
-//! What people write wrongly: the container is registered as far as it is right, the fault is told where people look for it,
-//! in the log once, and nobody else notices.
+//! Invalid user input: the valid part of the container is registered, the fault is reported in the usual places and logged once,
+//! and other containers are not affected.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::scene::{Container, GENTLE, IMAGE, Running, Scene};
 
-/// Larger than what etcd takes in one request, 1.5 MiB.
+/// Larger than etcd's request limit, 1.5 MiB.
 const HUGE_BYTES: usize = 2 << 20;
 
 /// How many keys of a container there are, below both layouts.
@@ -31,7 +31,7 @@ fn named(container: &Container) -> String {
 }
 
 #[test]
-fn what_is_wrong_is_left_out_and_told_once() {
+fn invalid_input_is_skipped_and_reported_once() {
     let scene = Scene::new();
     let mut config = scene.config();
     config.rules.layouts = ["native=/native", "skydns=bad.local"]
@@ -41,7 +41,7 @@ fn what_is_wrong_is_left_out_and_told_once() {
     config.resync = std::time::Duration::from_secs(1);
     let agent = Running::start(config).ready();
     let good = scene.container(&[], GENTLE);
-    // Labels, how many of the two keys they leave, and what is told.
+    // Labels, how many of the two keys remain, and the reported fault.
     let cases: [(&[&str], usize, &str); 11] = [
         (&["muster.weight=heavy"], 2, "muster.weight"),
         (&["muster.enable=perhaps"], 2, "muster.enable"),
@@ -80,7 +80,7 @@ fn what_is_wrong_is_left_out_and_told_once() {
         let options: Vec<&str> = options.iter().map(String::as_str).collect();
         bad.push((scene.container(&options, GENTLE), keys, told));
     }
-    // A value that no store would take, and one that is no text.
+    // A value that no store would take, and one that is not UTF-8.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("labels");
     let line = "x".repeat(1000);
@@ -93,7 +93,7 @@ fn what_is_wrong_is_left_out_and_told_once() {
     let noise = with_noise(&scene);
     for (container, keys, told) in &bad {
         let name = named(container);
-        let explained = wait::until("the fault to be told", wait::LONG, || {
+        let explained = wait::until("the fault to be reported", wait::LONG, || {
             let answer = http::get(agent.listening(), &format!("/explain/{name}"))?;
             if answer.body.contains(told) && keys_of(&scene, container) == *keys {
                 Ok(answer.body)
@@ -147,7 +147,7 @@ fn what_is_wrong_is_left_out_and_told_once() {
     assert!(told >= bad.len() as u64, "{metrics}");
 }
 
-/// A container whose environment is no text, as a command line may give it.
+/// A container whose environment is not UTF-8, as a command line may give it.
 fn with_noise(scene: &Scene) -> Container {
     let mut command = Command::new(programs::system("docker"));
     command.env("DOCKER_HOST", scene.engine.address());

@@ -119,7 +119,7 @@ fn an_application_sends_its_own_heartbeats_and_leaves_no_check_behind() {
 }
 
 #[test]
-fn what_consul_refuses_is_told_and_touches_nobody_else() {
+fn a_service_that_consul_refuses_is_reported_and_affects_no_other() {
     let scene = Scene::new();
     let consul = Consul::start();
     let agent = Running::start(to_services(&scene, &consul)).ready();
@@ -133,7 +133,7 @@ fn what_consul_refuses_is_told_and_touches_nobody_else() {
     let _bad = scene.container(&[bad[0], &name, bad[2], bad[3]], GENTLE);
     let _good = scene.container(&[], GENTLE);
     becomes(&consul, &scene, 1);
-    wait::until("the fault to be told", wait::LONG, || {
+    wait::until("the fault to be reported", wait::LONG, || {
         let faults = agent.status().faults;
         let told = faults
             .iter()
@@ -147,7 +147,7 @@ fn what_consul_refuses_is_told_and_touches_nobody_else() {
 }
 
 #[test]
-fn a_consul_that_lets_in_whom_it_knows() {
+fn consul_with_tls_and_acls_accepts_an_authorized_agent() {
     const TOKEN: &str = "0b1e5f1c-6a0e-4f5b-9a60-0d9f2c3a4b5c";
     let scene = Scene::new();
     let folder = tempfile::tempdir().unwrap();
@@ -171,9 +171,9 @@ fn a_consul_that_lets_in_whom_it_knows() {
         };
         Config::resolve(&args).unwrap()
     };
-    // With a certificate and without the right token it may connect, and is told so.
+    // With a certificate but without the right token the agent can connect, and reports the refusal.
     let stranger = Running::start(with("consul-tls", "0b1e5f1c-0000-0000-0000-0d9f2c3a4b5c"));
-    wait::until("the stranger to be refused", wait::LONG, || {
+    wait::until("the unauthorized agent to be refused", wait::LONG, || {
         let status = stranger.status();
         let told = |text: &str| text.contains("403") || text.contains("ACL not found");
         let refused = told(&status.store.detail) || status.faults.iter().any(|f| told(&f.text));
@@ -194,12 +194,12 @@ fn a_consul_that_lets_in_whom_it_knows() {
 }
 
 #[test]
-fn a_restarted_agent_registers_nothing_again_and_removes_what_is_gone() {
+fn a_restarted_agent_rewrites_nothing_and_removes_stale_services() {
     let scene = Scene::new();
     let consul = Consul::start();
     let stays = scene.container(&[], GENTLE);
     let goes = scene.container(&[], GENTLE);
-    // Somebody else's, with an id and a name of its own.
+    // A foreign service, with its own id and name.
     consul.put(
         "/v1/agent/service/register",
         r#"{"ID":"other:web:80","Name":"other","Port":1}"#,
@@ -245,7 +245,7 @@ fn a_restarted_agent_registers_nothing_again_and_removes_what_is_gone() {
 }
 
 #[test]
-fn a_consul_that_forgot_everything_is_told_again() {
+fn services_are_registered_again_after_consul_loses_its_data() {
     let scene = Scene::new();
     let mut consul = Consul::start();
     let _container = scene.container(&[], GENTLE);
@@ -289,7 +289,7 @@ fn keys_become(consul: &Consul, scene: &Scene, count: usize) -> Vec<(String, Val
 }
 
 #[test]
-fn keys_hang_on_a_session_that_a_restarted_agent_goes_on_with() {
+fn keys_are_bound_to_a_session_that_a_restarted_agent_reuses() {
     let scene = Scene::new();
     let consul = Consul::start();
     let config = || scene.config_for(&format!("consulkv://{}/services", consul.address()));
@@ -346,7 +346,7 @@ fn a_resync_restores_an_overwritten_key() {
 }
 
 #[test]
-fn one_agent_speaks_for_a_node() {
+fn only_one_agent_is_active_for_a_node() {
     let scene = Scene::new();
     let consul = Consul::start();
     let key = format!("/v1/kv/muster/agents/{}", scene.service);
@@ -355,7 +355,7 @@ fn one_agent_speaks_for_a_node() {
     consul.put(&key, other);
     let config = scene.config_for(&format!("consulkv://{}/services", consul.address()));
     let agent = Running::start(config.clone());
-    wait::until("the agent to stand by", wait::LONG, || {
+    wait::until("the agent to become a standby", wait::LONG, || {
         let detail = agent.status().store.detail;
         if detail.contains("another agent is active for node") {
             Ok(())
@@ -371,17 +371,17 @@ fn one_agent_speaks_for_a_node() {
     };
     let agent = Running::start(takes).ready();
     agent.stop(StopPolicy::Keep);
-    assert_eq!(consul.get(&key), "", "a farewell leaves no name behind");
+    assert_eq!(consul.get(&key), "", "a clean stop removes the agent's key");
 }
 
 #[test]
-fn what_upstream_left_is_taken_over_or_removed_where_that_is_asked_for() {
+fn upstream_s_leftover_entries_are_adopted_or_removed_on_request() {
     let scene = Scene::new();
     let consul = Consul::start();
     let node = &scene.service;
     let name = format!("{node}-stays");
     let _stays = scene.container(&["--name", &name], GENTLE);
-    // What runs, what does not any more, what another host's is, and what somebody gave a name.
+    // Entries of a running container, of a stopped one, of another host, and one with a custom name.
     let ids = [format!("{node}:{name}:80"), format!("{node}:gone:80")];
     let others = ["elsewhere:gone:80".to_owned(), format!("{node}-by-hand")];
     for id in ids.iter().chain(&others) {
@@ -394,7 +394,7 @@ fn what_upstream_left_is_taken_over_or_removed_where_that_is_asked_for() {
     let mut left: Vec<String> = others.iter().chain(&ids[..1]).cloned().collect();
     left.sort();
     let config = to_services(&scene, &consul);
-    // Nobody asked: what runs is registered, everything else is somebody else's.
+    // By default, running containers are registered and all other entries are treated as foreign.
     Running::start(config.clone()).ready().kill();
     assert_eq!(present().len(), 4);
     let cleanup = Config {
@@ -402,10 +402,14 @@ fn what_upstream_left_is_taken_over_or_removed_where_that_is_asked_for() {
         ..config
     };
     let agent = Running::start(cleanup.clone()).ready();
-    wait::until("what is gone to go", wait::LONG, || match present() {
-        found if found == left => Ok(()),
-        found => Err(format!("{found:?}, want {left:?}")),
-    });
+    wait::until(
+        "stale services to be removed",
+        wait::LONG,
+        || match present() {
+            found if found == left => Ok(()),
+            found => Err(format!("{found:?}, want {left:?}")),
+        },
+    );
     let found = services(&consul, &scene);
     assert_eq!(found[&ids[0]]["Meta"]["muster-agent"], node.as_str());
     assert_eq!(found[&ids[0]]["Port"], 80);
@@ -420,7 +424,7 @@ fn what_upstream_left_is_taken_over_or_removed_where_that_is_asked_for() {
         .iter()
         .map(|id| format!("services/{node}/{id}"))
         .collect();
-    wait::until("keys of what is gone to go", wait::LONG, || {
+    wait::until("stale keys to be removed", wait::LONG, || {
         let found = keys_and_holders(&consul, &scene);
         let held = found.iter().find(|(key, _)| key.ends_with(&ids[0]));
         let names: Vec<&String> = found.iter().map(|(key, _)| key).collect();
@@ -443,7 +447,7 @@ fn keys_and_holders(consul: &Consul, scene: &Scene) -> Vec<(String, bool)> {
     found
 }
 
-/// In front of a Consul: answers the first request with 429 and a time, and counts who does not keep it.
+/// A proxy for Consul: answers the first request with 429 and a wait time, and counts the requests that come too early.
 fn limited(consul: std::net::SocketAddr) -> (std::net::SocketAddr, Arc<AtomicUsize>) {
     const PAUSE: Duration = Duration::from_secs(1);
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
@@ -482,7 +486,7 @@ fn limited(consul: std::net::SocketAddr) -> (std::net::SocketAddr, Arc<AtomicUsi
 }
 
 #[test]
-fn consul_is_left_alone_for_as_long_as_it_asks() {
+fn the_agent_waits_for_consul_s_retry_after() {
     let scene = Scene::new();
     let consul = Consul::start();
     let (at, impatient) = limited(consul.address());

@@ -18,7 +18,7 @@ use transport::tls::{CertificateFiles, Material, Settings};
 
 use crate::scene::{GENTLE, Running, Scene, faults_of};
 
-/// The machine's engine behind a port that speaks TLS and lets in who shows a certificate, as dockerd's own does.
+/// The machine's engine behind a TLS port that requires a client certificate, as dockerd's own does.
 struct Secured {
     at: SocketAddr,
     /// Ends with the value.
@@ -50,7 +50,7 @@ impl Secured {
             while let Ok((stream, _)) = listener.accept().await {
                 let (acceptor, socket) = (acceptor.clone(), Arc::clone(&socket));
                 tokio::spawn(async move {
-                    // Whoever shows no certificate is gone again.
+                    // A client without a certificate is disconnected.
                     let Ok(mut stream) = acceptor.accept(stream).await else {
                         return;
                     };
@@ -118,7 +118,7 @@ fn each_engine_has_its_own_node_and_lease() {
     let told = end_to_end::http::get(agent.listening(), &path).unwrap();
     assert_eq!(told.status, 200, "{}", told.body);
 
-    // An engine that is not there keeps nobody else from being served.
+    // An unreachable engine does not block the other engines.
     drop(secured);
     wait::until("one engine to be missed", wait::LONG, || {
         if agent.status().engine.up {
@@ -136,7 +136,7 @@ fn each_engine_has_its_own_node_and_lease() {
         }
     });
 
-    // Without certificates it is not let in, and says so.
+    // Without certificates the agent is refused, and reports it.
     let folder = tempfile::tempdir().unwrap();
     let secured = Secured::new(Path::new(socket), folder.path());
     let stranger = Running::start(registrator::Config {
@@ -167,7 +167,7 @@ fn an_engine_behind_a_shell_on_another_host() {
     config.docker_host = shells.url();
     config.docker_ssh_config = Some(shells.client_settings());
     let agent = Running::start(config.clone()).ready();
-    // More at once than the server of shells lets in of those it does not know yet.
+    // More concurrent connections than sshd allows before authentication.
     // Each check takes several shells: on a busy machine that lasts, and one that is given up is asked all over again.
     let labels = [
         "--label=muster.check.exec=true",
@@ -182,7 +182,7 @@ fn an_engine_behind_a_shell_on_another_host() {
     let rest: Vec<_> = containers[1..].iter().collect();
     agent.shows("no fault", |status| faults_of(status, &rest).is_empty());
 
-    // Who is not let in says so, in the words of the shell.
+    // A refused login is reported with ssh's own message.
     config.docker_ssh_config = Some(shells.stranger_s_settings());
     config.node = Some(format!("{}-stranger", scene.service));
     let stranger = Running::start(config);

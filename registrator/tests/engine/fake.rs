@@ -1,5 +1,5 @@
-//! What the machine's engine cannot say or do: an engine that answers as Docker 29 (API 1.52) and as Podman's compatible
-//! service do, and one that starts hundreds of containers within seconds, read by the agent's own client.
+//! Cases that the machine's engine cannot produce, read by the agent's own client: responses of Docker 29 (API 1.52) and of
+//! Podman's compatible service, and hundreds of container starts within seconds.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -15,7 +15,7 @@ use crate::scene::{Running, Scene};
 
 const ID: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// Waits for the agent's event stream. The agent can be ready earlier, and relies on a replay for what it missed.
+/// Waits for the agent's event stream. The agent can be ready earlier, and relies on a replay for the missed events.
 fn wait_for_stream(fake: &FakeEngine) {
     wait::until("the event stream", wait::LONG, || match fake.counts() {
         counts if counts.streams > 0 => Ok(()),
@@ -23,7 +23,7 @@ fn wait_for_stream(fake: &FakeEngine) {
     });
 }
 
-/// The container is as this says now, or gone, and the engine says what happened to it.
+/// Replaces or removes the container, and emits the event for it.
 fn happens(fake: &FakeEngine, inspection: Option<Value>, event: Value) {
     match inspection {
         Some(inspection) => fake.put(inspection),
@@ -32,7 +32,7 @@ fn happens(fake: &FakeEngine, inspection: Option<Value>, event: Value) {
     fake.say(event);
 }
 
-/// What engine 29 says about a container: no legacy addresses, types of mounts and platforms it never said before.
+/// An inspection from engine 29: no legacy addresses, and new mount and platform types.
 fn by_docker_29(service: &str) -> Value {
     json!({
         "Id": ID, "Created": "2026-11-20T04:48:43.9Z", "Name": "/web", "RestartCount": 0, "Driver": "overlayfs",
@@ -60,7 +60,7 @@ fn by_docker_29(service: &str) -> Value {
     })
 }
 
-/// What Podman's compatible service says: legacy addresses, its own network, states in its own words.
+/// An inspection from Podman's compatible service: legacy addresses, its own network, its own state names.
 fn by_podman(service: &str) -> Value {
     json!({
         "Id": ID, "Created": "2026-11-20T04:48:43.9+01:00", "Name": "/web", "RestartCount": 0, "Driver": "overlay",
@@ -96,7 +96,7 @@ fn event(action: &str, nanos: i64, attributes: &Value, podman: bool) -> Value {
 }
 
 #[test]
-fn engines_that_speak_otherwise_are_understood() {
+fn docker_and_podman_event_formats_are_understood() {
     for (podman, address, end) in [(false, "10.0.1.2", "die"), (true, "10.88.0.5", "died")] {
         let scene = Scene::new();
         let fake = FakeEngine::start();
@@ -111,7 +111,7 @@ fn engines_that_speak_otherwise_are_understood() {
                 by_docker_29(service)
             }
         };
-        // 2026-11-20T04:48:44.2Z, just after the start that the inspection tells of.
+        // 2026-11-20T04:48:44.2Z, just after the start time in the inspection.
         let start = 1_795_150_124_200_000_000;
         let running = container(&scene.service);
         happens(
@@ -183,7 +183,7 @@ fn crowded(scene: &Scene, number: usize, health: &str) -> Value {
     let mut found = fake_engine::container(&id_of(number), &name, &address, Some(health));
     found["Config"]["Labels"] = json!({"SERVICE_NAME": scene.service});
     if number.is_multiple_of(2) {
-        // Registered at once: what is measured is the agent's own time.
+        // Registered at once, so that only the agent's own time is measured.
         found["Config"]["Labels"]["muster.gate"] = json!("off");
     }
     found
@@ -272,7 +272,7 @@ fn three_hundred_in_five_seconds_with_busy_health_checks() {
     for line in lines.filter(|line| line.starts_with("muster_registrator_start_to_key_seconds")) {
         println!("{line}");
     }
-    // Nothing was lost or missed, and what only the engine's clients in containers say never reached the agent.
+    // Nothing was lost or missed, and events caused only by commands run in containers never reached the agent.
     assert_eq!((counts.lost, counts.streams), (0, 1), "{counts:?}");
     assert_eq!(status.counts.events, (counts.queued - before.queued) as u64);
     assert_eq!(
@@ -293,7 +293,7 @@ fn three_hundred_in_five_seconds_with_busy_health_checks() {
 }
 
 #[test]
-fn a_start_that_no_event_tells_of_is_found() {
+fn a_start_without_an_event_is_found_by_the_resync() {
     let scene = Scene::new();
     let fake = FakeEngine::start();
     let mut config = scene.config();
@@ -301,10 +301,14 @@ fn a_start_that_no_event_tells_of_is_found() {
     config.resync = Duration::from_secs(1);
     let _agent = Running::start(config).ready();
     let registered = |count: usize| {
-        wait::until("the list to tell", wait::LONG, || match scene.keys() {
-            keys if keys.len() == count => Ok(()),
-            keys => Err(format!("{keys:?}")),
-        });
+        wait::until(
+            "the resync to update the keys",
+            wait::LONG,
+            || match scene.keys() {
+                keys if keys.len() == count => Ok(()),
+                keys => Err(format!("{keys:?}")),
+            },
+        );
     };
     fake.put(crowded(&scene, 0, "healthy"));
     registered(1);

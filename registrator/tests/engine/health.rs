@@ -1,5 +1,4 @@
-//! What holds a running container back: the engine's health check, with a check that asks for a
-//! file, and a crash loop.
+//! Reasons not to register a running container: the engine's health check (here, a check for a file) and a crash loop.
 
 use catalog::record::{Record, State};
 use end_to_end::wait;
@@ -179,7 +178,7 @@ fn the_agent_s_own_checks_decide() {
     );
     inside(&scene, &container, &["touch", "/healthy"]);
     scene.becomes(&[&container]);
-    // An agent that comes later keeps what the former one found, and writes nothing.
+    // An agent that comes later keeps the former one's results, and writes nothing.
     let before = scene.revision();
     agent.kill();
     let agent = scene.agent().ready();
@@ -193,7 +192,7 @@ fn the_agent_s_own_checks_decide() {
             .all(|(_, key)| !key.contains(other))
     );
     drop(newcomer);
-    // Over HTTP, and a server that listens and says no.
+    // Over HTTP, and a server that listens and returns an error.
     let good = with(
         "http",
         "/healthy",

@@ -1,4 +1,4 @@
-//! What an agent costs when nothing happens: signs of life towards the store, a ping now and then towards the engine.
+//! The load of an idle agent: keep-alives to the store, and an occasional ping to the engine.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -31,7 +31,7 @@ fn calls(scene: &Scene) -> BTreeMap<String, u64> {
     found
 }
 
-/// What was called meanwhile.
+/// Returns the calls made since `before`.
 fn since(before: &BTreeMap<String, u64>, now: BTreeMap<String, u64>) -> BTreeMap<String, u64> {
     let more = now.into_iter().map(|(method, count)| {
         let earlier = before.get(&method).copied().unwrap_or(0);
@@ -41,7 +41,7 @@ fn since(before: &BTreeMap<String, u64>, now: BTreeMap<String, u64>) -> BTreeMap
 }
 
 #[test]
-fn nothing_but_signs_of_life() {
+fn an_idle_agent_sends_only_pings_and_keep_alives() {
     let scene = Scene::new();
     let fake = FakeEngine::start();
     for number in 0..CONTAINERS {
@@ -61,8 +61,8 @@ fn nothing_but_signs_of_life() {
         CONTAINERS => Ok(()),
         other => Err(other.to_string()),
     });
-    // What it says about itself follows within seconds, once. Then, with a TTL of three seconds, there is one sign of
-    // life a second and nothing else.
+    // The agent publishes its status once, within seconds. After that, with a TTL of three seconds, it sends one keep-alive per
+    // second and nothing else.
     let (pings, signs) = wait::until("five signs of life alone", wait::LONG * 2, || {
         let revision = scene.revision();
         let (asked, before) = (fake.counts(), calls(&scene));

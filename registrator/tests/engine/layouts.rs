@@ -1,4 +1,4 @@
-//! One container in every layout at once, and what Prometheus is told about it.
+//! One container in every layout at once, and its Prometheus target.
 
 use catalog::layout::Layout;
 use end_to_end::{http, wait};
@@ -57,7 +57,7 @@ fn one_container_in_every_layout() {
         wait::until("the targets", wait::LONG, || {
             let answer = http::get(agent.listening(), "/prometheus/targets")?;
             let text = answer.body;
-            // The engine is everybody's: only what this test made counts.
+            // The engine is shared: only this test's containers count.
             let list: serde_json::Value = serde_json::from_str(&text).unwrap();
             let of_scene = list.as_array().unwrap().iter();
             let mut of_scene = of_scene.filter(|group| group["labels"]["job"] == **node);

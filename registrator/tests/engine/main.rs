@@ -1,5 +1,5 @@
-//! The agent against a real Docker engine and a real etcd: whatever happens to containers, to the
-//! agent or to the store, the keys come to say what runs.
+//! The agent against a real Docker engine and a real etcd. After any fault of containers, agent or store, the keys converge to the
+//! running containers.
 
 mod bad_input;
 mod consul;
@@ -45,7 +45,7 @@ fn before_during_and_after_the_first_sync() {
 }
 
 #[test]
-fn what_ends_leaves_and_what_returns_is_back() {
+fn stopped_containers_are_deregistered_and_restarted_ones_registered() {
     let scene = Scene::new();
     let _agent = scene.agent().ready();
     let stays = scene.container(&[], GENTLE);
@@ -68,10 +68,10 @@ fn what_ends_leaves_and_what_returns_is_back() {
 }
 
 #[test]
-fn a_container_told_to_stop_leaves_before_it_ends() {
+fn a_container_is_deregistered_on_its_stop_signal_before_it_exits() {
     let scene = Scene::new();
     let _agent = scene.agent().ready();
-    // It takes longer over its farewell than anybody takes to notice.
+    // Its shutdown takes much longer than the deregistration.
     let slow = scene.container(
         &["--stop-timeout", "300"],
         "trap 'sleep 300; exit 0' TERM; while :; do sleep 1 & wait $!; done",
@@ -121,7 +121,7 @@ fn an_agent_killed_and_started_again_writes_nothing() {
     let before = scene.revision();
     agent.kill();
     let agent = Running::start(config).ready();
-    // Long enough for the lease to end if nobody kept it.
+    // Long enough for the lease to end without keep-alives.
     wait::stays("no key is lost", Duration::from_secs(10), || {
         match scene.keys().len() {
             2 => Ok(()),
@@ -134,9 +134,9 @@ fn an_agent_killed_and_started_again_writes_nothing() {
 }
 
 #[test]
-fn what_happened_while_the_agent_was_away_is_caught_up() {
+fn changes_made_while_the_agent_was_down_are_applied_at_its_start() {
     let scene = Scene::new();
-    // A lease that outlives whatever the engine takes for removing and starting a container.
+    // A lease that outlives the time the engine needs to remove and start a container.
     let mut config = scene.config();
     config.ttl_seconds = 60;
     let agent = Running::start(config.clone()).ready();
@@ -172,7 +172,7 @@ fn an_agent_that_stays_away_loses_its_keys() {
 }
 
 #[test]
-fn the_stop_policy_decides_what_stays() {
+fn the_stop_policy_keeps_or_revokes_the_keys() {
     let scene = Scene::new();
     let container = scene.container(&[], GENTLE);
     let agent = scene.agent();
@@ -185,7 +185,7 @@ fn the_stop_policy_decides_what_stays() {
 }
 
 #[test]
-fn a_crash_loop_ends_in_the_truth() {
+fn a_stopped_crash_loop_leaves_no_registration() {
     let scene = Scene::new();
     let _agent = scene.agent().ready();
     let container = scene.container(&["--restart", "always"], "sleep 0.05; exit 1");
@@ -203,7 +203,7 @@ fn a_crash_loop_ends_in_the_truth() {
 }
 
 #[test]
-fn a_store_that_goes_and_returns_is_caught_up_with() {
+fn the_agent_catches_up_after_a_store_outage() {
     let mut scene = Scene::new();
     let agent = scene.agent().ready();
     let (stays, goes) = (scene.container(&[], GENTLE), scene.container(&[], GENTLE));
@@ -225,7 +225,7 @@ fn a_store_that_goes_and_returns_is_caught_up_with() {
 }
 
 #[test]
-fn what_somebody_else_deletes_or_overwrites_is_put_back() {
+fn keys_deleted_or_overwritten_externally_are_restored() {
     let scene = Scene::new();
     let mut config = scene.config();
     config.resync = Duration::from_secs(1);
@@ -303,7 +303,7 @@ fn published_ports_in_the_layout_of_registrator() {
 }
 
 #[test]
-fn one_after_the_other_as_fast_as_the_engine_can() {
+fn start_to_key_latency_is_measured_for_consecutive_starts() {
     let scene = Scene::new();
     let agent = scene.agent().ready();
     let containers: Vec<_> = (0..10).map(|_| scene.container(&[], GENTLE)).collect();
@@ -321,7 +321,7 @@ fn one_after_the_other_as_fast_as_the_engine_can() {
 }
 
 #[test]
-fn an_agent_with_nothing_to_reach_says_so_and_stops() {
+fn an_agent_without_engine_and_store_reports_faults_and_can_be_stopped() {
     let mut config = Config::new(Endpoint::parse_list("http://127.0.0.1:9").unwrap());
     config.docker_host = "unix:///nowhere/docker.sock".to_owned();
     config.listen = Some(([127, 0, 0, 1], 0).into());
@@ -396,13 +396,13 @@ fn services_from_a_file_without_any_engine() {
         });
     };
     ports_become(&[open]);
-    // One more, and one that is wrong and disturbs nobody.
+    // One more service, and an invalid one that affects no other.
     write(&format!(
         "  - {{name: {}, address: 10.0.0.9, port: 1}}\n  - {{name: x}}\n",
         scene.service
     ));
     ports_become(&[1, open]);
-    // A file that cannot be read changes nothing; what is taken out of it goes, and so does what stops to answer.
+    // An unreadable file changes nothing. A service is deregistered when it is removed from the file or stops responding.
     std::fs::write(&file, "services: nonsense").unwrap();
     wait::stays("both stay", Duration::from_secs(1), || {
         match scene.keys().len() {

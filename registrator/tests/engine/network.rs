@@ -1,4 +1,4 @@
-//! Containers attached in other ways than to one bridge, a store that is away at the wrong moment, and many at once.
+//! Containers attached in other ways than to one bridge, a store that is down at the wrong moment, and many at once.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -41,7 +41,7 @@ impl Drop for Network<'_> {
     }
 }
 
-/// Waits until the one record of the scene has this address, or there is none.
+/// Waits until the one record of the scene has this address, or no record exists.
 fn address_becomes(scene: &Scene, want: Option<&str>) {
     wait::until("the address", wait::LONG, || {
         let keys = scene.keys();
@@ -93,7 +93,7 @@ fn a_container_on_another_one_s_network() {
 }
 
 #[test]
-fn in_the_host_s_network_what_listens_is_registered() {
+fn listening_ports_are_registered_on_the_host_network() {
     let scene = Scene::new();
     let mut config = scene.config();
     config.rules.host.configured = vec!["127.0.0.1".parse().unwrap()];
@@ -113,7 +113,7 @@ fn in_the_host_s_network_what_listens_is_registered() {
             let mine = keys.iter().map(|(key, _)| key);
             mine.filter(|key| key.contains(&id[..12])).collect()
         };
-        // Somebody else may listen on port 80, which the image declares.
+        // Another process may listen on port 80, which the image declares.
         let has =
             |id: &str, port: &str| of(id).iter().any(|key| key.ends_with(&format!("-{port}")));
         if has(&container.id, &number) && !has(&silent.id, &nobody) {
@@ -153,8 +153,8 @@ fn a_store_that_is_away_while_a_container_with_two_ports_starts() {
     let _agent = agent.ready();
 }
 
-/// As many as a slow machine starts within seconds; `MUSTER_CROWD=300` asks for more and prints how long it took. (What
-/// an engine on two cores cannot start within five seconds, `fake.rs` does.)
+/// As many as a slow machine starts within seconds; `MUSTER_CROWD=300` asks for more and prints how long it took. (`fake.rs` covers
+/// more starts than an engine on two cores manages within five seconds.)
 const CROWD_DEFAULT: usize = 24;
 /// 8 ms between two health checks of them all: each is a process that the engine starts, and an engine that has to start
 /// more than its cores can does nothing else any more.

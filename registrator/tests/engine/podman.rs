@@ -1,5 +1,5 @@
-//! Podman through its Docker-compatible socket, as root and rootless: containers follow from its events alone, pods are
-//! registered by what runs in them, and a service that makes its socket again is found again.
+//! Podman through its Docker-compatible socket, as root and rootless: containers follow from its events alone, pods are registered
+//! by the containers in them, and a service that makes its socket again is found again.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -71,15 +71,15 @@ fn events_of_podman_are_enough() {
     after.does(&["rm", "--force"]);
     scene.becomes(&[&before]);
 
-    // Podman runs health checks by systemd's timers, or when somebody asks for one. Version 4.3 may send a check's
-    // event before it stores the result (Podman issue 19237), so only the second event is certain to follow one.
+    // Podman runs health checks by systemd's timers, or on request. Version 4.3 may send a check's event before it stores the
+    // result (Podman issue 19237), so only the second event is certain to follow one.
     let checked = scene.container(&["--health-cmd", "true"], GENTLE);
     for _ in 0..2 {
         podman.run(&["healthcheck", "run", &checked.id]);
     }
     scene.becomes(&[&before, &checked]);
 
-    // Its socket is another file afterwards. What happens then is heard of.
+    // The restart recreates its socket file. Later events are still received.
     podman.restart();
     checked.does(&["rm", "--force"]);
     scene.becomes(&[&before]);
@@ -87,7 +87,7 @@ fn events_of_podman_are_enough() {
 }
 
 #[test]
-fn a_pod_is_registered_by_what_serves_in_it() {
+fn a_pod_is_registered_through_its_serving_container() {
     let podman = Podman::start(Owner::Root);
     let scene = scene(&podman);
     let agent = scene.agent().ready();

@@ -1,5 +1,4 @@
-//! Rights that end while an agent runs: "you may not read it" removes no registration, and takes back nothing that people
-//! have said.
+//! Permissions that are revoked while an agent runs: a denied read removes no registration and cancels no manual override.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -12,7 +11,7 @@ use crate::scene::{GENTLE, Running, Scene};
 
 #[track_caller]
 fn complains(agent: &Running, word: &str) {
-    wait::until("the agent to say what it may not read", wait::LONG, || {
+    wait::until("the agent to report the denied read", wait::LONG, || {
         let faults = agent.status().faults;
         match faults.iter().any(|fault| fault.text.contains(word)) {
             true => Ok(()),
@@ -22,7 +21,7 @@ fn complains(agent: &Running, word: &str) {
 }
 
 #[test]
-fn a_right_that_ends_in_etcd_removes_no_registration() {
+fn a_revoked_etcd_permission_removes_no_registration() {
     let mut scene = Scene::new();
     let client = scene.store.client();
     let root = |words: &[&str]| client.run(&[&["--user", "root:word"], words].concat());
@@ -98,7 +97,7 @@ fn a_right_that_ends_in_etcd_removes_no_registration() {
 }
 
 #[test]
-fn a_right_that_ends_in_consul_takes_back_no_override() {
+fn a_revoked_consul_permission_cancels_no_override() {
     let scene = Scene::new();
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "ca");
@@ -133,7 +132,7 @@ fn a_right_that_ends_in_consul_takes_back_no_override() {
         let below = format!("/v1/kv/services/{service}/?keys");
         !consul.get(&below).is_empty()
     };
-    // A service that nobody took out.
+    // A service without an override.
     let appears = |name: &str| {
         let service = format!("{}-{name}", scene.service);
         let container = scene.container(&[&format!("--label=SERVICE_NAME={service}")], GENTLE);

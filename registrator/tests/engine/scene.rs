@@ -1,6 +1,5 @@
-//! One store of its own, the machine's engine, and a service nobody else uses. The agent runs inside
-//! the test process on a runtime of its own; killing that runtime leaves it no time for a farewell,
-//! like `kill -9`.
+//! One store of its own, the machine's engine, and a unique service name. The agent runs inside the test process on a runtime of
+//! its own; killing that runtime leaves it no time to shut down, like `kill -9`.
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
 use std::sync::OnceLock;
@@ -18,7 +17,7 @@ use tokio::runtime::Runtime;
 
 pub(crate) const IMAGE: &str = "muster-registrator-test";
 
-/// Lives until somebody ends it, gently or not.
+/// Runs until it is stopped or killed.
 pub(crate) const GENTLE: &str = "trap 'exit 0' TERM; while :; do sleep 1 & wait $!; done";
 /// Does not care for SIGTERM.
 pub(crate) const DEAF: &str = "trap '' TERM; while :; do sleep 1 & wait $!; done";
@@ -176,7 +175,7 @@ impl Scene {
         });
     }
 
-    /// The store's revision, which moves with every write of anybody.
+    /// The store's revision, which moves with every write by any client.
     pub(crate) fn revision(&self) -> i64 {
         let mut client = self.client.clone();
         let answer = self.runtime.block_on(client.get("any", None)).unwrap();
@@ -207,7 +206,7 @@ impl Scene {
                     seen.push((put, event.kv().unwrap().key_str().unwrap().to_owned()));
                 }
             };
-            // What came behind it may be in the same message.
+            // Later events may be in the same message.
             seen.truncate(end);
             seen
         })
@@ -307,7 +306,7 @@ impl Running {
         });
     }
 
-    /// Ends it as `kill -9` would: nothing of it runs any more, nobody was told.
+    /// Ends the agent as `kill -9` would: all its tasks stop without any cleanup.
     pub(crate) fn kill(self) {
         self.runtime.shutdown_timeout(Duration::from_millis(1));
     }

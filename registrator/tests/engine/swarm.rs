@@ -1,5 +1,5 @@
-//! Tasks of a Swarm of one node, on an engine of the test's own: registered from the labels of their containers, whatever
-//! the Swarm does with them.
+//! Tasks of a Swarm of one node, on an engine of the test's own: registered from the labels of their containers, through all
+//! changes that the Swarm makes.
 
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
@@ -42,7 +42,7 @@ fn tasks_are_registered_from_their_labels() {
         &name,
         "--container-label",
         "muster.tags={{ swarm.service }},{{ swarm.task }}",
-        // Of the service, which no engine tells of a container.
+        // A label of the service, which the engine does not report for a container.
         "--label",
         "muster.tags=manager",
         "--publish",

@@ -14,7 +14,7 @@ use zookeeper::{Client, Error, Options};
 
 use crate::scene::{GENTLE, Running, Scene};
 
-/// What the server has of the scene.
+/// The scene's nodes on the server.
 struct Nodes {
     runtime: Runtime,
     client: Client,
@@ -100,7 +100,7 @@ fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
 
     first.does(&["stop"]);
     nodes.become_such("one node", |found| found.len() == 1);
-    // A session outlives its server's restart, and what changes meanwhile is written afterwards.
+    // A session outlives its server's restart, and changes made meanwhile are written afterwards.
     server.restart();
     first.does(&["start"]);
     let again = nodes.become_such("both nodes", |found| found.len() == 2);
@@ -150,7 +150,7 @@ fn a_restarted_agent_takes_its_nodes_over_and_a_dead_one_loses_them() {
     });
     assert!(before.iter().any(|(path, ..)| *path == after[0].0));
 
-    // Somebody writes over a node, and removes one.
+    // Another client overwrites one node and removes another.
     let path = after[0].0.clone();
     nodes.runtime.block_on(async {
         nodes.client.delete(&path, None).await.unwrap();
@@ -189,13 +189,13 @@ fn nodes_of_an_agent_with_a_password_are_its_own() {
     let agent = Running::start(config).ready();
     let _container = scene.container(&[], GENTLE);
     let found = nodes.become_such("the node", |found| found.len() == 1);
-    // Whoever has not shown the same may read, and change nothing.
+    // A client without the same credentials can read but not write.
     let changed = nodes
         .runtime
         .block_on(nodes.client.set_data(&found[0].0, b"mine", None));
     assert_eq!(changed, Err(Error::NoAuth));
     let stranger = Running::start(with("stranger:secret", "stranger"));
-    wait::until("the stranger to be refused", wait::LONG, || {
+    wait::until("the unauthorized agent to be refused", wait::LONG, || {
         let status = stranger.status();
         let told = |text: &str| text.contains("ZooKeeper: not authorized");
         let refused = told(&status.store.detail) || status.faults.iter().any(|f| told(&f.text));

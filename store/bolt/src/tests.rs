@@ -1,4 +1,4 @@
-//! What was loaded is read back; what was damaged is refused or read, and never more than that.
+//! Loaded data is read back. A damaged file is either refused or read, and causes no other failure.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_was_loaded_is_read(buckets in buckets()) {
+    fn loaded_buckets_are_read_back(buckets in buckets()) {
         prop_assert_eq!(read(&load(&buckets)).unwrap(), buckets);
     }
 
@@ -121,7 +121,7 @@ fn every_changed_byte_of_a_head_is_survived() {
 }
 
 #[test]
-fn a_file_says_why_it_is_refused() {
+fn a_damaged_file_is_refused_with_a_reason() {
     let file = load(&example());
     let changed = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut file = file.clone();
@@ -182,7 +182,7 @@ fn a_damaged_meta_page_leaves_the_other() {
 }
 
 #[test]
-fn a_cycle_ends() {
+fn a_page_cycle_is_refused() {
     // A branch of the example, made to lead to itself.
     let file = load(&example());
     let branches = (3..file.len() / PAGE_BYTES).filter(|page| file[page * PAGE_BYTES + 8] == 1);

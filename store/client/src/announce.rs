@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn news_are_written_soon_progress_late_and_nothing_twice() {
+    fn changes_are_written_soon_progress_later_and_duplicates_never() {
         let at = Duration::from_secs;
         let mut pace = WriteSchedule::new(at(10));
         let first = status("a1", "a");

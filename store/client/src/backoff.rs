@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_an_earlier_life_count() {
+    fn restored_failures_count_toward_the_delay() {
         let mut backoff = Backoff::new(FLOOR, CEILING, 7).with_failures(3);
         assert!(backoff.delay() >= FLOOR * 4);
         assert_eq!(backoff.failures(), 4);

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_write() {
+    fn endpoint_forms_are_parsed_and_normalized() {
         for (text, want) in [
             ("localhost", "http://localhost:2379"),
             ("10.0.0.5:4001", "http://10.0.0.5:4001"),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_says_why() {
+    fn an_invalid_endpoint_is_refused_with_a_reason() {
         for (text, why) in [
             ("", "the host is missing"),
             ("http://", "the host is missing"),

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_another_day_is_the_same_trouble_each_second() {
+    fn an_expired_certificate_error_has_a_stable_text() {
         let text = |seconds: u32| {
             let text =
                 format!("invalid peer certificate: certificate expired: {seconds} seconds ago");

@@ -1,10 +1,10 @@
-//! Every code and text that etcd 3.7 answers with (its `rpctypes`), and what becomes of a read and of a write.
+//! Every code and text that etcd 3.7 answers with (its `rpctypes`), and whether a read and a write are retried.
 
 use tonic::{Code, Status};
 
 use super::{Effect, FailureKind};
 
-/// What becomes of a read, and of a write.
+/// Whether a read and a write are retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Again {
     Both,
@@ -171,7 +171,7 @@ fn methods_are_writes_unless_they_are_known_to_be_harmless() {
 }
 
 #[test]
-fn what_was_never_sent_was_not_carried_out() {
+fn an_unsent_request_is_classified_as_not_executed() {
     use std::io;
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let unsent = tonic::ConnectError(Box::new(refused()));

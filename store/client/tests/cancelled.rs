@@ -1,5 +1,5 @@
-//! A watch that the store ends for a reason of its own: somebody was too slow for it, or it sheds load. What happened until
-//! the next one is there is told, once and in order, and nothing is read again.
+//! The store cancels a watch because the client was too slow or to shed load. The events until the next watch exists are delivered
+//! once and in order, and nothing is read again.
 
 #![allow(clippy::unwrap_used, reason = "a test's own helpers")]
 
@@ -24,11 +24,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Hands reads and watches on to a store, and cancels watches when it is told to, as the store would.
+/// Forwards reads and watches to a store, and cancels watches on demand as the store would.
 #[derive(Clone)]
 struct Front {
     store: Channel,
-    /// What to say to whoever watches, in place of all that would come.
+    /// The cancel reason to send to watchers instead of further events.
     cancel: broadcast::Sender<&'static str>,
 }
 
@@ -52,7 +52,7 @@ impl Watch for Front {
         });
         let requests = request.into_inner().map_while(Result::ok);
         let told = WatchClient::new(self.store.clone()).watch(requests).await?;
-        // Who is cancelled stays on the stream, and hears nothing more of this watch.
+        // The client of a cancelled watch stays on the stream and receives no more events for this watch.
         let mut ended = false;
         let answers = told.into_inner().merge(cancelled).filter(move |answer| {
             let was_ended = ended;
@@ -116,7 +116,7 @@ async fn put(store: &Channel, numbers: Range<u64>) {
     }
 }
 
-/// Waits until these are told, each once and in order.
+/// Waits until these are delivered, each once and in order.
 async fn told(feed: &mut Feed, mut numbers: Range<u64>) {
     while !numbers.is_empty() {
         let Some(Event::Advanced { mut changes, .. }) = feed.next().await else {
@@ -157,7 +157,11 @@ async fn a_watch_that_was_cancelled_goes_on_where_it_ended() {
         put(&front.store, first..first + 10).await;
         told(&mut feed, first..first + 10).await;
         put(&front.store, first + 10..first + 20).await;
-        assert_eq!(front.cancel.send("too slow").unwrap(), 1, "who watches");
+        assert_eq!(
+            front.cancel.send("too slow").unwrap(),
+            1,
+            "number of watchers"
+        );
         put(&front.store, first + 20..first + 100).await;
         told(&mut feed, first + 10..first + 100).await;
     }

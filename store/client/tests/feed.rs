@@ -13,7 +13,7 @@ use store_client::mirror::{Feed, FeedOptions};
 const LONG_ENOUGH: Duration = Duration::from_millis(500);
 
 #[tokio::test]
-async fn nothing_to_mirror_is_no_reason_to_reconnect() {
+async fn a_feed_without_ranges_does_not_reconnect() {
     let store = Store::start(Maker::Etcd);
     let mut feed = Feed::start(FeedOptions {
         connect: Options::new(vec![Endpoint::parse(&store.endpoint()).unwrap()]),

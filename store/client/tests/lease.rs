@@ -1,5 +1,5 @@
-//! Connections and leases against a real etcd: failover past dead members, a lease that a second
-//! process finds alive, and what its holder is told when it is lost.
+//! Connections and leases against a real etcd: failover past dead members, a lease that a second process finds alive, and how its
+//! holder learns that it is lost.
 
 #![allow(clippy::unwrap_used, reason = "a test's own helpers")]
 
@@ -89,7 +89,7 @@ async fn a_lease_is_granted_once_and_adopted_after() {
         adopted.lease.keys(&client).await.unwrap(),
         Some(vec![b"a".to_vec()])
     );
-    // Revoked, its keys are gone; revoking again is no error.
+    // Revoked, its keys are gone; revoking again is not an error.
     adopted.lease.revoke(&client).await.unwrap();
     adopted.lease.revoke(&client).await.unwrap();
     assert!(
@@ -106,7 +106,7 @@ async fn a_lease_is_granted_once_and_adopted_after() {
 }
 
 #[tokio::test]
-async fn a_holder_beats_and_learns_of_the_loss() {
+async fn a_holder_sends_keep_alives_and_detects_a_lost_lease() {
     let store = Store::start(Maker::Etcd);
     let client = connector(&[&store.endpoint()])
         .connect()
@@ -114,7 +114,7 @@ async fn a_holder_beats_and_learns_of_the_loss() {
         .unwrap()
         .client;
     let lease = Lease::acquire(&client, 77, 1).await.unwrap().lease;
-    // etcd's shortest lease is longer than what was asked for; it says so.
+    // etcd's minimum TTL is longer than the requested one, and etcd returns it.
     assert_eq!(lease.ttl, Duration::from_secs(2));
     let (beats, mut heard) = tokio::sync::mpsc::unbounded_channel();
     let holder = client.clone();
@@ -125,7 +125,7 @@ async fn a_holder_beats_and_learns_of_the_loss() {
             })
             .await
     });
-    // Twice the lease's time in beats: it lives because it is kept.
+    // Keep-alives for twice the TTL: the lease survives only because of them.
     for _ in 0..6 {
         heard.recv().await.unwrap();
     }
@@ -168,7 +168,7 @@ async fn a_holder_learns_that_the_store_is_gone() {
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_told_from_a_dead_store() {
+async fn wrong_credentials_are_distinguished_from_an_unreachable_store() {
     let store = Store::start(Maker::Etcd);
     let client = connector(&[&store.endpoint()])
         .connect()
@@ -205,7 +205,7 @@ async fn wrong_credentials_are_told_from_a_dead_store() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_was_replaced_counts_with_the_next_connection() {
+async fn a_replaced_certificate_applies_to_the_next_connection() {
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "ca");
     let server = authority.issue("server", Holder::default());
@@ -247,7 +247,7 @@ async fn a_certificate_that_was_replaced_counts_with_the_next_connection() {
     assert!(connector.connect().await.is_err(), "it has expired");
     authority.issue("own", Holder::default());
     connector.connect().await.unwrap();
-    // Files that are gone leave what was read at the start, which has expired.
+    // Without the files, the client uses the certificate read at the start, which has expired.
     std::fs::remove_file(folder.path().join("own.pem")).unwrap();
     assert!(connector.connect().await.is_err());
 }

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_complaint_has_one_line() {
+    fn a_usage_error_has_one_line() {
         for (line, wanted) in [
             (
                 "service register",

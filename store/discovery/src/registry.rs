@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_ones_are_the_members() {
+    fn the_first_registrations_become_the_members() {
         let three = [
             registration(1, "a"),
             registration(2, "b"),

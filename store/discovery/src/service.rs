@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_say_where_the_cluster_is_formed() {
+    fn discovery_urls_are_parsed_into_authority_and_path() {
         for (url, authority, path) in [
             ("http://h:2379/v2/keys/t1", "h:2379", "/v2/keys/t1"),
             ("https://discovery.test/abc/", "discovery.test:443", "/abc"),

@@ -268,14 +268,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_target_of_a_dot_is_no_server() {
+    async fn a_dot_as_target_means_no_server() {
         let dns = Dns::start(&[("_etcd-client._tcp.example.test", 0, 0, 0, ".")]);
         let nothing = domain(&dns).find(Role::Client).await.unwrap_err();
         assert!(matches!(nothing, SrvError::NoRecords { .. }), "{nothing}");
     }
 
     #[tokio::test]
-    async fn no_records_and_no_server_are_told_apart() {
+    async fn missing_records_are_distinguished_from_a_failed_lookup() {
         let dns = Dns::start(&[]);
         let nothing = domain(&dns).find(Role::Server).await.unwrap_err();
         assert_eq!(

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded_and_comes_back() {
+    fn checksum_marks_are_bounded_and_round_trip() {
         for revisions in 1..100 {
             let trail = trail(revisions, 1_000);
             assert!(trail.marks().len() <= RECENT_MAX + SPARSE_MAX);

@@ -1,5 +1,4 @@
-//! The machine as a whole: tables for the rules of the reference, and a dumb twin that does the
-//! same by brute force.
+//! The machine as a whole: tables for the rules of the reference, and a reference model that does the same by brute force.
 
 pub(crate) mod dump;
 pub(crate) mod rules;

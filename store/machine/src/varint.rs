@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_width_comes_back() {
+    fn every_width_round_trips() {
         let table: &[(u64, usize)] = &[
             (0, 1),
             (1, 1),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_long_and_padded_forms_are_no_numbers() {
+    fn truncated_overlong_and_padded_varints_are_refused() {
         let table: &[&[u8]] = &[
             &[],
             &[0x80],

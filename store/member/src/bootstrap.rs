@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_comes_back_and_a_cut_one_does_not() {
+    fn a_bootstrap_entry_round_trips_and_a_truncated_one_is_refused() {
         let bytes = bootstrap_entry().encode();
         assert_eq!(BootstrapEntry::decode(&bytes), Some(bootstrap_entry()));
         for length in 0..bytes.len() {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_founding_knows_ids_alone() {
+    fn an_old_bootstrap_entry_decodes_with_ids_only() {
         let voters = bootstrap_entry().voters;
         let member = |id, learner| MemberRecord {
             id,

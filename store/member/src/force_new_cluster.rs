@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_leaves_one_voter() {
+    fn force_new_cluster_leaves_one_voter() {
         for learner in [false, true] {
             let recovered = Recovered {
                 vote: Vote {

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told_in_numbers() {
+    fn shortfall_counts_voters_quorum_started_and_active_members() {
         for (members, change, numbers, away) in [
             ("VVv", MemberChange::Remove { id: 2 }, (2, 2, 2, 1), vec![3]),
             (
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn not_strictly_only_what_cannot_be_is_refused() {
+    fn non_strict_mode_refuses_only_impossible_changes() {
         let lax = |members| ClusterView {
             strict: false,
             ..view(members)

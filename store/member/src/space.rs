@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn each_bound_is_said_once_until_it_was_well_below() {
+    fn each_threshold_warns_once_until_usage_falls_well_below_it() {
         let mut space = Space::new(&Machine::new(Limits::NONE));
         for (bytes, said) in [
             (799, None),
@@ -356,7 +356,7 @@ mod tests {
 
     /// Raising the quota also frees space.
     #[test]
-    fn a_larger_quota_takes_the_alarm_back() {
+    fn a_larger_quota_clears_the_alarm() {
         let mut machine = used(990);
         let mut space = Space::new(&machine);
         space.record_refusal(&machine);
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_what_gives_room_as_far_as_there_is_some() {
+    fn a_full_disk_accepts_space_freeing_commands_up_to_the_reserve() {
         let mut space = Space::new(&Machine::new(Limits::NONE));
         let compact = Command::Compact {
             revision: Revision(1),

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_hides_another() {
+    fn each_error_text_matches_its_own_error() {
         for (text, error) in TEXTS {
             assert!(error.matches(&format!("proxy: {text}")), "{text}");
         }

@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_are_of_one_release() {
+    fn all_version_constants_belong_to_one_release() {
         assert!(VERSION.starts_with(&format!("{API_VERSION}.")));
         assert_eq!(CLUSTER_VERSION, format!("{API_VERSION}.0"));
     }

@@ -198,7 +198,7 @@ fn messages_have_the_fields_of_the_contract() {
     for (name, wanted) in parse(CONTRACT) {
         assert_eq!(actual.get(&name), Some(&wanted), "{name}");
     }
-    // What the table leaves out is nothing but the plain requests and answers about users and roles.
+    // The table omits only the plain requests and responses about users and roles.
     let known = parse(CONTRACT);
     for (name, fields) in actual.iter().filter(|(name, _)| !known.contains_key(*name)) {
         let plain = matches!(fields.as_str(), "" | "header1" | "name1s");

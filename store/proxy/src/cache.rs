@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_given_to_its_owner_once_it_is_vouched_for_and_for_a_while() {
+    fn a_cached_response_is_served_to_its_owner_while_watched_and_fresh() {
         let mut cache = Cache::default();
         let number = keep(&mut cache, "me", "k").unwrap();
         assert_eq!(cache.get(T0, &cache_key("me", "k")), None);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_takes_the_answer_away_for_good() {
+    fn an_invalidated_entry_is_never_served_again() {
         let mut cache = Cache::default();
         let number = keep(&mut cache, "me", "k").unwrap();
         assert!(cache.invalidate(number));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_may_be_from_before_a_write_is_not_kept() {
+    fn a_response_that_may_predate_a_write_is_not_cached() {
         let mut cache = Cache::default();
         let asked = cache.write_count();
         cache.count_write();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_so_many_and_no_more() {
+    fn entry_count_and_response_size_are_bounded() {
         let mut cache = Cache::default();
         let all: Vec<u64> = (0..ENTRIES_MAX + 3)
             .filter_map(|at| keep(&mut cache, "me", &at.to_string()))
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(kept, (None, vec![]));
     }
 
-    /// The dumb twin of `overlap`: the keys of a small world, one by one.
+    /// The reference model of `overlap`: the keys of a small world, one by one.
     fn keys(key: u8, end: Option<u8>) -> Vec<u8> {
         (1..8)
             .filter(|at| match end {

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn one_question_answers_all_who_ask() {
+    fn one_upstream_keep_alive_answers_all_waiting_clients() {
         let mut leases = KeepAlives::default();
         for client in [1, 2, 2] {
             leases.on_client_request(client, 7);
@@ -110,9 +110,9 @@ mod tests {
     }
 
     proptest! {
-        /// The twin answers every message by itself.
+        /// The reference model answers every message separately.
         #[test]
-        fn each_message_of_who_stays_is_answered_once(
+        fn each_request_of_a_connected_client_is_answered_once(
             steps in prop::collection::vec((0_u8..4, 1_u64..4, 1_i64..4), 0..60)
         ) {
             let mut leases = KeepAlives::default();

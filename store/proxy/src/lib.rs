@@ -70,7 +70,7 @@ async fn run<C: Parser, F: Future<Output = Result<ExitCode, Failure>>>(
 mod tests {
     /// As etcd's commands take theirs: before the command, twice, or with an empty value.
     #[test]
-    fn flags_stand_anywhere() {
+    fn flags_are_accepted_at_any_position() {
         for line in [
             "--endpoints=h:1 start",
             "--endpoints h:1 start --endpoints=i:2 --listen-addr= --listen-addr a:1",

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_and_what_has_no_keys_is_left_alone() {
+    fn damaged_messages_are_errors_and_keyless_methods_are_not_rewritten() {
         let namespace = Namespace::new("n/");
         let damaged = Bytes::from_static(b"\xff\xff");
         assert!(namespace.request("/etcdserverpb.KV/Put", &damaged).is_err());

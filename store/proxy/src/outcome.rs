@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_of_time_are_go_s() {
+    fn durations_use_go_s_format() {
         for (text, ms) in [
             ("1m0s", 60_000),
             ("1.5s", 1500),

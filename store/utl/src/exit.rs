@@ -88,7 +88,7 @@ mod tests {
     use super::Exit;
 
     #[test]
-    fn the_documentation_shows_them_as_they_are() {
+    fn the_documented_exit_statuses_match_the_code() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
         let text = std::fs::read_to_string(path).expect("docs/cli.md");
         let (_, table) = text.split_once("## Exit statuses").expect("its part");

@@ -161,7 +161,7 @@ mod tests {
                     .chain(["--timeout=5s", "--write-out=json", "-w=json"])
             {
                 let apart = flag.replacen('=', " ", 1);
-                // Before its command a switch must say what it is: the next word would be its value.
+                // Before its command a switch must have an explicit value: otherwise the next word would be its value.
                 let (first, first_apart) = match flag.contains('=') {
                     true => (flag.to_owned(), apart.clone()),
                     false => (format!("{flag}=true"), format!("{flag}=true")),

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_says_when_it_ends() {
+    fn a_lease_id_encodes_its_expiration() {
         let now = 1_795_174_096_085;
         for (seconds, refresh) in [(0, false), (1, true), (100, false), (86_400 * 365, true)] {
             let expiration = Expiration::after(now, seconds, refresh);

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_come_back_as_they_were_given() {
+    fn patterns_round_trip() {
         for pattern in [
             "/a",
             "/a/*",
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_no_pattern_names_say_why() {
+    fn a_range_without_a_v2_pattern_is_refused_with_a_reason() {
         let range = |start: &'static [u8], end: RangeEnd| KeyRange {
             start: Bytes::from_static(start),
             end,

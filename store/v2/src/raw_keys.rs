@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_has_a_name_of_its_own() {
+    fn raw_keys_are_encoded_reversibly() {
         for (key, name) in [
             (&b"plain"[..], "plain"),
             (b"a/b", "a=2Fb"),

@@ -63,7 +63,7 @@ mod tests {
     proptest! {
         /// Compares with a map that stores every entry.
         #[test]
-        fn says_what_a_map_says(steps in prop::collection::vec((0..8_u8, 0..6_u64), 0..60)) {
+        fn terms_match_a_map_of_every_entry(steps in prop::collection::vec((0..8_u8, 0..6_u64), 0..60)) {
             let mut terms = Terms::default();
             let mut map = BTreeMap::new();
             let (mut next, mut term, mut floor) = (1, 1, 0);

@@ -1,8 +1,7 @@
-//! Crash images: a workload is cut off at every single operation, and what may then be on disk is opened again.
+//! Crash images: a workload is cut off at every single operation, and every possible disk state is reopened.
 //!
-//! Promises: everything synced is there; nothing is there that was not appended; the order is kept, so what is
-//! there is a prefix of what was appended; an append is there whole or not at all; a torn tail is never taken
-//! for damage.
+//! Promises: everything synced is there; nothing is there that was not appended; the order is kept, so the log is a prefix of the
+//! appends; an append is there whole or not at all; a torn tail is never taken for damage.
 
 mod twin;
 
@@ -169,7 +168,7 @@ fn check(image: &SimDisk, history: &History, context: &str) -> bool {
     let (_, recovered) = open(&again);
     assert!(recovered.torn_tail.is_none(), "{context}: cut again");
     assert_eq!(Twin::of(recovered), found, "{context}: opened again");
-    // The log goes on where it stopped: with frames as long as those cut off, so that what is left of these would fit.
+    // The log goes on where it stopped: with frames as long as those cut off, so that their remains would fit.
     let mut twin = found;
     for _ in 0..6 {
         let last = twin.entries.keys().last().copied();
@@ -212,10 +211,10 @@ fn cuts() {
     assert!(cuts > 100, "the images tear something: {cuts}");
 }
 
-/// A killed process leaves writes that only the system's memory holds. Who opens the log reads them like any other; they must
-/// be durable before anything is built on them, wherever the power is cut then.
+/// A killed process leaves writes that only the system's memory holds. The next process to open the log reads them like any other;
+/// they must be durable before anything is built on them, wherever the power is cut then.
 #[test]
-fn what_a_killed_process_left_is_durable_before_it_counts() {
+fn writes_of_a_killed_process_are_synced_on_open() {
     in_both_places(kills);
 }
 
@@ -240,17 +239,20 @@ fn kills() {
                 .unwrap_or_else(|error| panic!("cut at {operations}, seed {seed}: {error}"));
             let found = Twin::of(recovered);
             assert!(states.contains(&found));
-            assert!(!opened || found == states[4], "what was read once stays");
+            assert!(
+                !opened || found == states[4],
+                "entries that were read once are kept"
+            );
             kept += usize::from(opened);
         }
     }
     assert!(kept > 0, "some get to the end");
 }
 
-/// After a failed sync the system shows what was written and never brings it to the disk. The process that opens the log
-/// next must not believe a sync of its own that has nothing left to do (found by `simulate --seed 20`).
+/// After a failed sync the system returns the written data but never writes it to the disk. The process that opens the log next
+/// must not believe a sync of its own that has nothing left to do (found by `simulate --seed 20`).
 #[test]
-fn what_a_failed_sync_left_is_written_again_before_it_counts() {
+fn writes_of_a_failed_sync_are_rewritten_on_open() {
     in_both_places(failed_syncs);
 }
 
@@ -274,7 +276,7 @@ fn failed_syncs() {
     }
 }
 
-/// What an old segment left in a file that is used again is no torn tail, also if the spare was made ready before a restart.
+/// An old segment's data in a recycled file is not treated as a torn tail, even if the spare was prepared before a restart.
 #[test]
 fn a_segment_used_again_shows_no_torn_tail() {
     let disk = SimDisk::new();
@@ -310,7 +312,7 @@ const SECTOR_BYTES: usize = 512;
 /// Every set of sectors that can be on disk of three appends that were not synced: just the appends before the first one
 /// with a sector missing come back. And if a fourth append shows that they were synced: the log is refused.
 #[test]
-fn every_set_of_sectors_is_a_torn_tail_or_damage_and_told_apart() {
+fn every_set_of_sectors_is_classified_as_a_torn_tail_or_damage() {
     let file = std::path::Path::new("/data/0000000000000001.wal");
     for synced in [false, true] {
         let disk = SimDisk::new();

@@ -1,5 +1,5 @@
-//! Damage: every byte of a small log is changed, every file removed. Either the log is refused, naming the place, or what
-//! is cut off was never acknowledged; a wrong record never comes back.
+//! Damage: every byte of a small log is changed, every file removed. Either the log is refused, naming the place, or the truncated
+//! part was never acknowledged; a wrong record never comes back.
 
 mod twin;
 
@@ -63,7 +63,7 @@ fn small_log(close: bool) -> (SimDisk, Vec<Twin>) {
 }
 
 #[test]
-fn a_changed_byte_is_refused_or_cuts_what_was_written_last() {
+fn a_changed_byte_is_refused_or_truncates_the_last_append() {
     for close in [true, false] {
         let (disk, states) = small_log(close);
         let whole = states.last().expect("states");
@@ -110,7 +110,7 @@ fn a_changed_byte_is_refused_or_cuts_what_was_written_last() {
                                 );
                             } else {
                                 assert!(states.contains(&found), "{context}: {found:?}");
-                                // What was synced before the last append can be told from a torn tail.
+                                // Damage to data synced before the last append can be distinguished from a torn tail.
                                 assert!(
                                     found.entries.len() + 1 >= whole.entries.len(),
                                     "{context}: {found:?}"
@@ -172,7 +172,7 @@ fn a_missing_file_is_refused() {
                 says.is_none_or(|says| error.to_string().contains(says)) && error.hint().is_some(),
                 "{remove}: {error}"
             ),
-            // Without the snapshot, the whole log is there; without the last segment, what it held cannot be missed.
+            // Without the snapshot, the whole log is there; without the last segment, the loss of its entries cannot be detected.
             Ok((_, recovered)) if remove.contains("snap") => {
                 assert_eq!(recovered.entries.len(), 7);
                 assert_eq!(recovered.snapshots_refused.len(), 1);
@@ -248,7 +248,7 @@ fn a_folder_of_another_member_or_version_or_in_use_is_refused() {
     );
 }
 
-/// The newest snapshot is damaged: the one before it serves, as long as the log still has what follows it.
+/// The newest snapshot is damaged: the one before it serves, as long as the log still has the later entries.
 #[test]
 fn a_damaged_snapshot_is_passed_over_if_the_log_goes_back_far_enough() {
     for purge in [false, true] {

@@ -54,7 +54,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A log, what it should say, and what it may say after a power cut.
+/// A log, its expected content, and the contents allowed after a power cut.
 struct Run<D: Disk> {
     disk: D,
     config: WalConfig,
@@ -199,7 +199,7 @@ impl<D: Disk> Run<D> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn says_what_the_twin_says(ops in prop::collection::vec(op(), 1..60)) {
+    fn the_log_matches_the_reference_model(ops in prop::collection::vec(op(), 1..60)) {
         let mut run = Run::new(SimDisk::new(), config());
         for op in &ops {
             run.step(op);
@@ -216,7 +216,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 8, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn says_what_the_twin_says_on_a_real_disk(ops in prop::collection::vec(op(), 1..40)) {
+    fn the_log_matches_the_reference_model_on_a_real_disk(ops in prop::collection::vec(op(), 1..40)) {
         let dir = tempfile::tempdir().expect("a folder");
         let mut run = Run::new(RealDisk, WalConfig { segment_bytes: 8192, ..WalConfig::new(dir.path().join("a/b")) });
         for op in &ops {

@@ -1,5 +1,4 @@
-//! A restore that is cut off at every single operation: the folder counts whole or not at all, and what is left can be
-//! restored into.
+//! A restore that is cut off at every single operation: the folder counts whole or not at all, and a new restore into the remains succeeds.
 
 mod twin;
 
@@ -99,9 +98,9 @@ fn a_folder_in_use_is_left_alone() {
     assert_eq!(disk.files(), before);
 }
 
-/// A log that has a folder of its own is somebody's, whatever data folder is named beside it.
+/// A separate log folder belongs to its store, regardless of the data folder named with it.
 #[test]
-fn the_log_of_another_is_left_alone() {
+fn restore_refuses_the_log_folder_of_another_store() {
     in_both_places(|| {
         let disk = SimDisk::new();
         let (mut wal, _) = open(&disk);

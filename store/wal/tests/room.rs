@@ -1,5 +1,4 @@
-//! Room and faults: what was admitted under the rule on room always fits; a full disk harms nothing; a failed write or sync
-//! ends it.
+//! Room and faults: admitted appends always fit; a full disk harms nothing; a failed write or sync ends it.
 
 mod twin;
 
@@ -26,10 +25,10 @@ fn bytes(record: &Record) -> u64 {
     }
 }
 
-/// A server that keeps the rule: it admits while there is a spare segment and what is admitted and not yet appended stays below
-/// the bound, and asks for the spare when there is none. The disk fills up and empties as it goes.
+/// A server that keeps the rule: it admits while there is a spare segment and the admitted but unappended bytes stay below the
+/// bound, and asks for the spare when it has none. The disk fills up and empties as it goes.
 #[test]
-fn what_was_admitted_under_the_rule_never_meets_a_full_disk() {
+fn admitted_appends_never_fail_for_lack_of_space() {
     let (mut refused, mut rotations) = (0, 0);
     for seed in 0..200_u64 {
         let mut chance = seed;
@@ -75,7 +74,7 @@ fn what_was_admitted_under_the_rule_never_meets_a_full_disk() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_harms_nothing() {
+fn a_full_disk_refuses_appends_and_damages_nothing() {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk);
     let mut twin = Twin::default();
@@ -113,7 +112,7 @@ fn a_full_disk_refuses_and_harms_nothing() {
             .iter()
             .any(|path| path.extension().is_some_and(|e| e == "new"))
     );
-    // A vote still fits, what was appended can be synced, and reading goes on.
+    // A vote still fits, earlier appends can be synced, and reading goes on.
     let vote = [Record::Vote(Vote {
         term: 1,
         vote: 2,
@@ -151,7 +150,7 @@ fn a_full_disk_does_not_keep_a_log_from_opening() {
     assert!(recovered.torn_tail.is_some() && recovered.entries.is_empty());
 }
 
-/// A segment is used before all of it is zeros; they are written ahead of what is appended.
+/// A segment is used before all of it is zeros; they are written ahead of the appends.
 #[test]
 fn a_log_is_used_while_its_zeros_are_written() {
     let settings = || WalConfig {
@@ -254,7 +253,7 @@ fn after_a_failed_write_or_sync_everything_is_refused() {
     }
 }
 
-/// Whatever fails, whenever: the log refuses from then on, and what was synced before is there.
+/// After any failure at any time, the log refuses further operations and keeps everything synced before.
 #[test]
 fn a_fault_anywhere_loses_nothing_that_was_synced() {
     let work = |wal: &mut Wal<SimDisk>, synced: &mut u64| -> Result<(), WalError> {

@@ -229,7 +229,7 @@ mod tests {
     proptest! {
         /// Compares the tree with a linear search.
         #[test]
-        fn finds_what_a_list_finds(
+        fn lookups_match_a_linear_search(
             steps in prop::collection::vec((any::<bool>(), key(), end()), 0..80),
             keys in prop::collection::vec(key(), 1..20),
         ) {

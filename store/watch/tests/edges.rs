@@ -1,4 +1,4 @@
-//! The edges of the watch contract, one test each, as transcripts of what a client reads.
+//! The edges of the watch contract, one test each, as transcripts of the responses that a client reads.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl History for Past {
     ) -> Result<(), Refusal> {
         assert!(
             from.0 >= self.compacted,
-            "the hub asks for what is compacted"
+            "the hub asks for a compacted revision"
         );
         for number in from.0.max(2)..=to.0 {
             if !visit(Revision(number), &self.revisions[number as usize - 2]) {
@@ -110,7 +110,7 @@ impl Store {
         out
     }
 
-    /// What clients read now, a line each.
+    /// The responses that clients can read now, one per line.
     fn read(&mut self) -> String {
         let mut text = String::new();
         for (_, batch) in self.batches() {
@@ -248,7 +248,7 @@ fn a_start_at_the_compaction_is_allowed_and_one_below_is_not() {
     assert_eq!(store.hub.counts().watchers, 2);
 }
 
-/// As in etcd: the id is free, and the end complete, once the client has said so as well.
+/// As in etcd: the id is free, and the end complete, once the client has cancelled it too.
 #[test]
 fn a_watcher_ended_by_a_compaction_keeps_its_id_until_it_is_cancelled() {
     let mut store = Store::open(100);
@@ -313,7 +313,7 @@ fn without_credit_a_watcher_lags_and_misses_nothing() {
 
 /// etcd issue 15220.
 #[test]
-fn progress_comes_after_the_events_it_speaks_of() {
+fn progress_comes_after_the_events_it_covers() {
     let mut store = Store::open(1);
     store.create(spec(all(), 0));
     store.read();
@@ -328,7 +328,7 @@ fn progress_comes_after_the_events_it_speaks_of() {
 
 /// etcd issue 20242: there, a stream on which one watcher never quite catches up gets no answer at all.
 #[test]
-fn a_progress_request_needs_only_what_was_there_when_it_was_made() {
+fn a_progress_request_waits_only_for_earlier_revisions() {
     let mut store = Store::open(1);
     store.create(spec(one("a"), 0));
     store.read();
@@ -376,7 +376,7 @@ fn a_stream_without_watchers_gets_no_progress() {
 }
 
 #[test]
-fn periodic_progress_skips_who_saw_events() {
+fn periodic_progress_skips_watchers_that_received_events() {
     let mut store = Store::open(100);
     store.create(WatchSpec {
         progress_notify: true,
@@ -428,7 +428,7 @@ fn first_event(batches: &[(StreamId, Batch)], wanted: StreamId) -> Arc<SharedEve
 }
 
 #[test]
-fn what_stood_before_a_compaction_is_shown_to_nobody() {
+fn previous_values_from_before_a_compaction_are_not_sent() {
     for read_before in [false, true] {
         let mut store = Store::open(10);
         store.put("a");
@@ -472,7 +472,7 @@ fn an_event_is_made_once_for_synced_and_lagging_watchers() {
 
 /// On its own stream and on the one of the watcher that is far behind.
 #[test]
-fn who_is_nearly_there_does_not_wait_for_who_is_far_behind() {
+fn a_slightly_lagging_watcher_does_not_wait_for_one_far_behind() {
     let mut store = Store::default();
     for _ in 0..100_000 {
         store.put("a");
@@ -509,7 +509,7 @@ fn who_is_nearly_there_does_not_wait_for_who_is_far_behind() {
 }
 
 #[test]
-fn a_closed_stream_hears_nothing_and_its_number_can_be_used_again() {
+fn a_closed_stream_receives_nothing_and_its_id_can_be_reused() {
     let mut store = Store::open(10);
     store.create(spec(all(), 3));
     store.hub.progress(STREAM);

@@ -26,7 +26,7 @@ fn op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, ..ProptestConfig::default() })]
     #[test]
-    fn hold_for_random_histories(ops in prop::collection::vec(op(), 1..80)) {
+    fn watch_guarantees_hold_for_random_histories(ops in prop::collection::vec(op(), 1..80)) {
         let mut world = World::new(3);
         for op in &ops {
             world.step(op);
@@ -37,7 +37,7 @@ proptest! {
 
 /// Every sequence of five out of eight moves, on one stream.
 #[test]
-fn hold_for_all_small_histories() {
+fn watch_guarantees_hold_for_all_small_histories() {
     let moves = [
         Op::Publish(vec![(0, true)]),
         Op::Publish(vec![(1, true), (0, false)]),

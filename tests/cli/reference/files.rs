@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::{MUSTER, kept, run, run_in};
 
-/// The examples for keys of a kind of file, each an object that stands in it.
+/// The examples for keys of a kind of file, each an object in that file.
 fn examples(file: &str) -> Vec<Map<String, Value>> {
     let of_file = |entry: String| {
         let text = entry.strip_prefix(file)?.strip_prefix(' ')?.to_owned();
@@ -180,7 +180,7 @@ fn settings_are_taken_from_files() {
         assert!(output.status.success(), "{file}: {}", said(&output));
     }
 
-    // Names are checked before what they say, and some of the examples name files that are not here.
+    // Names are checked before their values, and some of the examples name files that are not here.
     let mut registrator = settings_of("registrator.yaml");
     let mut refused = |more: &str| {
         registrator.insert(more.to_owned(), json!("nonsense"));
@@ -202,7 +202,7 @@ fn settings_are_taken_from_files() {
 
 /// Names are looked up when a template is compiled, so a branch that is never taken shows whether they are known.
 #[test]
-fn templates_may_call_what_they_could() {
+fn all_released_template_functions_still_compile() {
     let (mut tera, mut go) = (String::new(), String::new());
     for kind in ["function", "filter", "test"] {
         for entry in kept(kind) {
@@ -242,7 +242,7 @@ fn templates_may_call_what_they_could() {
     assert!(output.status.success(), "{}", said(&output));
 }
 
-/// What a registrator would write about the containers of an engine, a line for each key.
+/// The keys that a registrator would write for the containers of an engine, one per line.
 fn planned(engine: &FakeEngine, store: &Store) -> Vec<String> {
     let (engine, endpoint) = (engine.address(), store.endpoint());
     let words = [
@@ -276,7 +276,7 @@ fn labels_are_read() {
         .partition(|(name, _)| name.starts_with("SERVICE_"));
     assert!(ours.len() > 30 && upstream.len() > 20 && engines.len() > 5);
 
-    // A label of ours that is unknown or has a wrong value is a fault.
+    // A muster label that is unknown or has a wrong value is a fault.
     let folder = tempfile::tempdir().expect("a folder");
     let services = ours.iter().enumerate().map(|(number, (name, value))| {
         let labels = json!({"muster.ports.web.port": "80", *name: value});
@@ -299,7 +299,7 @@ fn labels_are_read() {
     );
     assert!(output.status.success(), "{}", said(&output));
 
-    // One of upstream's changes what is written about its container.
+    // Each of upstream's labels changes the entry of its container.
     let store = Store::start(Maker::Muster(MUSTER.into()));
     let (with, without) = (FakeEngine::start(), FakeEngine::start());
     for (number, (name, value)) in upstream.iter().enumerate() {
@@ -325,7 +325,7 @@ fn labels_are_read() {
         assert_ne!(about(&with), about(&without), "{name} changes nothing");
     }
 
-    // Those of Compose and Swarm are what templates know by short names.
+    // Templates know the labels of Compose and Swarm by short names.
     let engine = FakeEngine::start();
     let mut container = fake_engine::container(&"e".repeat(64), "engines", "10.9.0.1", None);
     let tags = "{{ compose.project }},{{ compose.service }},{{ compose.number }},{{ swarm.service }},{{ swarm.task }},\

@@ -19,7 +19,7 @@ use tonic_prost::ProstCodec;
 
 use super::{MUSTER, kept};
 
-/// 2 s: what answers later than that waits for something to happen, and so knows what was asked.
+/// 2 s: a route that takes longer is waiting for an event, so it exists.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Every server there is, by its name in the lists.
@@ -82,7 +82,7 @@ impl Servers {
     }
 }
 
-/// Whether a server has nothing at that path, as each of them says it; a key or user that is missing is told otherwise.
+/// Whether a response is that server's "unknown path" error; a missing key or user gives a different error.
 fn is_unknown(answer: &Response) -> bool {
     const SAID: [&str; 4] = [
         "\"Not Found\"",
@@ -101,7 +101,7 @@ fn filled(path: &str) -> String {
     }
 }
 
-/// Whether a store knows a gRPC method; what it says to an empty request does not matter.
+/// Whether a store knows a gRPC method; its response to an empty request does not matter.
 async fn has_method(store: SocketAddr, path: &str) -> bool {
     let endpoint = Endpoint::from_shared(format!("http://{store}")).expect("an address");
     let channel = endpoint.connect().await.expect("a connection");
@@ -121,7 +121,7 @@ async fn has_method(store: SocketAddr, path: &str) -> bool {
 }
 
 #[test]
-fn servers_answer_where_they_did() {
+fn all_released_routes_and_metrics_are_still_served() {
     let servers = Servers::start();
     let store = servers.addresses["store"];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -1,10 +1,10 @@
-//! The model check of confd with real processes: three members, a confd and a service, while keys change, checks and reloads
-//! fail, templates break, confd is killed at each step of its way, and the store loses its leader, its history and the
-//! confd's token. Whenever all is well again, each file is what its template gives from the keys as they are, and the
-//! service runs on it; and never has it been shown half a transaction, or what the check refuses.
+//! The model check of confd with real processes: three members, a confd and a service, while keys change, checks and reloads fail,
+//! templates break, confd is killed at each step of its way, and the store loses its leader, its history and the confd's token.
+//! Whenever all is well again, each file equals its template's output for the current keys, and the service runs on it; it never
+//! sees half a transaction or a file that the check refuses.
 //!
-//! What happens in a round follows from the seed, which is printed: `FAULT_SEED=7` begins with it, `FAULT_MINUTES=10` goes
-//! on with the seeds after it. When exactly a process is killed depends on the machine as well.
+//! The events of a round follow from the seed, which is printed: `FAULT_SEED=7` begins with it, `FAULT_MINUTES=10` goes on with the
+//! seeds after it. When exactly a process is killed depends on the machine as well.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -31,14 +31,13 @@ const ROUNDS_UNTIL_PEACE: usize = 4;
 const SEED: u64 = 7;
 /// How long confd is waited for to come to the step at which it is to be killed; then it is killed wherever it is.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// Until all is well again: confd waits up to 30 s before it tries anything again.
+/// Time to recover: confd waits up to 30 s before it tries anything again.
 const PEACE: Duration = Duration::from_secs(60);
 /// 2 s: runs out several times in a run.
 const TOKEN_SECONDS: &str = "2";
 const USER: &str = "root:secret";
 
-/// The service: reads its file at its start and when it is told, and says that it was told; what it does not like
-/// (`poison`) it leaves, and tells nobody.
+/// The service: reads its file at its start and on reload, and logs each reload. It silently ignores a file that contains `poison`.
 const SERVICE: &str = r#"#!/bin/sh
 load() {
   cp out/web new 2>/dev/null || return
@@ -55,7 +54,7 @@ while read -r order <&3; do
 done
 "#;
 
-/// Commands of the resource stand in the folder; each may be the end of the confd that runs it.
+/// The resource's commands are in the folder; each may kill the confd that runs it.
 const CHECK: &str = r#"#!/bin/sh
 cd "${0%/*}" || exit 1
 [ "$(cat faults/kill 2>/dev/null)" = check ] && rm faults/kill && kill -9 $PPID
@@ -88,14 +87,14 @@ cmp -s out/web loaded
 
 const SITE: &str = "{{ getv(key='/text') }}\n";
 
-/// The template of `web`, which tells its editions apart.
+/// The template of `web`, which differs between editions.
 fn template(edition: u32) -> String {
     format!(
         "# {edition}\n{{% for pair in gets(pattern='/app/*') %}}{{{{ pair.key }}}}={{{{ pair.value }}}}\n{{% endfor %}}"
     )
 }
 
-/// The dumb twin of a render.
+/// The reference model of a render.
 fn rendered(edition: u32, keys: &BTreeMap<String, String>) -> String {
     let lines = keys.iter().filter(|(key, _)| key.starts_with("/app/"));
     let lines: String = lines
@@ -104,7 +103,7 @@ fn rendered(edition: u32, keys: &BTreeMap<String, String>) -> String {
     format!("# {edition}\n{lines}")
 }
 
-/// Something that somebody does to the keys.
+/// A change to the keys.
 #[derive(Clone, Debug)]
 enum Write {
     Put(String, String),
@@ -119,7 +118,7 @@ enum Moment {
     Never,
     /// Its book was saved, the file not yet replaced, or just so.
     Booked,
-    /// A new file stands beside the old one.
+    /// A new file is staged beside the old one.
     Staged,
     /// The file was replaced.
     Replaced,
@@ -127,28 +126,28 @@ enum Moment {
     Command(&'static str),
     /// After so many milliseconds.
     Later(u64),
-    /// It is away while all this happens.
+    /// It is down while all this happens.
     Before,
     /// It hangs while all this happens.
     Paused,
 }
 
-/// What happens to the store.
+/// A fault of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {
     None,
     LeaderKilled,
     AllKilled,
     LeaderCutOff,
-    /// Nobody reaches it.
+    /// The leader is unreachable.
     LeaderUnplugged,
-    /// What was changed cannot be watched any more.
+    /// The changes are compacted and can no longer be watched.
     Compacted,
-    /// Longer than a token lives.
+    /// An idle period longer than a token's TTL.
     Quiet,
 }
 
-/// What happens in a round.
+/// The events of a round.
 #[derive(Clone, Debug)]
 struct Round {
     writes: Vec<Write>,
@@ -176,7 +175,7 @@ impl Plan {
         of[self.random.random_range(0..of.len())].clone()
     }
 
-    /// Values differ, so that a file tells which it was made of.
+    /// Values differ, so that a file shows which it was made of.
     fn value(&mut self) -> String {
         self.number += 1;
         let kind = self.one(&["good", "good", "good", "good", "good", "bad", "poison"]);
@@ -264,7 +263,7 @@ impl Scene {
         let mut cluster = Cluster::prepare_in(Net::new(3), Path::new(MUSTER))
             .with_option("--auth-token-ttl")
             .with_option(TOKEN_SECONDS)
-            // Each login would cost what others do in a round.
+            // Each login would cost as much as the rest of a round.
             .with_option("--bcrypt-cost")
             .with_option("4");
         cluster.start_all();
@@ -349,7 +348,7 @@ impl Scene {
         let _ = std::fs::remove_file(self.path("faults/dead"));
     }
 
-    /// What may be tried is tried; whether it came through is asked of the store at the end.
+    /// Each write is attempted; at the end the store shows whether it succeeded.
     fn write(cluster: &Cluster, members: &[usize], write: &Write) -> Result<(), String> {
         let client = cluster.client_of(members);
         let head = ["--user", USER, "--command-timeout=3s", "--dial-timeout=3s"];
@@ -426,7 +425,7 @@ impl Scene {
             if round.trouble == Trouble::Compacted {
                 compact(cluster, &members);
             }
-            killer.join().expect("whoever kills");
+            killer.join().expect("the killing thread");
         });
         let _ = std::fs::remove_file(self.path("faults/kill"));
         self.lift(round, leader);
@@ -463,7 +462,7 @@ impl Scene {
         }
     }
 
-    /// What the store holds.
+    /// The store's current keys.
     fn keys(&self) -> Result<BTreeMap<String, String>, String> {
         let client = self.cluster.client_of(&self.cluster.all());
         let text = client.try_run(&["--user", USER, "get", "--prefix", "/"])?;
@@ -475,7 +474,7 @@ impl Scene {
         Ok(keys)
     }
 
-    /// Somebody writes what nobody objects to; then all is as it should be.
+    /// Writes valid values, then checks that everything has converged.
     fn is_at_peace(&self, number: u32) {
         let all = self.cluster.all();
         let good = format!("peace-{number}");
@@ -502,7 +501,7 @@ impl Scene {
                 false => Err(format!("{:?} {:?}", read("out/plain"), self.sites())),
             }
         });
-        // And as confd itself says when it is asked anew.
+        // A fresh run of confd must agree.
         let output = Command::new(MUSTER)
             .args(["confd", "render", "web", "--user", USER, "--confdir"])
             .arg(self.confdir.path())
@@ -540,7 +539,7 @@ impl Scene {
     }
 }
 
-/// The dumb twin of the files of the sites.
+/// The reference model of the files of the sites.
 fn sites(keys: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let texts = keys.iter().filter_map(|(key, value)| {
         let name = key.strip_prefix("/sites/")?.strip_suffix("/text")?;
@@ -549,7 +548,7 @@ fn sites(keys: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     texts.collect()
 }
 
-/// The member that leads: who has no token is not told in another way.
+/// The current leader. A client without a token has no other way to find it.
 fn leader(cluster: &Cluster) -> usize {
     wait::until("a leader", wait::LONG, || {
         let leads = |member: &usize| {
@@ -562,7 +561,7 @@ fn leader(cluster: &Cluster) -> usize {
         let all = cluster.all();
         all.into_iter()
             .find(leads)
-            .ok_or_else(|| "nobody leads".to_owned())
+            .ok_or_else(|| "no member leads".to_owned())
     })
 }
 
@@ -627,7 +626,7 @@ fn trial(seed: u64) {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn files_are_what_the_keys_give_whatever_happened() {
+fn files_match_the_keys_after_any_faults() {
     let _place = processor::busy();
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let long = Duration::from_secs(60 * number("FAULT_MINUTES").unwrap_or_default());

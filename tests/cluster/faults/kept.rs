@@ -1,6 +1,6 @@
-//! What earlier commits and releases have left on disk, as a loss of power leaves it: each later one goes on with it. An
-//! archive has the data folder of a store, and since 521edd2 also registrations in every layout and the folders of a confd.
-//! Since 3bd33fb it has routes and their locks too. `scripts/kept.sh` made them, and says what is in them.
+//! Data that earlier commits and releases left on disk, as after a power cut. Every later version must work with it. An archive has
+//! the data folder of a store, and since 521edd2 also registrations in every layout and the folders of a confd.
+//! Since 3bd33fb it has routes and their locks too. `scripts/kept.sh` made them, and describes their content.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,14 +12,14 @@ use serde_json::Value;
 
 use super::MUSTER;
 
-/// What the paths of an archive begin with, in place of the folder it was made in.
+/// The prefix of the paths in an archive, in place of the folder it was made in.
 const FOLDER: &str = "/FOLDER";
 
 /// The prefix of the records with routes.
 const ROUTED: &str = "/routed";
 
 #[test]
-fn folders_of_earlier_versions_are_gone_on_with() {
+fn data_folders_of_earlier_versions_still_work() {
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/faults/kept");
     let archives: Vec<_> = std::fs::read_dir(kept)
         .expect("the folder of archives")
@@ -50,7 +50,7 @@ fn folders_of_earlier_versions_are_gone_on_with() {
             with_routes += 1;
             routes_keep_their_owners_and_passwords(&store, folder.path());
         }
-        // And with what it has made of them.
+        // It also works with the data that it has written since.
         store.kill();
         store.restart();
         let written = store.client().run(&["get", "/kept/new"]);
@@ -131,7 +131,7 @@ fn registrations_go_on(store: &Store, folder: &Path) {
     assert_eq!(now, of_web);
 }
 
-/// Stored records give the same routes, and a stored lock holds its route against a new claim while the owner is away.
+/// Stored records give the same routes, and a stored lock holds its route against a new claim while the owner is down.
 fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
     // The fields `counts` and `auth` of a service's claim.
     let claim = |service: &str, path: &str| {
@@ -170,8 +170,8 @@ fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
     assert!(lock.contains("\"service\":\"shop\""), "{lock}");
 }
 
-/// A confd knows which content its service runs on, so it reloads nothing; it follows the next change, and can go back to what
-/// the earlier version had made.
+/// A confd knows which content its service runs on, so it reloads nothing; it follows the next change, and can go back to the
+/// earlier version's files.
 fn files_go_on(store: &Store, folder: &Path) {
     let confdir = folder.join("confd");
     let here = folder.display().to_string();

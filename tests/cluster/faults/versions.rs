@@ -1,8 +1,8 @@
-//! Members go to another version one after the other, as the operator page says, and back again, under traffic: what one
-//! version has written, as log, snapshot or message, the other goes on with.
+//! Members go to another version one after the other, as the operator page describes, and back again, under traffic: each version
+//! works with the other's logs, snapshots and messages.
 //!
-//! `make upgrade FROM=<commit>` has the program of an earlier commit built, and this test run with it. Without one, a copy
-//! of the program stands in for another version that says the next number.
+//! `make upgrade FROM=<commit>` has the program of an earlier commit built, and this test run with it. Without one, a copy of the
+//! program acts as another version and reports the next number.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,10 +17,10 @@ use super::{ENOUGH, MUSTER, Trial, scenario};
 /// Names the program of an earlier version.
 const EARLIER: &str = "MUSTER_EARLIER";
 
-/// More than a leader keeps of its log for whoever is away (32 MiB): that one is sent a snapshot.
+/// More than a leader keeps of its log for an absent member (32 MiB): that member is sent a snapshot.
 const MISSED_MEGABYTES: usize = 40;
 
-/// A program, and the version it says it is.
+/// A program, and the version that it reports.
 struct Version {
     program: PathBuf,
     number: String,
@@ -45,7 +45,7 @@ impl Version {
         }
         let own = env!("CARGO_PKG_VERSION");
         let [major, minor, patch] = own.split('.').collect::<Vec<_>>()[..] else {
-            panic!("{own} is no version");
+            panic!("{own} is not a version");
         };
         // The same length, or the program would not be one any more.
         let minor: u32 = minor.parse().expect("a number");
@@ -69,7 +69,7 @@ impl Version {
     }
 }
 
-/// Asks, as people should, whether the members can go there, until they can; gives what is said.
+/// Runs the upgrade check, as operators should, until it passes. Returns its output.
 fn may_go_to(cluster: &Cluster, to: &Version) -> String {
     let endpoint = cluster.address(0).to_string();
     wait::until("muster upgrade --check", wait::LONG, || {
@@ -119,7 +119,7 @@ fn members_that_go_to_another_version_and_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let (other, own) = (Version::other(&folder), Version::of(Path::new(MUSTER)));
     scenario("versions", || {
-        // What each finds on its disk is a snapshot of the other version as well as a log.
+        // Each member finds both a snapshot and a log of the other version on its disk.
         let cluster = Cluster::prepare(&other.program, 3)
             .with_option("--snapshot-count=50")
             .with_option("--snapshot-catchup-entries=5");

@@ -50,7 +50,7 @@ fn configuration_is_read_once_and_followed_through_compaction() {
             )),
             "{err}"
         );
-        // What it has missed is history that nobody keeps any more when it comes back.
+        // The events that it missed are compacted by the time it comes back.
         subscriber.signal(Signal::STOP);
         scene.restart();
         let mut last = String::new();
@@ -69,7 +69,7 @@ fn configuration_is_read_once_and_followed_through_compaction() {
 }
 
 #[test]
-fn somebody_notices_when_one_of_a_group_dies() {
+fn a_monitor_reports_the_death_of_a_group_member() {
     on_both(|scene| {
         let log = scene.file("log");
         let script = "if [ $MUSTER_EVENT = left ]; then echo \"left $MUSTER_ID\" >> \"$0\"; fi";
@@ -138,7 +138,7 @@ fn somebody_notices_when_one_of_a_group_dies() {
 }
 
 #[test]
-fn a_task_tells_how_far_it_is_and_whether_it_is_alive() {
+fn a_task_reports_its_progress_and_liveness() {
     on_both(|scene| {
         let watched = |scene: &Scene, task: &str| {
             let out = scene.run(&["progress", "show", task]);
@@ -194,9 +194,9 @@ fn a_task_tells_how_far_it_is_and_whether_it_is_alive() {
 }
 
 #[test]
-fn nobody_passes_a_barrier_before_it_is_released() {
+fn a_barrier_blocks_all_waiters_until_it_is_released() {
     on_both(|scene| {
-        // One that is not there holds nobody up.
+        // A barrier that does not exist blocks no waiter.
         scene.run(&["barrier", "wait", "b"]);
         let words = [
             "barrier", "hold", "b", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
@@ -226,7 +226,7 @@ fn nobody_passes_a_barrier_before_it_is_released() {
                 }
             });
             match &mut holder {
-                // One that dies holds nobody up for longer than its lease.
+                // A dead holder blocks waiters only until its lease expires.
                 Some(holder) => holder.kill(),
                 None => {
                     scene.run(&["barrier", "release", "b"]);
@@ -240,7 +240,7 @@ fn nobody_passes_a_barrier_before_it_is_released() {
 }
 
 #[test]
-fn all_begin_together_and_end_together() {
+fn double_barrier_participants_begin_and_end_together() {
     on_both(|scene| {
         let log = scene.file("log");
         let script = "echo in >> \"$0\"; sleep 0.$1; echo out >> \"$0\"";
@@ -274,7 +274,7 @@ fn all_begin_together_and_end_together() {
         there(1);
         mortal.kill();
         there(0);
-        // Twice: what is over leaves nothing behind.
+        // Twice: a finished round leaves nothing behind.
         for round in 1..=2 {
             let mut all = vec![enter("1", LASTING), enter("4", LASTING)];
             there(2);
@@ -282,7 +282,7 @@ fn all_begin_together_and_end_together() {
             all.push(enter("1", LASTING));
             for one in &mut all {
                 assert_eq!(one.wait_exit(wait::LONG).code(), Some(0), "{}", one.tail());
-                // None has ended before all commands have; when each begins is the machine's to say.
+                // None has ended before all commands have; their start times depend on the machine.
                 let seen = lines(&log);
                 assert_eq!(seen.len(), 6 * round, "{seen:?}");
             }

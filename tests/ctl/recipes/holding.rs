@@ -1,4 +1,4 @@
-//! Locks and elections: one holds, the others wait, and what is lost is given up.
+//! Locks and elections: one holds, the others wait, and a holder that loses its lock stops.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ fn lock(scene: &Scene, kind: &[&str], ttl: &str, more: &[&str]) -> Process {
 }
 
 #[test]
-fn one_at_a_time() {
+fn a_lock_runs_one_command_at_a_time() {
     on_both(|scene| {
         for (round, kind) in KINDS.iter().enumerate() {
             let log = scene.file(&format!("log{round}"));
@@ -88,11 +88,11 @@ fn a_lock_is_held_through_a_restart() {
 }
 
 #[test]
-fn who_loses_a_lock_is_told_and_then_ended() {
+fn a_command_that_loses_its_lock_is_signalled_then_killed() {
     on_both(|scene| {
         // Both at once, so that the grace period passes only once. It must outlast a stall of the command.
         let holders = KINDS.map(|kind| {
-            // It tells that it was told, and goes on.
+            // The command logs the signal and continues.
             let script = "trap 'echo told' TERM; echo holding; while :; do sleep 0.05; done";
             let words = [
                 "--ttl", "30", "--grace", "4s", "lost", "--", "sh", "-c", script,
@@ -131,7 +131,7 @@ fn a_command_ends_before_its_lease_does() {
         let mut holder = scene.spawn(&words);
         holder.wait_line("holding", wait::LONG);
         scene.store.kill();
-        // At most a whole lease from the last renewal on, whatever the command does about it.
+        // At most a whole lease from the last renewal on, however the command reacts.
         let cut = Instant::now();
         let status = holder.wait_exit(wait::LONG);
         assert_eq!(status.code(), Some(1), "{}", holder.tail());
@@ -140,13 +140,13 @@ fn a_command_ends_before_its_lease_does() {
             "{:?}",
             cut.elapsed()
         );
-        assert!(file_rests(&file), "what it ran has ended");
+        assert!(file_rests(&file), "its command has ended");
     });
 }
 
 fn file_rests(path: &Path) -> bool {
     let before = lines(path);
-    wait::stays("nobody writes", Duration::from_millis(200), || {
+    wait::stays("no further write", Duration::from_millis(200), || {
         let now = lines(path);
         (now == before).then_some(()).ok_or(format!("{now:?}"))
     });
@@ -230,7 +230,7 @@ fn a_lock_is_held_while_there_is_no_leader() {
 }
 
 #[test]
-fn what_a_plain_lock_says() {
+fn a_plain_lock_prints_its_key_and_fencing_token() {
     on_both(|scene| {
         let mut holder = scene.spawn(&["lock", "--exclusive", "said"]);
         let lines = wait::until("key and token", wait::LONG, || {

@@ -1,5 +1,5 @@
-//! The layouts are for everybody: what curl does by version 2 and by JSON of version 3, as `docs/recipes.md` shows it, and
-//! what the commands do meet in the same keys.
+//! The key layouts are public: curl, over version 2 and over JSON of version 3 as shown in `docs/recipes.md`, uses the same keys as
+//! the commands.
 
 use std::process::Command;
 

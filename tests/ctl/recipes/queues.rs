@@ -61,7 +61,7 @@ fn each_item_goes_to_one_consumer_in_order() {
             .filter_map(|line| line.split_once(' '))
             .map(|(_, token)| token)
             .collect();
-        // Nobody died, so each was worked on once.
+        // No consumer died, so each item was processed once.
         assert_eq!(
             (worked.len(), items.len(), tokens.len()),
             (20, 20, 20),
@@ -90,7 +90,7 @@ fn an_item_comes_back_when_its_consumer_dies() {
             !first.ends_with("\tfree") && second.ends_with("\tfree"),
             "{list}"
         );
-        // What fails gives back.
+        // A failed command returns its item to the queue.
         let (status, out, _) = scene.said(&["queue", "pop", "q", "--", "sh", "-c", "cat; exit 9"]);
         assert_eq!((status, out.as_str()), (9, "second"));
         mortal.kill();
@@ -145,7 +145,7 @@ fn an_item_comes_back_when_its_consumer_dies() {
 }
 
 #[test]
-fn who_loses_a_claim_is_told_and_cannot_confirm() {
+fn a_consumer_that_loses_its_claim_is_signalled_and_cannot_confirm() {
     on_both(|scene| {
         push(scene, "q", ["it".to_owned()]);
         let script = "trap 'echo told; exit 0' TERM; echo working; while :; do sleep 0.05; done";
@@ -161,7 +161,7 @@ fn who_loses_a_claim_is_told_and_cannot_confirm() {
 }
 
 #[test]
-fn a_queue_begins_when_its_condition_says_so() {
+fn a_queue_starts_when_its_condition_is_met() {
     on_both(|scene| {
         for (queue, condition, before, last) in [
             (
@@ -243,7 +243,7 @@ fn values_are_bytes_and_names_are_checked() {
             ),
             "{err}"
         );
-        // A consumer that waits ends when it is told to.
+        // A consumer that waits ends on a signal.
         let mut waiting = scene.spawn(&["queue", "work", "raw", "--", "cat"]);
         wait::until("its lease", wait::LONG, || {
             let leases = scene.run(&["lease", "list"]);

@@ -1,4 +1,4 @@
-//! The Rust lines of `docs/recipes.md`: they stand here as they stand there, which is checked, and do what is said there.
+//! The Rust lines of `docs/recipes.md`. The tests check that this copy matches the document and works as described there.
 
 use std::sync::OnceLock;
 
@@ -80,7 +80,7 @@ async fn barriers(mut store: Client) -> Result<(), Error> {
 }
 
 #[test]
-fn rust_lines_do_what_is_said() {
+fn the_documented_rust_recipes_work() {
     let store = Store::start(Maker::Muster(MUSTER.into()));
     ENDPOINT.set(store.endpoint()).expect("once");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

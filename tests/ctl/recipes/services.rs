@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{LASTING, MORTAL, Scene, WHILE_HELD, ends_well, on_both};
 
-/// What registers an instance of `web`.
+/// The arguments that register an instance of `web`.
 fn web<'a>(port: &'a str, ttl: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     let mut words = vec![
         "service",
@@ -92,7 +92,7 @@ fn an_instance_is_registered_while_its_command_runs() {
 }
 
 #[test]
-fn what_dies_is_forgotten_and_what_is_lost_is_made_again() {
+fn a_dead_instance_expires_and_a_lost_registration_is_restored() {
     on_both(|scene| {
         let mut mortal = scene.spawn(&web("1", MORTAL, &["--", "sh", "-c", WHILE_HELD]));
         let mut lasting = scene.spawn(&web("2", LASTING, &[]));
@@ -138,7 +138,7 @@ fn an_instance_is_registered_when_its_port_is_open() {
 }
 
 #[test]
-fn turns_are_fair_among_those_that_pick() {
+fn picks_are_distributed_fairly_across_clients() {
     on_both(|scene| {
         let weights = ["1", "2", "3"];
         let mut offered: Vec<_> = weights
@@ -186,7 +186,7 @@ fn turns_are_fair_among_those_that_pick() {
 }
 
 #[test]
-fn what_cannot_be_registered_is_not_started() {
+fn the_command_is_not_started_if_registration_fails() {
     on_both(|scene| {
         for (words, status, line) in [
             (

@@ -8,7 +8,7 @@ use crate::docker::Engine;
 use crate::process::{Process, Signal};
 use crate::wait;
 
-/// 5 s: what the tests wait for when an agent stays away; the shortest TTL that does not depend on the machine's mood.
+/// 5 s: the tests wait this long when an agent stays away; the shortest TTL that does not depend on the machine's load.
 pub const TTL_SECONDS: u32 = 5;
 
 /// How an agent is started, and the process when it runs.
@@ -20,7 +20,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// A registrator that tells the store at `endpoint` what runs on `engine`; not started yet.
+    /// A registrator that registers the containers of `engine` in the store at `endpoint`; not started yet.
     #[must_use]
     pub fn registrator(binary: &str, engine: &Engine, endpoint: &str) -> Self {
         let agent = Self::new("registrator", binary);
@@ -35,8 +35,8 @@ impl Agent {
             .with(&["--ttl", &TTL_SECONDS.to_string(), "--node", "here"])
     }
 
-    /// A registrator of the host `n1` without an engine, which registers what a file of services says (and goes on
-    /// following it); not started yet. What it has registered goes when it stops.
+    /// A registrator of the host `n1` without an engine, which registers the services in a file (and watches that file); not
+    /// started yet. Its registrations are removed when it stops.
     ///
     /// # Panics
     /// When the file cannot be written.
@@ -50,7 +50,7 @@ impl Agent {
             .with(&["--services", &services.display().to_string()])
     }
 
-    /// A confd that renders what `confdir` asks for from the store at `endpoint`; not started yet.
+    /// A confd that renders the resources in `confdir` from the store at `endpoint`; not started yet.
     #[must_use]
     pub fn confd(binary: &str, confdir: &Path, endpoint: &str) -> Self {
         Self::confd_flags(binary, confdir, endpoint, &["--watch"])
@@ -67,8 +67,8 @@ impl Agent {
             .with(flags)
     }
 
-    /// A DNS server that answers at an address for what the store at `endpoint` has, and asks `forward` for other names;
-    /// not started yet.
+    /// A DNS server that answers at an address for the services in the store at `endpoint`, and asks `forward` for other names; not
+    /// started yet.
     #[must_use]
     pub fn dns(binary: &str, listen: &str, endpoint: &str, forward: &str) -> Self {
         Self::new("dns", binary)

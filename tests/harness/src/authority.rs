@@ -17,22 +17,21 @@ pub struct Authority {
     issued: u64,
 }
 
-/// What a certificate is to say.
+/// The content of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct Holder<'a> {
     /// The common name.
     pub name: &'a str,
     /// Names and addresses it is for.
     pub hosts: &'a [&'a str],
-    /// Days until its end, less half an hour: who counts whole days counts one less from the first second on. Negative
-    /// for one past it.
+    /// Days until its end, less half an hour: a count of whole days is one less from the first second on. Negative for one past it.
     pub days: i64,
     /// Days until its begin; negative for one that has begun.
     pub begins: i64,
 }
 
 impl Default for Holder<'_> {
-    /// Somebody at this machine, for thirty days.
+    /// A certificate for this machine, for thirty days.
     fn default() -> Self {
         Self {
             name: "somebody",
@@ -108,7 +107,7 @@ impl Authority {
             key: self.file(&format!("{file}-key")),
             serial: self.issued,
         };
-        // The key first: who sees the new certificate finds its key.
+        // The key first: a reader that sees the new certificate finds its key.
         replace(&pair.key, &key.serialize_pem());
         replace(&pair.certificate, &certificate.pem());
         pair
@@ -141,7 +140,7 @@ impl Authority {
     }
 }
 
-/// As those who hand out certificates do: beside it, then renamed.
+/// As certificate tools do: writes a file next to it, then renames that.
 fn replace(path: &Path, content: &str) {
     let beside = path.with_extension("new");
     fs::write(&beside, content).expect("written");

@@ -1,5 +1,5 @@
-//! A headless Chromium of the distribution, driven over `WebDriver` (a W3C recommendation): opens pages, presses keys, reads
-//! what stands there, takes pictures. Pictures go to `target/screenshots/`, for people.
+//! A headless Chromium of the distribution, driven over `WebDriver` (a W3C recommendation): opens pages, presses keys, reads their
+//! text, takes pictures. Pictures go to `target/screenshots/`, for people.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
 /// Of a window, in pixels.
 pub type Size = (u32, u32);
 
-/// What most people look at.
+/// A typical desktop screen.
 pub const DESK: Size = (1280, 860);
 /// A small phone, held upright.
 pub const PHONE: Size = (360, 740);
@@ -118,7 +118,7 @@ impl Browser {
         });
     }
 
-    /// Runs a script in the page and gives what it returns.
+    /// Runs a script in the page and returns its result.
     #[track_caller]
     pub fn run(&self, script: &str) -> Value {
         self.tell("/execute/sync", &json!({ "script": script, "args": [] }))
@@ -150,7 +150,7 @@ impl Browser {
         self.tell(&format!("/element/{id}/click"), &json!({}));
     }
 
-    /// What people see of the elements that a CSS selector finds, a line for each.
+    /// The visible text of the elements that a CSS selector finds, a line for each.
     #[track_caller]
     #[must_use]
     pub fn text(&self, selector: &str) -> String {
@@ -195,10 +195,10 @@ impl Browser {
         );
     }
 
-    /// Keeps a picture of what is seen.
+    /// Saves a screenshot.
     ///
     /// # Panics
-    /// When there is none to be had, or it cannot be written.
+    /// When the screenshot cannot be taken or written.
     #[track_caller]
     pub fn picture(&self, name: &str) {
         let kept = self.try_picture(name);
@@ -217,7 +217,7 @@ impl Browser {
             .map_err(|cause| cause.to_string())
     }
 
-    /// What the browser did not let the page do, and where a script of it broke, since this was last asked.
+    /// The page's blocked actions and script errors since the last call.
     #[track_caller]
     #[must_use]
     pub fn complaints(&self) -> Vec<String> {

@@ -13,10 +13,10 @@ use crate::net::Net;
 use crate::process::Process;
 use crate::{http, port, wait};
 
-/// What a member prints once it serves linearizable requests.
+/// The line that a member prints once it serves linearizable requests.
 const READY: &str = "ready to serve client requests";
 
-/// What it prints before that, once it has its data.
+/// The line that it prints before that, once it has its data.
 const RECOVERED: &str = "recovered";
 
 /// One member.
@@ -27,10 +27,10 @@ struct Member {
     peer_port: u16,
     /// Where it keeps its data, if not in the cluster's folder.
     data: Option<PathBuf>,
-    /// What runs it, if not the cluster's program.
+    /// The member's program, if it differs from the cluster's.
     program: Option<PathBuf>,
     process: Option<Process>,
-    /// It stands in the list that members are started with.
+    /// It is in the list that members are started with.
     listed: bool,
 }
 
@@ -66,12 +66,12 @@ pub struct Cluster {
     net: Option<Net>,
 }
 
-/// What a member says about itself.
+/// A member's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
     /// Its id.
     pub member: u64,
-    /// Whom it follows; 0 = nobody.
+    /// The id of its leader; 0 = no leader.
     pub leader: u64,
 }
 
@@ -91,7 +91,7 @@ impl Cluster {
     /// Members yet to be started, without data.
     ///
     /// # Panics
-    /// When there is no temporary folder or port to be had.
+    /// When no temporary folder or port is available.
     #[track_caller]
     #[must_use]
     pub fn prepare(binary: &Path, members: usize) -> Self {
@@ -160,7 +160,7 @@ impl Cluster {
         self.with_option("--strict-reconfig-check=false")
     }
 
-    /// A folder for what the members are to find.
+    /// A folder for files that the members need.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
@@ -225,7 +225,7 @@ impl Cluster {
         command
     }
 
-    /// Sets whether a member stands in the list that members are started with.
+    /// Sets whether a member is in the list that members are started with.
     pub fn list(&mut self, member: usize, listed: bool) {
         self.members[member].listed = listed;
     }
@@ -362,10 +362,10 @@ impl Cluster {
         self.client_of(&[member])
     }
 
-    /// What a member says about itself.
+    /// Returns a member's status.
     ///
     /// # Errors
-    /// When it does not say.
+    /// When the member does not respond.
     pub fn status(&self, member: usize) -> Result<Status, String> {
         let address = self.address(member);
         let request = format!(

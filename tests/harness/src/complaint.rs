@@ -1,5 +1,4 @@
-//! How a program of ours complains: one line that says what and where, one that says what to do, a failing exit status,
-//! and never a panic.
+//! How a muster program fails: one line with the error and its location, one line with a hint, a failing exit status, and never a panic.
 
 use std::process::Command;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use crate::process::Process;
 /// 20 s: a refusal takes milliseconds.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// What a program said on its way out.
+/// The error output of a failed program.
 #[derive(Clone, Debug)]
 pub struct Complaint {
     /// The line after `error:`.

@@ -48,7 +48,7 @@ impl Confdir {
         self.add_raw(name, keys, template, &format!("quiet_min: 0s\n{more}"));
     }
 
-    /// [`Confdir::add`] with nothing said about quiet periods.
+    /// [`Confdir::add`] without settings for quiet periods.
     ///
     /// # Panics
     /// When it cannot be written.
@@ -78,7 +78,7 @@ impl Confdir {
         self.folder.path().join("out").join(name)
     }
 
-    /// What stands in the file rendered for `name`, `None` without one.
+    /// The content of the file rendered for `name`, `None` without one.
     #[must_use]
     pub fn rendered(&self, name: &str) -> Option<String> {
         std::fs::read_to_string(self.output(name)).ok()

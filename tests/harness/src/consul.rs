@@ -13,12 +13,12 @@ pub struct Consul {
     http: u16,
     serf: u16,
     server: u16,
-    /// Settings beside the flags, and what its access control lets in.
+    /// Settings beside the flags, and its access control.
     guard: Option<Guard>,
     process: Option<Process>,
 }
 
-/// What keeps strangers out.
+/// The agent's access control.
 struct Guard {
     settings: PathBuf,
     https: u16,
@@ -48,8 +48,8 @@ impl Consul {
         }
     }
 
-    /// A started agent that lets nobody change anything without `token`, and has a port besides that speaks TLS with
-    /// whoever shows a certificate of the authority.
+    /// A started agent that refuses all changes without `token`. It also has a TLS port, which requires a client certificate from
+    /// the authority.
     ///
     /// # Panics
     /// When it does not get ready.
@@ -101,7 +101,7 @@ impl Consul {
         ([127, 0, 0, 1], self.http).into()
     }
 
-    /// The body of a page of its API; empty where there is none.
+    /// The body of a page of its API; empty if the page does not exist.
     ///
     /// # Panics
     /// When it does not answer.

@@ -1,4 +1,4 @@
-//! A name server on loopback that knows a few SRV records and the addresses of nobody: the messages of RFC 1035, over UDP.
+//! A name server on loopback that knows a few SRV records and no address records: the messages of RFC 1035, over UDP.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,7 +28,7 @@ impl Dns {
     /// A name server with these records.
     ///
     /// # Panics
-    /// When no port is to be had.
+    /// When no port is available.
     #[must_use]
     pub fn start(records: &[Record<'_>]) -> Self {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
@@ -58,7 +58,7 @@ impl Dns {
 
 impl Drop for Dns {
     fn drop(&mut self) {
-        // A message without a word ends it.
+        // An empty message ends it.
         let told = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
             .and_then(|socket| socket.send_to(&[], self.address));
         if let (Ok(_), Some(server)) = (told, self.server.take()) {

@@ -74,10 +74,10 @@ impl Etcdctl {
             .unwrap_or_else(|cause| panic!("run {} {arguments:?}: {cause}", self.program.display()))
     }
 
-    /// What a command prints.
+    /// Returns a command's output.
     ///
     /// # Errors
-    /// What it says when it fails.
+    /// Returns the error output if the command fails.
     pub fn try_run(&self, arguments: &[&str]) -> Result<String, String> {
         let output = self.output(arguments);
         if output.status.success() {
@@ -90,7 +90,7 @@ impl Etcdctl {
         }
     }
 
-    /// What a command prints.
+    /// Returns a command's output.
     ///
     /// # Panics
     /// When it fails.
@@ -116,7 +116,7 @@ impl Etcdctl {
         let mut child = command
             .spawn()
             .unwrap_or_else(|cause| panic!("run etcdctl {arguments:?}: {cause}"));
-        // A client that fails early does not read all of it, which is no failure of ours.
+        // A client that fails early does not read all of it, which is not an error here.
         let _ = child
             .stdin
             .take()
@@ -144,7 +144,7 @@ impl Etcdctl {
     /// The keys under a prefix, in order.
     ///
     /// # Errors
-    /// What the client says when it fails.
+    /// Returns the error output if the client fails.
     pub fn keys(&self, prefix: &str) -> Result<Vec<String>, String> {
         let text = self.try_run(&["get", "--prefix", "--keys-only", prefix])?;
         Ok(text
@@ -157,7 +157,7 @@ impl Etcdctl {
     /// The keys under a prefix with their values, in order, at one revision.
     ///
     /// # Errors
-    /// What the client says when it fails.
+    /// Returns the error output if the client fails.
     pub fn pairs(&self, prefix: &str) -> Result<Vec<(String, String)>, String> {
         let json = self.try_run(&["get", "--prefix", "--write-out", "json", prefix])?;
         let answer: Value = serde_json::from_str(&json).map_err(|error| error.to_string())?;
@@ -171,10 +171,10 @@ impl Etcdctl {
             .collect())
     }
 
-    /// The value of one key, `None` if there is none.
+    /// The value of one key, `None` if it does not exist.
     ///
     /// # Errors
-    /// What the client says when it fails.
+    /// Returns the error output if the client fails.
     pub fn value(&self, key: &str) -> Result<Option<String>, String> {
         let text = self.try_run(&["get", "--print-value-only", key])?;
         // It prints a line end after the value, and nothing at all without one.

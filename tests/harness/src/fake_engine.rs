@@ -1,8 +1,8 @@
-//! An engine that says what it is told to: a server on a socket file that answers the calls of an agent as Docker's does,
-//! for what no real one on this machine can say or do: other versions, other programs, a thousand containers at once.
+//! A scripted mock engine: a server on a socket file that answers the calls of an agent as Docker's does, for cases that no real
+//! engine on this machine can produce: other versions, other programs, a thousand containers at once.
 //!
-//! Of the event stream it keeps the rules that agents have to live with: the filter is applied before an event is queued,
-//! a queue takes 1024 events and loses what comes then, and the last 256 events of all kinds can be asked for again.
+//! Of the event stream it keeps the rules that agents have to live with: the filter is applied before an event is queued, a queue
+//! takes 1024 events and loses further ones, and the last 256 events of all kinds can be asked for again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -40,7 +40,7 @@ pub struct FakeEngine {
     runtime: Runtime,
 }
 
-/// What was asked and said.
+/// Counts of requests and events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Lists of all containers.
@@ -68,22 +68,22 @@ struct State {
 
 #[derive(Default)]
 struct Now {
-    /// What inspections say, by id.
+    /// Inspection results, by id.
     containers: BTreeMap<String, Value>,
     listeners: Vec<Listener>,
     ring: VecDeque<Value>,
     counts: Counts,
-    /// It says that it is one of 2017.
+    /// It reports a version from 2017.
     is_old: bool,
 }
 
-/// Somebody who reads events.
+/// A client that reads events.
 struct Listener {
     filter: Filter,
     queue: mpsc::Sender<Bytes>,
 }
 
-/// Which events somebody wants; empty lists want all.
+/// Which events a listener wants; empty lists want all.
 #[derive(Default)]
 struct Filter {
     types: Vec<String>,
@@ -168,7 +168,7 @@ impl FakeEngine {
         self.state.lock().is_old = true;
     }
 
-    /// A container runs as this inspection says, without any event.
+    /// A container runs with this inspection result, without any event.
     ///
     /// # Panics
     /// When the inspection has no `Id`.
@@ -182,7 +182,7 @@ impl FakeEngine {
         self.state.lock().containers.remove(id);
     }
 
-    /// Something happened: all who listen hear of it, as far as their filters and queues let it through.
+    /// Sends an event to all listeners, as far as their filters and queues allow.
     pub fn say(&self, event: Value) {
         let mut now = self.state.lock();
         let Now {
@@ -216,7 +216,7 @@ impl FakeEngine {
         self.say(event(action, id, wall_nanos()));
     }
 
-    /// What was asked and said so far.
+    /// Returns the counts of requests and events so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.state.lock().counts
@@ -254,7 +254,7 @@ pub fn event(action: &str, id: &str, nanos: i64) -> Value {
     })
 }
 
-/// A running container on a network of its own choice, as engine 29 tells of it: port 80 is exposed and not published.
+/// A running container on a network of its own choice, as engine 29 reports it: port 80 is exposed and not published.
 /// `health` is the state of its health check, if it has one.
 #[must_use]
 pub fn container(id: &str, name: &str, address: &str, health: Option<&str>) -> Value {
@@ -351,7 +351,7 @@ impl State {
 }
 
 impl Now {
-    /// The event stream, which begins with what is remembered of the time since then.
+    /// The event stream, which begins with the remembered events since that time.
     fn listen(&mut self, query: &str) -> Response<Body> {
         let filter = Filter::of(query);
         let (queue, lines) = mpsc::channel(QUEUE);
@@ -359,7 +359,7 @@ impl Now {
             let again = self.ring.iter();
             let again = again.filter(|event| event["timeNano"].as_i64() >= Some(since));
             for event in again.filter(|event| filter.lets_through(event)) {
-                // The queue is larger than what is remembered.
+                // The queue is larger than the event history.
                 let _ = queue.try_send(Bytes::from(format!("{event}\n")));
             }
         }
@@ -378,7 +378,7 @@ fn nanos(text: &str) -> Option<i64> {
         .checked_add(rest.parse().ok()?)
 }
 
-/// What a list says of a container.
+/// A container's entry in a list response.
 fn summary(found: &Value) -> Value {
     json!({
         "Id": found["Id"], "Names": [found["Name"]], "Image": found["Config"]["Image"], "ImageID": "sha256:00",

@@ -51,7 +51,7 @@ impl Haproxy {
     /// Number of the worker that runs on the newest file.
     ///
     /// # Panics
-    /// When the master does not tell.
+    /// When the master does not report it.
     #[track_caller]
     #[must_use]
     pub fn worker(&self) -> u32 {
@@ -64,7 +64,7 @@ impl Haproxy {
         let mut stream = UnixStream::connect(&self.master).ok()?;
         let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
         stream.write_all(b"show proc\n").ok()?;
-        // It waits for more until it hears that there is none.
+        // It waits for more input until the write side is closed.
         stream.shutdown(std::net::Shutdown::Write).ok()?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).ok()?;

@@ -56,7 +56,7 @@ impl History {
         record.recorded.asked.len() - 1
     }
 
-    /// The client has been told by a member.
+    /// Records a member's response to the client.
     pub(crate) fn answer(
         &self,
         number: usize,
@@ -126,7 +126,7 @@ impl History {
         Duration::from_micros(gaps.max().unwrap_or(0))
     }
 
-    /// Highest revision any client was told of with an answer.
+    /// Highest revision in any response to a client.
     pub(crate) fn known(&self) -> i64 {
         self.record().known
     }

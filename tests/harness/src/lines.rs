@@ -34,7 +34,7 @@ impl Lines {
     /// Asks, and waits until the answer begins. Safe to cancel: that hangs up.
     ///
     /// # Errors
-    /// What failed: connect, send, or an end without an answer.
+    /// Names the failed step: connect, send, or an end without an answer.
     pub async fn post(
         address: SocketAddr,
         path: &str,
@@ -46,7 +46,7 @@ impl Lines {
         let shaken = http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = shaken.map_err(|cause| format!("connect: {cause}"))?;
         let connection = Connection(tokio::spawn(async move {
-            // Whoever reads the answer hears of it.
+            // The reader of the response sees the error.
             let _ = connection.await;
         }));
         let mut request = Request::post(path).header("Host", address.to_string());

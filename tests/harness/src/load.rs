@@ -1,4 +1,4 @@
-//! Clients that write all the time while something is done to the store, and remember what was acknowledged.
+//! Clients that write all the time while something is done to the store, and remember the acknowledged writes.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -8,18 +8,18 @@ use std::sync::{Mutex, PoisonError};
 use crate::etcdctl::Etcdctl;
 use crate::wait;
 
-/// Writes that must come through after the change: enough that each writer has met what is left.
+/// Writes that must come through after the change: enough that each writer has reached the remaining members.
 const AFTER: usize = 10;
 
-/// A client that waits for whatever the member says: the members give up first, after seven seconds.
+/// A client that waits for any response from the member: the members give up first, after seven seconds.
 const PATIENT: &str = "--command-timeout=30s";
 
-/// What became of the writes.
+/// The outcomes of the writes.
 #[derive(Debug, Default)]
 pub struct Written {
     /// Keys whose write was acknowledged.
     pub acknowledged: BTreeSet<String>,
-    /// What was said about the others, of which it is unknown what became of them.
+    /// The errors of the other writes, whose outcome is unknown.
     pub failed: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
 //! A network of this machine's own for the members of a cluster: a namespace for each, joined by a bridge in one
 //! more, and a cable to it from where tests run. Links can be cut one way or both, unplugged, made lossy or slow.
 //!
-//! Delays need the kernel's netem, which not every kernel has; what every one has are rules that drop packets by chance
-//! and a token bucket (tbf), which delays as a full cable does. Needs root, as itself or through sudo.
+//! Delays need the kernel's netem, which not every kernel has; every kernel has rules that drop packets by chance and a token
+//! bucket (tbf), which delays as a full cable does. Needs root, as itself or through sudo.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::programs;
 
-/// What the names of everything made here start with; the process id of the owner follows.
+/// The prefix of the names of everything made here; the process id of the owner follows.
 const PREFIX: &str = "muster";
 
-/// 198.18.0.0/15 is set aside for trials of networks (RFC 2544, appendix C.2.2): no machine reaches anybody there.
+/// 198.18.0.0/15 is set aside for trials of networks (RFC 2544, appendix C.2.2): no real host has such an address.
 const NETWORK: [u8; 2] = [198, 18];
 
 /// The end of the cable where tests run.
 const OUTSIDE: u8 = 254;
 
-/// See the module. Taken away when dropped; what a killed run left behind, at the next start.
+/// See the module. Taken away when dropped; the leftovers of a killed run are removed at the next start.
 pub struct Net {
     /// Names of namespaces, the bridge's last.
     spaces: Vec<String>,
@@ -34,12 +34,12 @@ impl Net {
     /// A network in which all reach each other.
     ///
     /// # Panics
-    /// When it cannot be made: who is not root, and may not use sudo without a password, cannot.
+    /// When it cannot be made: it needs root or sudo without a password.
     #[track_caller]
     #[must_use]
     pub fn new(members: usize) -> Self {
         static MADE: AtomicU32 = AtomicU32::new(0);
-        /// Held until an address is taken, so that nobody else finds it free.
+        /// Held until an address is taken, so that no other test finds it free.
         static MAKING: Mutex<()> = Mutex::new(());
         let making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
         forget_the_dead();
@@ -49,7 +49,7 @@ impl Net {
             .map(|member| name(&format!("m{member}")))
             .collect();
         spaces.push(name("bridge"));
-        // From here on dropping it takes away whatever has been made.
+        // From here on dropping it removes everything created so far.
         let net = Self {
             spaces,
             third: free_network(),
@@ -117,8 +117,7 @@ impl Net {
         Path::new("/run/netns").join(self.space(member))
     }
 
-    /// Gives a member's machine another address in front of its own: what it sends leaves from there, unless a program
-    /// says otherwise.
+    /// Gives a member's machine another address in front of its own: it becomes the source address, unless a program binds another one.
     ///
     /// # Panics
     /// When it cannot be given, or with more than 100 members.
@@ -136,7 +135,7 @@ impl Net {
         other
     }
 
-    /// Runs a program where a member is, under the id of whoever runs the tests.
+    /// Runs a program where a member is, under the id of the user who runs the tests.
     #[must_use]
     pub fn command(&self, member: usize, program: &Path) -> Command {
         let mut command = programs::as_root("ip");
@@ -154,7 +153,7 @@ impl Net {
         command
     }
 
-    /// What one member sends to another does not arrive any more.
+    /// Drops all packets from one member to another.
     ///
     /// # Panics
     /// When the rule cannot be made.
@@ -167,7 +166,7 @@ impl Net {
         );
     }
 
-    /// A member and the others hear nothing of each other; clients reach all of them.
+    /// Cuts a member off from the other members; clients reach all of them.
     ///
     /// # Panics
     /// As [`Net::cut`].
@@ -179,7 +178,7 @@ impl Net {
         }
     }
 
-    /// Nobody reaches a member, clients neither.
+    /// Makes a member unreachable, for clients too.
     ///
     /// # Panics
     /// When the link cannot be taken down.
@@ -188,7 +187,7 @@ impl Net {
         ip(&["-n", self.bridge(), "link", "set", &port(member), "down"]);
     }
 
-    /// So many of a hundred packets are lost, whoever sends them to a member.
+    /// Drops this percentage of the packets to a member, from any sender.
     ///
     /// # Panics
     /// As [`Net::cut`].
@@ -214,7 +213,7 @@ impl Net {
         }
     }
 
-    /// A member sends no more than so many kilobits in a second; what waits longer than 400 ms is lost.
+    /// A member sends no more than so many kilobits in a second; packets that wait longer than 400 ms are lost.
     ///
     /// # Panics
     /// When the bucket cannot be made.
@@ -234,7 +233,7 @@ impl Net {
         root("tc", &[&place[..], &bucket].concat());
     }
 
-    /// All is well again.
+    /// Removes all network faults.
     ///
     /// # Panics
     /// When a rule cannot be taken away.
@@ -287,7 +286,7 @@ fn port(member: usize) -> String {
     format!("m{member}")
 }
 
-/// A third byte nobody uses.
+/// An unused third byte for the network address.
 #[track_caller]
 fn free_network() -> u8 {
     let taken = root("ip", &["-oneline", "-4", "address", "show"]);
@@ -300,7 +299,7 @@ fn free_network() -> u8 {
     free.expect("one of 256 networks is free")
 }
 
-/// Takes away what runs left behind whose process is gone.
+/// Removes the leftovers of runs whose process has exited.
 #[track_caller]
 fn forget_the_dead() {
     for line in root("ip", &["netns", "list"]).lines() {

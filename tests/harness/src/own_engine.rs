@@ -1,6 +1,6 @@
 //! A Docker engine of the test's own, which can be stopped and killed without disturbing the machine's: own data, own
 //! containerd, own socket, and a network namespace of its own, because every engine wants a bridge called `docker0`.
-//! Its containers cannot be reached from outside; who needs traffic uses the machine's engine.
+//! Its containers cannot be reached from outside; a test that needs traffic uses the machine's engine.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ impl OwnEngine {
         })
     }
 
-    /// Runs `docker-compose` on it for one file; returns what it printed.
+    /// Runs `docker-compose` on it for one file; returns its output.
     ///
     /// # Panics
     /// When it fails.
@@ -93,8 +93,7 @@ impl OwnEngine {
         Engine::at(format!("unix://{}", self.socket().display()))
     }
 
-    /// A command in the engine's network, where its containers are reached. What `/sys` says about interfaces is of that
-    /// network, too.
+    /// A command in the engine's network, where its containers are reached. `/sys` shows the interfaces of that network, too.
     #[must_use]
     pub fn beside(&self, program: &Path) -> Command {
         let mut command = in_namespace(self.folder.path(), "unshare");
@@ -192,7 +191,7 @@ impl Drop for OwnEngine {
                 self.folder.path().join(NAMESPACE).as_os_str(),
             ],
         );
-        // What root has made, only root can remove.
+        // Only root can remove root's files.
         for made in ["data", "exec", "containerd", "containerd-state"] {
             let made = self.folder.path().join(made);
             quietly(
@@ -242,7 +241,7 @@ fn make_namespace(file: &Path) {
         "make a network namespace: {}\nhint: an engine of its own needs root, or sudo without a password",
         String::from_utf8_lossy(&output.stderr)
     );
-    // What is in it reaches itself over the loopback interface, which a new one has switched off.
+    // Its processes reach each other over the loopback interface, which is down in a new namespace.
     let mut command = programs::as_root("nsenter");
     command.arg(format!("--net={}", file.display()));
     command

@@ -1,7 +1,7 @@
 //! A Podman of the test's own behind its Docker-compatible socket, as root or rootless. It runs in namespaces of its own
 //! (network, mounts, processes), so that it touches nothing of the machine's and ends with all it has started.
 //!
-//! Its containers cannot be reached from outside; who needs traffic uses the machine's engine.
+//! Its containers cannot be reached from outside; a test that needs traffic uses the machine's engine.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,11 +19,12 @@ pub enum Owner {
     Nobody,
 }
 
-/// The file with what the service is to do.
+/// The file with the request to the service.
 const WISH: &str = "wish";
 
-/// Runs the service again whenever it ends, as systemd does, and when the file `wish` says so. What Podman keeps outside of its folders is in file systems
-/// of these namespaces alone; the kernel's device for tunnels is for root on some machines, and rootless networks need it.
+/// Runs the service again whenever it ends, as systemd does, and when the file `wish` requests it. Podman's state outside of its
+/// folders is in file systems of these namespaces alone; the kernel's device for tunnels is for root on some machines, and rootless
+/// networks need it.
 const SCRIPT: &str = r#"
 set -e
 folder=$1 user=$2 podman=$3
@@ -51,7 +52,7 @@ while :; do
 done
 "#;
 
-/// Podman's settings: what works on machines without systemd and in containers, which may not raise limits.
+/// Podman settings that work on machines without systemd and in containers, which may not raise limits.
 const SETTINGS: &str = r#"
 [containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1000:1000"]
@@ -121,7 +122,7 @@ impl Podman {
         Engine::at(format!("unix://{}", self.socket().display()))
     }
 
-    /// What Podman's own command line prints, as a client of the service.
+    /// The output of Podman's own command line, as a client of the service.
     ///
     /// # Panics
     /// When it fails.
@@ -143,7 +144,7 @@ impl Podman {
     #[track_caller]
     pub fn restart(&self) {
         let wish = self.folder.path().join(WISH);
-        std::fs::write(&wish, "again").expect("write a wish");
+        std::fs::write(&wish, "again").expect("write the request file");
         wait::until("the service to have ended", wait::LONG, || {
             match wish.exists() {
                 true => Err(self.namespaces.tail()),
@@ -171,7 +172,7 @@ impl Drop for Podman {
         let _ = wait::try_until("it to end", wait::LONG, || {
             self.namespaces.exited().ok_or_else(String::new)
         });
-        // What another user has made, only root can remove.
+        // Only root can remove another user's files.
         let mut command = programs::as_root("rm");
         command.args(["--recursive", "--force"]);
         let _ = command.arg(self.folder.path().join("home")).status();

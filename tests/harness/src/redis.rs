@@ -1,4 +1,4 @@
-//! A Redis server of the test's own, which writes what it holds to a folder that outlives its process.
+//! A Redis server of the test's own, which writes its data to a folder that outlives its process.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -70,7 +70,7 @@ impl Redis {
         self.process = None;
     }
 
-    /// What it answers to a command.
+    /// Returns its response to a command.
     ///
     /// # Panics
     /// When it is not asked.

@@ -1,5 +1,4 @@
-//! One service as the store shows it, looked at with an official client: which containers are registered, and what
-//! anybody changes about them.
+//! One service as the store shows it, looked at with an official client: which containers are registered, and all changes to their keys.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -34,7 +33,7 @@ impl Service {
         &self.name
     }
 
-    /// Where its instances stand in the native layout.
+    /// The prefix of its instances in the native layout.
     #[must_use]
     pub fn prefix(&self) -> String {
         format!("/services/{}/", self.name)

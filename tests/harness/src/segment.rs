@@ -17,7 +17,7 @@ impl Segment {
     /// The newest segment in a data folder.
     ///
     /// # Panics
-    /// When there is none that can be read.
+    /// When no segment can be read.
     #[track_caller]
     #[must_use]
     pub fn newest_in(data: &Path) -> Self {
@@ -47,7 +47,7 @@ impl Segment {
     /// Where its frames lie, from the front.
     ///
     /// # Panics
-    /// When there is none: the format has changed and this reader has not.
+    /// When no frame is found: the format has changed and this reader has not.
     #[must_use]
     pub fn frames(&self) -> Vec<Range<usize>> {
         let mut frames = Vec::new();

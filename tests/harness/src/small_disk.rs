@@ -8,13 +8,13 @@ use tempfile::TempDir;
 
 use crate::programs;
 
-/// What the names of the folders start with; the process id of the owner follows.
+/// The prefix of the folder names; the process id of the owner follows.
 const PREFIX: &str = "muster-disk-";
 
-/// What takes all the room.
+/// The file that fills the disk.
 const BALLAST: &str = "ballast";
 
-/// See the module. Unmounted when dropped; what a killed run left mounted, at the next start.
+/// See the module. Unmounted when dropped; the mounts of a killed run are removed at the next start.
 pub struct SmallDisk {
     folder: TempDir,
 }
@@ -23,7 +23,7 @@ impl SmallDisk {
     /// An empty ext4 file system of so many mebibytes.
     ///
     /// # Panics
-    /// When it cannot be made or mounted: who is not root, and may not use sudo without a password, cannot.
+    /// When it cannot be made or mounted: it needs root or sudo without a password.
     #[track_caller]
     #[must_use]
     pub fn new(mebibytes: u64) -> Self {
@@ -37,7 +37,7 @@ impl SmallDisk {
         file.set_len(mebibytes << 20).expect("size the image");
         let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
         let owner = format!("root_owner={}:{}", user.as_raw(), group.as_raw());
-        // No room kept for root: full is full for everybody.
+        // No blocks are reserved for root: a full disk is full for every user.
         run(Command::new(programs::system("mkfs.ext4"))
             .args(["-q", "-F", "-m", "0", "-E", &owner])
             .arg(&image));
@@ -72,7 +72,7 @@ impl SmallDisk {
             .append(true)
             .open(mount.join(BALLAST))
             .expect("open the ballast");
-        // Some of it goes into what describes the rest, so that it takes a few goes.
+        // Some of the space goes to metadata, so filling it takes a few attempts.
         let mut bytes = file.metadata().expect("look at the ballast").len();
         let mut more = free();
         while more > 0 {

@@ -1,5 +1,5 @@
-//! A server of shells of the test's own on loopback, which lets in the user the test runs as, and settings for its
-//! clients. Nothing of the machine's or the user's own settings is read or changed.
+//! The test's own SSH server on loopback, which accepts the user the test runs as, and settings for its clients. Nothing of the
+//! machine's or the user's own settings is read or changed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -51,7 +51,8 @@ impl Sshd {
         let mut process = Process::spawn("sshd", &mut command);
         process.wait_line("Server listening on", wait::LONG);
         let user = Command::new(programs::system("id")).arg("-un").output();
-        let user = String::from_utf8(user.expect("ask who this is").stdout).expect("a name");
+        let user =
+            String::from_utf8(user.expect("look up the current user").stdout).expect("a name");
         Self {
             port,
             user: user.trim().to_owned(),
@@ -78,7 +79,7 @@ impl Sshd {
         self.folder.path().join("stranger.conf")
     }
 
-    /// The end of what it said.
+    /// The end of its output.
     #[must_use]
     pub fn tail(&self) -> String {
         self.process.tail()

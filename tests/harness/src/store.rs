@@ -11,10 +11,10 @@ use crate::etcdctl::{Etcdctl, Release};
 use crate::process::Process;
 use crate::{port, programs, wait};
 
-/// What both print (etcd in its log) once clients are served.
+/// The line that both print (etcd in its log) once clients are served.
 const READY: &str = "ready to serve client requests";
 
-/// Who made the store.
+/// The implementation of the store.
 #[derive(Clone, Debug)]
 pub enum Maker {
     /// `muster store`, with the path of the binary.
@@ -61,7 +61,7 @@ impl Store {
     /// A store yet to be started, with a data folder that does not exist yet.
     ///
     /// # Panics
-    /// When there is no temporary folder to be had.
+    /// When no temporary folder is available.
     #[track_caller]
     #[must_use]
     pub fn prepare(maker: Maker) -> Self {

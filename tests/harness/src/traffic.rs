@@ -1,6 +1,6 @@
-//! Clients of a cluster under trial: they put, delete, transact, read both ways, hold leases and watch, at every member,
-//! and write down what they ask and are told. Half of them stay with their member whatever happens to it, so that a
-//! member cut off from the others is asked all along; half go elsewhere when they are failed.
+//! Clients of a cluster under trial: they put, delete, transact, read both ways, hold leases and watch, at every member, and record
+//! their requests and responses. Half of them stay with their member through all its faults, so that a member cut off from the
+//! others is asked all along; half go elsewhere when they are failed.
 
 mod asker;
 mod asking;
@@ -24,10 +24,10 @@ use asking::Worker;
 use reading::Reader;
 use watching::Watcher;
 
-/// What keys that clients compete for start with; there are few, so that they do.
+/// The prefix of the keys that clients compete for; there are few keys, so that conflicts occur.
 const KEYS: &str = "k";
 
-/// What keys under leases start with.
+/// The prefix of the keys under leases.
 const LEASED: &str = "lease/";
 
 /// Clients that do everything, for each member: one that stays and one that goes elsewhere.
@@ -36,10 +36,10 @@ const WORKERS_PER_MEMBER: usize = 2;
 /// 1 s: a member that does not accept a connection by then is not there.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Seconds a lease lives: the shortest the store grants at its default election timeout is 2.
+/// The lease TTL in seconds: the shortest the store grants at its default election timeout is 2.
 pub const LEASE_SECONDS: i64 = 3;
 
-/// 30 s: what is left to do when the last fault is over takes a few.
+/// 30 s: the remaining work after the last fault takes a few seconds.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Running clients. Dropped means stopped, without a verdict.
@@ -74,7 +74,7 @@ impl Traffic {
     /// Clients begin to ask.
     ///
     /// # Panics
-    /// When there is no thread to be had.
+    /// When a thread cannot be started.
     #[track_caller]
     #[must_use]
     pub fn start(endpoints: &[SocketAddr]) -> Self {
@@ -126,7 +126,7 @@ impl Traffic {
         self.endpoints.len()
     }
 
-    /// What has been recorded.
+    /// The recorded history.
     #[must_use]
     pub fn history(&self) -> &History {
         &self.history
@@ -176,7 +176,7 @@ impl Traffic {
         });
     }
 
-    /// All faults are over: ends the clients, looks at what every member holds, and gives the verdict.
+    /// All faults are over: ends the clients, reads every member's state, and gives the verdict.
     ///
     /// # Panics
     /// When a promise is broken, or the cluster does not come to rest.
@@ -242,7 +242,7 @@ impl Clients {
         Ok(client)
     }
 
-    /// The next one is a new connection: this one may hang on a network that is gone.
+    /// The next one is a new connection: this one may be stuck on a network that is gone.
     fn forget(&mut self, member: usize) {
         self.made[member] = None;
     }

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 /// The token that may do everything and never ends.
 pub const ROOT: &str = "root";
-/// What logs in, by each method.
+/// The credentials for each login method.
 pub const ROLE: (&str, &str) = ("the-role", "the-secret");
 /// Name and password.
 pub const PERSON: (&str, &str) = ("nora", "letmein");
-/// An application and who it runs for.
+/// An application id and its user id.
 pub const APPLICATION: (&str, &str) = ("the-app", "the-user");
 
 /// The server. `kv/` keeps one version of a secret, `secret/` many. Each read of `database/creds/app` creates a user
@@ -34,7 +34,7 @@ struct State {
     secrets: BTreeMap<String, Value>,
     /// Tokens and when they end.
     tokens: BTreeMap<String, Option<Instant>>,
-    /// How long a token lives that a login gives.
+    /// The TTL of a token from a login.
     ttl: Duration,
     sealed: bool,
     /// Where everything is; empty for the root namespace.
@@ -52,7 +52,7 @@ impl Vault {
     /// A started server whose logins give tokens that live so long.
     ///
     /// # Panics
-    /// When no port is to be had.
+    /// When no port is available.
     #[must_use]
     pub fn start(ttl: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
@@ -124,7 +124,7 @@ impl Vault {
         self.state().sealed = sealed;
     }
 
-    /// Moves everything into a namespace (Vault API, "Namespaces"): whoever names none, or another one, is a stranger there.
+    /// Moves everything into a namespace (Vault API, "Namespaces"): requests without a namespace, or with another one, are refused.
     pub fn move_to(&self, namespace: &str) {
         namespace.clone_into(&mut self.state().namespace);
     }
@@ -263,7 +263,7 @@ impl State {
                         200,
                         json!({"data": {"path": "secret/", "options": {"version": "2"}}}),
                     ),
-                    // As Vault does, so that nobody learns which mounts there are.
+                    // As Vault does, so that a client cannot learn which mounts there are.
                     _ => refused(403, "preflight capability check returned 403"),
                 }
             }

@@ -1,6 +1,6 @@
-//! A Docker engine and containers on it, through the `docker` command as people use it. Everything started carries a
-//! label with the pid of who started it: a container goes by its id when its value is dropped, and what an aborted run
-//! left behind goes when the next one begins.
+//! A Docker engine and containers on it, through the `docker` command as people use it. Everything started carries a label with the
+//! pid of the process that started it: a container goes by its id when its value is dropped, and the leftovers of an aborted run
+//! are removed when the next one begins.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ impl Engine {
     /// The machine's own engine, if it answers.
     ///
     /// # Errors
-    /// What `docker` says instead.
+    /// Returns the error output of `docker`.
     pub fn try_of_machine() -> Result<Self, String> {
         static SWEPT: OnceLock<Result<(), String>> = OnceLock::new();
         let engine = Self {
@@ -69,16 +69,16 @@ impl Engine {
         }
     }
 
-    /// What a `docker` command prints, trimmed.
+    /// The output of a `docker` command, trimmed.
     ///
     /// # Errors
-    /// What it says when it fails.
+    /// Returns the error output if the command fails.
     pub fn run(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(programs::system("docker"));
         if !self.host.is_empty() {
             command.arg("--host").arg(&self.host);
         }
-        // A process group of its own: a Ctrl-C on the terminal would leave half of what it does behind.
+        // A process group of its own: a Ctrl-C on the terminal would leave its work half done.
         let output = command
             .args(arguments)
             .process_group(0)
@@ -92,7 +92,7 @@ impl Engine {
         }
     }
 
-    /// Takes away what earlier runs left whose owner no longer lives.
+    /// Removes the leftovers of earlier runs whose owner has exited.
     fn sweep(&self) {
         let format = format!("{{{{.ID}}}} {{{{.Label \"{OWNER_LABEL}\"}}}}");
         let filter = format!("label={OWNER_LABEL}");
@@ -117,7 +117,7 @@ impl Engine {
         }
     }
 
-    /// Removes what is `listed`, an id and its owner a line, where the owner no longer lives.
+    /// Removes each `listed` item whose owner has exited. Each line holds an id and its owner.
     fn remove_ownerless(&self, verb: &[&str], listed: &str) {
         for line in listed.lines() {
             if let Some((id, owner)) = line.split_once(' ')
@@ -131,7 +131,7 @@ impl Engine {
     /// Builds the demo's image from scratch, without any network, and gives its id.
     ///
     /// # Errors
-    /// What the builder says when it fails.
+    /// Returns the builder's output if the build fails.
     pub fn build_web_image(&self) -> Result<String, String> {
         self.build_web(&programs::demo_web(), WEB_IMAGE, &[])
     }
@@ -139,13 +139,13 @@ impl Engine {
     /// The same from a web server that is built already, as an image of the caller's own under `tag`.
     ///
     /// # Errors
-    /// What the builder says when it fails.
+    /// Returns the builder's output if the build fails.
     pub fn own_web_image(&self, server: &Path, tag: &str) -> Result<Image, String> {
         let image = Image {
             engine: self.clone(),
             tag: tag.to_owned(),
         };
-        // The label makes it another image than that of anybody who builds from the same files.
+        // The label makes the image differ from other builds of the same files.
         let owner = format!("{OWNER_LABEL}={}", std::process::id());
         self.build_web(server, tag, &["--label", &owner])?;
         Ok(image)
@@ -179,10 +179,10 @@ impl Engine {
         self.run(&arguments)
     }
 
-    /// Starts a container with what is set in `spec`.
+    /// Starts a container with the settings in `spec`.
     ///
     /// # Errors
-    /// What `docker run` says when it fails.
+    /// Returns the error output if `docker run` fails.
     pub fn try_start(&self, spec: &Spec) -> Result<Container, String> {
         let owner = format!("{OWNER_LABEL}={}", std::process::id());
         let mut arguments = vec!["run", "--detach", "--label", &owner];
@@ -221,7 +221,7 @@ fn libraries(program: &Path) -> Vec<PathBuf> {
     paths.map(PathBuf::from).collect()
 }
 
-/// An image of ours; removed when dropped, with all containers of it.
+/// An image built here; removed when dropped, with all containers of it.
 #[derive(Debug)]
 pub struct Image {
     engine: Engine,
@@ -252,7 +252,7 @@ impl Drop for Image {
 /// The image of the demo's web server.
 pub const WEB_IMAGE: &str = "muster-demo-web";
 
-/// What to start: an image and the options of `docker run`.
+/// A container to start: an image and the options of `docker run`.
 #[derive(Clone, Debug)]
 pub struct Spec {
     image: String,
@@ -304,7 +304,7 @@ impl Spec {
     }
 }
 
-/// A container of ours; removed by force when dropped.
+/// A container started here; removed by force when dropped.
 pub struct Container {
     engine: Engine,
     id: String,
@@ -326,7 +326,7 @@ impl Container {
     /// `docker <verb> <id>`: `kill`, `stop`, `restart`, `pause`, …
     ///
     /// # Errors
-    /// What it says when it fails.
+    /// Returns the error output if the command fails.
     pub fn try_does(&self, verb: &[&str]) -> Result<(), String> {
         let mut arguments = verb.to_vec();
         arguments.push(&self.id);
@@ -344,10 +344,10 @@ impl Container {
         }
     }
 
-    /// What `docker inspect --format` prints.
+    /// The output of `docker inspect --format`.
     ///
     /// # Errors
-    /// What it says when it fails.
+    /// Returns the error output if the command fails.
     pub fn inspect(&self, format: &str) -> Result<String, String> {
         self.engine.run(&["inspect", "--format", format, &self.id])
     }
@@ -369,7 +369,7 @@ impl Container {
             .to_owned()
     }
 
-    /// What it has written to stdout and stderr.
+    /// The container's stdout and stderr.
     #[must_use]
     pub fn logs(&self) -> String {
         self.engine

@@ -1,4 +1,4 @@
-//! The smallest HTTP client that can tell a failed request from an answered one: a connection for each, or one that is kept.
+//! The smallest HTTP client that can distinguish a failed request from an answered one: a connection for each, or one that is kept.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use std::time::Duration;
 /// 10 s for each of connecting, sending and each read: a local answer takes a millisecond, so this is a hang.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What came back.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     /// Status code.
@@ -32,7 +32,7 @@ impl Response {
 /// Fetches `path` on a connection of its own.
 ///
 /// # Errors
-/// What failed: connect, send, read, or an answer cut short.
+/// Names the failed step: connect, send, read, or an answer cut short.
 pub fn get(address: SocketAddr, path: &str) -> Result<Response, String> {
     get_from(address, &address.to_string(), path)
 }
@@ -74,8 +74,8 @@ pub fn request(address: SocketAddr, text: &str) -> Result<Response, String> {
     }
 }
 
-/// Asks (`what` is a method and a path) somebody who may take so long to answer, and who keeps connections whatever one
-/// says: what tells the end is the length of the answer.
+/// Sends a request (`what` is a method and a path) to a server that may take this long to respond and always keeps connections
+/// open. The length of the response marks its end.
 ///
 /// # Errors
 /// As [`get`].
@@ -93,7 +93,7 @@ pub fn ask(
     exchange(&mut stream, &(head + body)).map_err(|(reason, _)| reason)
 }
 
-/// Sends a request and reads its answer; what failed, and how many bytes of the answer had come.
+/// Sends a request and reads its answer; an error gives the cause and the number of bytes received.
 fn exchange(stream: &mut TcpStream, text: &str) -> Result<Response, (String, usize)> {
     stream
         .write_all(text.as_bytes())
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn half_an_answer_is_none() {
+    fn a_truncated_response_is_not_parsed() {
         let whole = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nX-Instance: a\r\n\r\nhi";
         let response = parse(whole.as_bytes()).expect("whole");
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Processes, containers and proxies as values: what the demo starts, and the end-to-end tests too. Each value takes away
-//! what it has started when it is dropped: processes by pid, containers by id.
+//! Processes, containers and proxies as values: the demo and the end-to-end tests start them. Each value removes its resources when
+//! it is dropped: processes by pid, containers by id.
 
 pub mod docker;
 pub mod http;

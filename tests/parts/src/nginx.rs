@@ -101,7 +101,7 @@ impl Nginx {
         &self.prefix
     }
 
-    /// Has it ended by itself?
+    /// Whether nginx has exited on its own.
     pub fn exited(&mut self) -> bool {
         self.process.exited().is_some()
     }

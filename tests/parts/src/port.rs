@@ -11,7 +11,7 @@ const BLOCK_PORTS: u16 = 50;
 /// A process that has this many blocks reuses its ports, and leaves the rest to others.
 const BLOCKS_PER_PROCESS: usize = 20;
 
-/// Returns a port that nobody listens on, and that was not returned before while others are left.
+/// Returns a port that is free, and that was not returned before while others are left.
 ///
 /// # Panics
 /// When no port is free.

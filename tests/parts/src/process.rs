@@ -22,13 +22,13 @@ pub struct Process {
     child: Child,
     lines: Arc<Mutex<Vec<String>>>,
     readers: Vec<std::thread::JoinHandle<()>>,
-    /// It runs under sudo: only root may signal what sudo has started.
+    /// It runs under sudo: only root may signal a process that sudo has started.
     root: bool,
-    /// Set once the child was waited for; its pid may belong to somebody else from then on.
+    /// Set once the child was waited for; its pid may belong to another process from then on.
     exit: Option<ExitStatus>,
 }
 
-/// A command line for the shell, run on a terminal of its own, that of script(1): what it prints there comes out.
+/// A command line for the shell, run on a terminal of its own, that of script(1): its terminal output is captured.
 ///
 /// # Panics
 /// When script is not there.
@@ -93,7 +93,7 @@ impl Process {
         self.status("VmRSS:")
     }
 
-    /// Of it, what is no file's: what it has allocated, and no program text.
+    /// The anonymous part of it: allocated memory, without program text.
     ///
     /// # Panics
     /// When it is gone.
@@ -113,7 +113,7 @@ impl Process {
         self.status("VmHWM:")
     }
 
-    /// Lets the peak begin anew (proc(5), `clear_refs`).
+    /// Resets the peak (proc(5), `clear_refs`).
     ///
     /// # Panics
     /// When the kernel does not let it.
@@ -157,7 +157,7 @@ impl Process {
             .unwrap_or_else(|| panic!("no {name} of {}: {status}", self.name))
     }
 
-    /// Everything it has said so far.
+    /// All its output so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         self.lines
@@ -173,7 +173,7 @@ impl Process {
         }
         let pid = self.child.id();
         if self.root {
-            // sudo waits for what it has started, or has become it.
+            // sudo waits for its command, or has become it.
             let children = format!("/proc/{pid}/task/{pid}/children");
             let children = std::fs::read_to_string(children).unwrap_or_default();
             let target = children
@@ -202,7 +202,7 @@ impl Process {
         self.exit
     }
 
-    /// Waits until it ends by itself and all its output is in.
+    /// Waits until it exits and all its output is in.
     ///
     /// # Panics
     /// When it does not within `deadline`.
@@ -261,7 +261,7 @@ pub fn kill_stranger(pid: u32) {
     signal_as_root(pid, Signal::KILL);
 }
 
-/// A process that is gone already is no fault.
+/// A process that is gone already is not an error.
 fn signal_as_root(pid: u32, signal: Signal) {
     // The shell's own: not every machine has a program of that name.
     let mut command = programs::as_root("sh");

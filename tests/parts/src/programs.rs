@@ -1,5 +1,4 @@
-//! Where the programs stand that tests and demo run, and what to do when one is missing. Builds the demo's web server
-//! where needed.
+//! The locations of the programs that tests and demo run, with a hint when one is missing. Builds the demo's web server where needed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -79,7 +78,7 @@ pub fn client_packages(name: &str) -> PathBuf {
     folder
 }
 
-/// Where `scripts/deps.sh` puts what is no package of the distribution.
+/// Where `scripts/deps.sh` puts programs that the distribution does not package.
 fn cache() -> PathBuf {
     std::env::var_os("MUSTER_CACHE")
         .map(PathBuf::from)
@@ -100,7 +99,7 @@ pub fn consul() -> PathBuf {
     present(cache().join("consul-1.8.7/consul"))
 }
 
-/// Debian's or Ubuntu's ZooKeeper (3.8 in Debian 12), a Java archive that knows what else it needs.
+/// Debian's or Ubuntu's ZooKeeper (3.8 in Debian 12), a Java archive that lists its own dependencies.
 ///
 /// # Panics
 /// When it is not there.
@@ -164,7 +163,7 @@ pub fn system(program: &str) -> PathBuf {
     present(found.unwrap_or_else(|| PathBuf::from(program)))
 }
 
-/// A command that needs root: run by root as it is, by anybody else through sudo, which must not ask.
+/// A command that needs root: run by root as it is, by other users through sudo, which must not ask.
 ///
 /// # Panics
 /// When the program, or a needed sudo, is not there.
@@ -192,13 +191,13 @@ fn present(program: PathBuf) -> PathBuf {
 /// The root of the source tree.
 ///
 /// # Panics
-/// Never: this package stands in a folder of it.
+/// Never: this package is in a folder of it.
 #[must_use]
 pub fn source() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
         .nth(2)
-        .expect("the package stands two folders below the root of the tree")
+        .expect("the package is two folders below the root of the tree")
 }
 
 /// The demo's web server, built once per process (a no-op when it is up to date).
@@ -214,7 +213,7 @@ pub fn demo_web() -> PathBuf {
 fn build_demo_web() -> PathBuf {
     let binary = target_folder().join("debug/demo-web");
     if is_newer(&binary, &source().join("dev/demo/web")) {
-        // Asking cargo would wait for whoever builds something else.
+        // Asking cargo would wait for any other running build.
         return binary;
     }
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
@@ -265,12 +264,12 @@ pub fn static_program() -> PathBuf {
     present(target_folder().join(target).join("release/demo-web"))
 }
 
-/// Where cargo puts what it builds.
+/// Cargo's output folder.
 fn target_folder() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| source().join("target"), PathBuf::from)
 }
 
-/// The target triple this machine compiles for by itself.
+/// The default target triple of this machine.
 fn host_target() -> String {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let output = Command::new(rustc)

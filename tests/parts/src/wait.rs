@@ -1,5 +1,5 @@
-//! Waiting for a state: polls a probe until it holds or a deadline passes, then fails with what was last seen. The only
-//! place where tests and demo sleep.
+//! Waiting for a state: polls a probe until it holds or a deadline passes, then fails with the state last seen. The only place
+//! where tests and demo sleep.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,14 @@ const POLL: Duration = Duration::from_millis(10);
 /// 400 ms at most: shorter than any state that a test must not miss.
 const POLL_MAX: Duration = Duration::from_millis(400);
 
-/// 120 s: many times what anything here takes, also beside other tests on a virtual machine whose host leaves it a fifth of its
-/// speed for a while, so that only a fault or a hang reaches it.
+/// 120 s: many times the duration of any step here, also beside other tests on a virtual machine whose host leaves it a fifth of
+/// its speed for a while, so that only a fault or a hang reaches it.
 pub const LONG: Duration = Duration::from_secs(120);
 
 /// Calls `probe` until it gives a value. An `Err` is the state seen instead, kept for the diagnosis.
 ///
 /// # Errors
-/// When `deadline` passes: what was waited for, how long, and the state last seen.
+/// When `deadline` passes: the description of the wait, how long, and the state last seen.
 pub fn try_until<T>(
     what: &str,
     deadline: Duration,
@@ -37,7 +37,7 @@ pub fn try_until<T>(
     }
 }
 
-/// Sleeps four times as long as the probe took. Many probes start a program, and would keep a core from what they wait for.
+/// Sleeps four times as long as the probe took. Many probes start a program, and would keep a core from the process that they wait for.
 fn pause(probed: Instant) {
     std::thread::sleep((probed.elapsed() * 4).clamp(POLL, POLL_MAX));
 }
@@ -54,10 +54,10 @@ pub fn until<T>(what: &str, deadline: Duration, probe: impl FnMut() -> Result<T,
     }
 }
 
-/// Checks for a while that a state does not change: for what must *not* happen, where there is nothing to wait for.
+/// Checks for a while that a state does not change: for events that must *not* happen, where there is nothing to wait for.
 ///
 /// # Panics
-/// When `probe` says how it changed.
+/// When `probe` reports a change.
 #[track_caller]
 pub fn stays(what: &str, span: Duration, mut probe: impl FnMut() -> Result<(), String>) {
     let start = Instant::now();

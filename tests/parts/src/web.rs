@@ -1,4 +1,4 @@
-//! Web servers in containers, and who answers through the proxy in front of them.
+//! Web servers in containers, and which of them respond through the proxy in front of them.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -75,7 +75,7 @@ pub fn instances_of(
 /// Whether exactly these instances answer behind `proxy`, which has them take turns.
 ///
 /// # Errors
-/// Who answers instead, or the first failed request.
+/// Returns the instances that respond instead, or the first failed request.
 pub fn are_behind(proxy: SocketAddr, instances: &BTreeSet<String>) -> Result<(), String> {
     let seen = instances_behind(proxy, 8 * instances.len())?;
     match seen == *instances {

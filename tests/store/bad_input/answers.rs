@@ -9,11 +9,11 @@ use end_to_end::store::Store;
 
 use super::{Bystander, CROWD, connect, in_a_crowd, muster, post};
 
-/// What is stored: so many values in a directory for each of the crowd, 24 MiB together.
+/// The stored data: this many values in a directory for each client, 24 MiB together.
 const VALUES: usize = 192;
 const VALUE_BYTES: usize = 16 << 10;
 
-/// What large ranges may take together: room for one of all that is stored.
+/// The memory budget of large ranges: enough for one range over all stored data.
 const BUDGET: &str = "--max-range-bytes=67108864";
 
 /// The answer, read to its end; `None` when there was no room for it.
@@ -93,8 +93,12 @@ fn large_answers_take_a_bounded_memory() {
     let [from, to] = ["/big/", "/big0"].map(|key| STANDARD.encode(key));
     let body = format!(r#"{{"key":"{from}","range_end":"{to}","prev_kv":true}}"#);
     let delete = closing(&post("/v3/kv/deleterange", body.as_bytes()));
-    in_a_crowd(&mut store, "a delete that tells what it deleted", |port| {
-        let _ = asked(port, &delete);
-    });
+    in_a_crowd(
+        &mut store,
+        "a delete that returns the deleted pairs",
+        |port| {
+            let _ = asked(port, &delete);
+        },
+    );
     bystander.was_served();
 }

@@ -1,5 +1,5 @@
-//! What a server said, in a form in which two servers can be compared: JSON with what is each one's own (ids, times,
-//! sizes, addresses) replaced, bytes readable.
+//! A server's response, in a form in which two servers can be compared: JSON with server-specific values (ids, times, sizes,
+//! addresses) replaced, bytes readable.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ use serde::Serialize;
 use serde_json::Value;
 use tonic::{Code, Status};
 
-/// Differences of a second or two in what is left of a lease come from when it was asked.
+/// Differences of a second or two in a lease's remaining TTL come from the time of the request.
 const SECONDS_ASIDE: i64 = 30;
 
-/// What each server counts in its own way (a size, a checksum, a version), and what only later versions say.
+/// Fields that each server computes in its own way (a size, a checksum, a version), and fields that only later versions return.
 const NOT_COMPARED: [&str; 7] = [
     "dbSize",
     "dbSizeInUse",
@@ -22,7 +22,7 @@ const NOT_COMPARED: [&str; 7] = [
     "storageVersion",
 ];
 
-/// What stands in the place of a value that is a server's own.
+/// The placeholder for a server-specific value.
 const OWN: &str = "own";
 
 /// An answer, or a refusal.
@@ -38,7 +38,7 @@ pub(crate) enum Answer {
 }
 
 impl Answer {
-    /// From what a call gave.
+    /// From the result of a call.
     pub(crate) fn of<T: Serialize>(result: Result<T, Status>) -> Self {
         match result {
             Ok(response) => Self::Said(normal(&response)),
@@ -50,7 +50,7 @@ impl Answer {
         }
     }
 
-    /// From what the JSON gateway gave.
+    /// From a response of the JSON gateway.
     pub(crate) fn of_json(response: &Response) -> Self {
         Self::of_line(response.status, &response.body)
     }
@@ -79,7 +79,7 @@ impl Answer {
         }
     }
 
-    /// The revision of the key of whoever has won a campaign.
+    /// The revision of the key of a campaign's winner.
     pub(crate) fn elected(&self) -> Option<i64> {
         match self {
             Self::Said(value) => value["leader"]["rev"].as_str()?.parse().ok(),
@@ -147,7 +147,7 @@ pub(crate) fn normal<T: Serialize>(message: &T) -> Value {
     value
 }
 
-/// The same of a message that came as JSON; null for what is none.
+/// The same of a message that came as JSON; null for an invalid message.
 pub(crate) fn normal_json(line: &str) -> Value {
     let mut value = serde_json::from_str(line).unwrap_or(Value::Null);
     tidy(&mut value);
@@ -168,7 +168,7 @@ fn tidy(value: &mut Value) {
                     | "raftTerm" | "raftIndex" | "raftAppliedIndex" => {
                         *field = OWN.into();
                     }
-                    // An id in a status, somebody's proof in an election.
+                    // An id in a status, a leader key in an election.
                     "leader" if !field.is_object() => *field = OWN.into(),
                     // Of a server, not of a key.
                     "version" if field.as_str().is_some_and(|text| text.contains('.')) => {
@@ -232,14 +232,14 @@ fn sort(value: &mut Value) {
     }
 }
 
-/// Base64 as the bytes it stands for.
+/// Decodes Base64 fields.
 fn readable(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(readable),
         Value::String(text) => {
             if let Ok(bytes) = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, &*text) {
                 let shown = bytes.escape_ascii().to_string();
-                // A long value is told from another by its length and a checksum.
+                // A long value is distinguished from another by its length and a checksum.
                 *text = if shown.len() > 80 {
                     format!(
                         "{}… ({} bytes, {:08x})",

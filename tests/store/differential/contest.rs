@@ -1,7 +1,7 @@
-//! Several callers who want the same lock, or to lead the same election, and others who look on: a play in moves.
+//! Several callers that compete for one lock or election, and observers: a sequence of moves.
 //!
-//! Each move is settled before the next: whoever must have the turn now has an answer, whoever looks on has been told. So
-//! both servers write the same in the same order, and what they say can be compared.
+//! Each move is settled before the next: the next holder has its response, and the observers have been notified. So both servers
+//! write the same in the same order, and their responses can be compared.
 
 use std::fmt;
 
@@ -21,25 +21,25 @@ const TTL_SECONDS: i64 = 3600;
 pub(crate) struct Contest {
     /// Of the lock or the election.
     pub(crate) name: &'static str,
-    /// What is wanted is to lead, and to say something as leader.
+    /// The contest is an election: contenders want to lead and to proclaim values.
     pub(crate) elects: bool,
-    /// The first contender's lease, the others follow: nobody else has them, in other contests neither.
+    /// The first contender's lease, the others follow: no other step or contest uses them.
     pub(crate) leases: i64,
     pub(crate) moves: Vec<Move>,
 }
 
-/// What happens next. Places are those in the line, of all who have ever stood in it.
+/// The next move. Places are positions among all contenders that have ever queued.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Move {
     /// One more wants the turn.
     Join { over_json: bool },
-    /// Gives back what it has, or the place in the line.
+    /// Releases its turn, or its place in the queue.
     Release(usize),
     /// Its lease ends, and it does not know.
     Expire(usize),
     /// Does not wait for its answer any more.
     HangUp(usize),
-    /// Whoever leads says something new.
+    /// The leader proclaims a new value.
     Proclaim,
     /// One more looks on, from now.
     Observe { over_json: bool },
@@ -52,10 +52,10 @@ impl fmt::Debug for Contest {
     }
 }
 
-/// Somebody in the line.
+/// A contender in the queue.
 struct Contender {
     lease: i64,
-    /// What it waits for, until it is there.
+    /// Its pending call, until that completes.
     call: Option<JoinHandle<Answer>>,
     /// Its key is there, created at this revision.
     stands: Option<i64>,
@@ -71,7 +71,7 @@ struct Stage<'c> {
 }
 
 impl Contest {
-    /// Plays it on a server. What all of them were told is the answer.
+    /// Runs the contest on a server. The answer contains the responses to all participants.
     pub(crate) async fn play(&self, caller: &Caller) -> Answer {
         let mut stage = Stage {
             contest: self,
@@ -93,7 +93,7 @@ impl Stage<'_> {
         format!("{}/{:x}", self.contest.name, self.line[place].lease).into_bytes()
     }
 
-    /// The place in the line, if somebody has ever stood there.
+    /// The position in the queue, if a contender has ever had it.
     fn known(&self, place: usize) -> Option<usize> {
         (place < self.line.len()).then_some(place)
     }
@@ -206,7 +206,7 @@ impl Stage<'_> {
             call: Some(call),
             stands: None,
         });
-        // Who comes next comes behind.
+        // The next contender queues behind it.
         let key = self.key(place);
         let created = settled("a contender's key", async || {
             let pairs = self.keys().await;
@@ -242,7 +242,7 @@ impl Stage<'_> {
         }
     }
 
-    /// Who has the turn.
+    /// The contender that holds the turn.
     fn first(&self) -> Option<usize> {
         self.line.iter().position(|one| one.stands.is_some())
     }
@@ -261,8 +261,8 @@ impl Stage<'_> {
             .collect()
     }
 
-    /// Waits until all is as it must be after a move: the keys of those who stand, the answers of those before whom nobody
-    /// stands, and the looks of those who look on.
+    /// Waits for the expected state after a move: the keys of queued contenders, the responses to those at the front, and the
+    /// observers' events.
     async fn settle(&mut self) {
         let standing = self.line.iter().filter(|one| one.stands.is_some()).count();
         settled("the line", async || {
@@ -293,7 +293,7 @@ impl Stage<'_> {
         }
     }
 
-    /// All go, one after the other, and what was said is told.
+    /// All contenders leave, one after the other. Returns the collected responses.
     async fn end(mut self) -> Answer {
         for place in (0..self.line.len()).rev() {
             if let Some(call) = self.line[place].call.take() {

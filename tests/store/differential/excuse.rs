@@ -16,7 +16,7 @@ pub(crate) enum Series {
 }
 
 impl Series {
-    /// Who starts one.
+    /// The maker that starts such a server.
     pub(crate) fn maker(self) -> Maker {
         match self {
             Self::V3_4 => Maker::EtcdOfDistribution,
@@ -126,12 +126,12 @@ pub(crate) fn of(
     }
 }
 
-/// Is it the gateway's refusal of a text that is no request?
+/// Is it the gateway's refusal of an invalid request?
 fn is_of_parser(answer: &Answer) -> bool {
     answer.code() == Some(Code::InvalidArgument) && !answer.refusal().starts_with("etcdserver: ")
 }
 
-/// Are all told the same, but for those who hear here that their lease has ended?
+/// Do all get the same responses, except those that learn here that their lease has ended?
 fn same_but_for_the_expired(ours: &Answer, theirs: &Answer) -> bool {
     let (Answer::Said(ours), Answer::Said(theirs)) = (ours, theirs) else {
         return false;
@@ -198,7 +198,7 @@ fn put_pairs_in_order(value: &mut Value) {
     }
 }
 
-/// Is it refused for who asked?
+/// Is it an authentication or permission error?
 fn is_of_auth(answer: &Answer) -> bool {
     [
         "etcdserver: user name is empty",
@@ -209,14 +209,14 @@ fn is_of_auth(answer: &Answer) -> bool {
     .contains(&answer.refusal())
 }
 
-/// Progress on demand: 3.4 and 3.5.1 answer whatever watchers still lack, later ones once all of the stream have what
-/// there is and none begins in the future. So ours may answer less often, and with what came while it waited.
-/// A later one looks at its watchers ten times a second, and says nothing to who asked before it did.
+/// Progress on demand: 3.4 and 3.5.1 answer even if watchers still lag, later ones once all of the stream have caught up and none
+/// begins in the future. So ours may answer less often, and with the events that came while it waited.
+/// A later one looks at its watchers ten times a second, and does not answer a request made before that.
 pub(crate) fn progress(ours: &[Value], theirs: &[Value]) -> bool {
     ours.len() <= theirs.len() || theirs.is_empty()
 }
 
-/// A watcher from the revision compacted last: what was deleted just there is missing in 3.4 and 3.5.1 (etcd issues 18089
+/// A watcher from the revision compacted last: deletions at exactly that revision are missing in 3.4 and 3.5.1 (etcd issues 18089
 /// and 19179).
 pub(crate) fn deletes_at_compaction(ours: &[Value], theirs: &[Value]) -> bool {
     let revision = |told: &Value| {
@@ -228,7 +228,7 @@ pub(crate) fn deletes_at_compaction(ours: &[Value], theirs: &[Value]) -> bool {
     let common = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
     let more = ours.len().saturating_sub(theirs.len());
     let lacking = &ours[common..(common + more).min(ours.len())];
-    // The first it was told after it was made.
+    // The first response after its creation.
     common == 1
         && lacking.iter().all(|told| revision(told).is_some())
         && lacking
@@ -239,12 +239,12 @@ pub(crate) fn deletes_at_compaction(ours: &[Value], theirs: &[Value]) -> bool {
 
 /// A watcher's row in the words both use.
 ///
-/// A wish refused for want of permission: 3.4 and 3.5.1 say "permission denied" whatever the reason is.
+/// A watch request refused for lack of permission: 3.4 and 3.5.1 return "permission denied" for every reason.
 pub(crate) fn told(row: &[Value]) -> Vec<Value> {
     let mut row = row.to_vec();
     for message in &mut row {
         if message.get("canceled").is_some() && message.get("compact_revision").is_none() {
-            // A cancel is not waited for; what else is written meanwhile is a matter of time.
+            // A cancel is not waited for; the writes seen meanwhile depend on timing.
             message["header"]["revision"] = Value::Null;
         }
         if let Some(reason) = message.get_mut("cancel_reason")

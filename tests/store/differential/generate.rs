@@ -19,12 +19,12 @@ const LEASES: [i64; 5] = [7, 77, 0x7777_7777, i64::MAX, -4];
 const NO_LEASE: i64 = 404;
 /// Watch streams side by side.
 const STREAMS: usize = 2;
-/// Of the steps that can be said in JSON, so many are.
+/// The percentage of steps sent as JSON, among those that JSON can express.
 const OVER_JSON_PERCENT: u32 = 25;
 /// Steps of a sequence.
 const STEPS: std::ops::Range<usize> = 40..90;
 
-/// What a sequence is mostly about.
+/// The main topic of a sequence.
 #[derive(Clone, Copy, Debug)]
 enum Theme {
     Keys,
@@ -124,10 +124,10 @@ impl Generator {
         operations.push(self.by_somebody(act));
     }
 
-    /// Who takes a step: mostly root where users matter, so that something comes of it.
+    /// The user of a step: mostly root where users matter, so that the step has an effect.
     fn by_somebody(&mut self, act: Act) -> Operation {
         let user = match (self.theme, &act) {
-            // 3.4 and 3.5.1 ask nobody who he is here.
+            // 3.4 and 3.5.1 do not authenticate these requests.
             (Theme::Auth, Act::Grant(_) | Act::Revoke(_) | Act::KeepAlive(_) | Act::Leases(_)) => {
                 Some("root")
             }
@@ -147,7 +147,7 @@ impl Generator {
         Operation::new(user, act)
     }
 
-    /// A revision to read or begin at: mostly none, else about the edges of what there is.
+    /// A revision to read or begin at: mostly none, else near the ends of the history.
     fn revision(&mut self) -> i64 {
         match self.chance.random_range(0..100) {
             0..60 => 0,
@@ -191,7 +191,7 @@ impl Generator {
                 Act::Grant(pb::LeaseGrantRequest { ttl, id })
             }
             35..45 => {
-                // Too short to be left to itself: what it ends with would be a matter of time.
+                // Too short to be left to expire: the result would depend on timing.
                 let ttl = self.pick(&[i64::MIN, -1, 0, 1, 2, 3]);
                 let grant = Act::Grant(pb::LeaseGrantRequest { ttl, id });
                 operations.push(self.by_somebody(grant));
@@ -221,7 +221,7 @@ impl Generator {
             0..70 => {
                 let (key, mut range_end) = self.range_of_keys();
                 if matches!(self.theme, Theme::Auth) && range_end == [0] {
-                    // Whoever may read the first key may watch all behind it in 3.4 and 3.5.1.
+                    // In 3.4 and 3.5.1, a user who may read the first key may watch all keys after it.
                     range_end.clear();
                 }
                 let filters = match self.chance.random_range(0..10) {
@@ -256,7 +256,7 @@ impl Generator {
         Act::Watch { stream, request }
     }
 
-    /// What cannot change a cluster of one, and what it says about itself.
+    /// Requests that cannot change a one-member cluster, and status requests.
     fn maintenance(&mut self) -> Act {
         let bad_urls = |generator: &mut Self| -> Vec<String> {
             let url = generator.pick(&["", "nonsense", "http://", "http://x", "ftp://127.0.0.1:1"]);

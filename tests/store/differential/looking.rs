@@ -1,4 +1,4 @@
-//! Somebody who looks on at an election, over gRPC or as lines of JSON, with all it was told.
+//! An observer of an election, over gRPC or as lines of JSON, with all responses that it received.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -35,10 +35,10 @@ impl Looking {
         Self { told, task }
     }
 
-    /// Waits until the last it was told is that pair.
+    /// Waits until the last response is that pair.
     pub(crate) async fn sees(&self, pair: &KeyValue) {
         let wanted = normal(pair);
-        settled("somebody who looks on", async || {
+        settled("an election observer", async || {
             let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
             (told.last()?["kv"] == wanted).then_some(())
         })

@@ -1,7 +1,7 @@
 //! One step of a sequence: a request to a server, under a user's name, or something done to a watch stream.
 //!
-//! Revisions may be written relative to what the servers have reached when the step is taken ([`CURRENT`],
-//! [`COMPACTED`]), so that a sequence means the same on a store with a past, and when steps are left out.
+//! Revisions may be written relative to the servers' revisions when the step is taken ([`CURRENT`], [`COMPACTED`]), so that a
+//! sequence means the same on a store with a past, and when steps are left out.
 
 use std::fmt;
 
@@ -11,33 +11,33 @@ use crate::store::differential::answer::Answer;
 use crate::store::differential::contest::Contest;
 use crate::store::differential::peer::Caller;
 
-/// `CURRENT + n` stands for the n-th revision after the present one.
+/// `CURRENT + n` means the n-th revision after the present one.
 pub(crate) const CURRENT: i64 = 1 << 41;
-/// `COMPACTED + n` stands for the n-th revision after the one compacted last.
+/// `COMPACTED + n` means the n-th revision after the one compacted last.
 pub(crate) const COMPACTED: i64 = 1 << 42;
-/// Stands for the revision of the campaign won last.
+/// A placeholder for the revision of the campaign won last.
 pub(crate) const ELECTED: i64 = 1 << 43;
 /// As far from the first two as a relative revision may lie: far more than a sequence has steps.
 const REACH: i64 = 1000;
 
-/// What relative revisions count from.
+/// The bases of relative revisions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Reached {
     /// The store's revision.
     pub(crate) current: i64,
     /// The revision compacted last.
     pub(crate) compacted: i64,
-    /// That of the key of whoever won a campaign last.
+    /// The revision of the key of the last campaign's winner.
     pub(crate) elected: i64,
 }
 
-/// A step: who does what.
+/// A step: a user and an action.
 #[derive(Clone)]
 pub(crate) struct Operation {
     /// Whose token goes along, if that user has logged in; `None` sends none.
     pub(crate) user: Option<&'static str>,
     pub(crate) act: Act,
-    /// Over the JSON gateway, if it can be said there; else over gRPC.
+    /// Over the JSON gateway, if JSON can express it; else over gRPC.
     pub(crate) over_json: bool,
 }
 
@@ -66,7 +66,7 @@ impl fmt::Debug for Operation {
 
 macro_rules! acts {
     ($($name:ident($request:ty) -> $response:ty, $path:literal, $json:literal;)*) => {
-        /// What is done.
+        /// The action of a step.
         #[derive(Clone)]
         pub(crate) enum Act {
             $($name($request),)*
@@ -76,9 +76,9 @@ macro_rules! acts {
             KeepAlive(i64),
             /// A message on the watch stream of that number, which is opened for it.
             Watch { stream: usize, request: pb::watch_request::RequestUnion },
-            /// Waits until a lease has ended by itself.
+            /// Waits until a lease has expired.
             Expire(i64),
-            /// Text for the JSON gateway as somebody may write it.
+            /// Hand-written text for the JSON gateway.
             Json { path: &'static str, body: String },
             /// Several want the same turn.
             Contest(Contest),
@@ -108,8 +108,8 @@ macro_rules! acts {
             }
         }
 
-        /// Sends such a step over the JSON gateway; `None` for the others, and for what has no words in JSON (a choice
-        /// no version of the protocol has).
+        /// Sends such a step over the JSON gateway; `None` for the others, and for a step that JSON cannot express (a choice no
+        /// version of the protocol has).
         pub(crate) async fn over_json(caller: &Caller, act: &Act) -> Option<Answer> {
             match act {
                 $(Act::$name(request) => {
@@ -199,7 +199,7 @@ impl Reached {
     fn absolute(self, revision: &mut i64) {
         for (base, reached) in [(CURRENT, self.current), (COMPACTED, self.compacted)] {
             if revision.abs_diff(base) <= REACH.unsigned_abs() {
-                // Never below the first one: what is negative means something else.
+                // Never below the first one: a negative revision means something else.
                 *revision = (reached + (*revision - base)).max(1);
             }
         }

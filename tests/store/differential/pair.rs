@@ -10,12 +10,12 @@ use crate::store::differential::excuse::{self, Series};
 use crate::store::differential::operation::{Act, Operation, Reached};
 use crate::store::differential::peer::{GUARD, Peer};
 
-/// How long the streams of both may take to tell the same: etcd catches up watchers that lag ten times a second, and a busy
-/// machine may stop either for a while.
+/// How long the streams of both may take to deliver the same events: etcd catches up watchers that lag ten times a second, and a
+/// busy machine may stop either for a while.
 const AGREE_WITHIN: Duration = Duration::from_secs(30);
 /// How long streams that agree are listened to for something that should not come; once per sequence.
 const QUIET: Duration = Duration::from_millis(120);
-/// The row of what is told to a whole stream.
+/// The row of the responses addressed to a whole stream.
 const PROGRESS: i64 = -1;
 const POLL: Duration = Duration::from_millis(2);
 
@@ -41,7 +41,7 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
-    /// What is the same in two differences of one kind: who was granted what, and the words of refusals.
+    /// The parts that two differences of one kind share: which server accepted which request, and the texts of refusals.
     pub(crate) fn kind(&self) -> (String, String) {
         let words = |answer: &str| {
             if answer.starts_with('{') {
@@ -61,7 +61,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Enough to see what it is about.
+/// Enough to identify it.
 pub(crate) fn cut(text: &str) -> String {
     let shown: String = text.chars().take(1500).collect();
     if shown.len() < text.len() {
@@ -127,7 +127,7 @@ impl Pair {
         })
     }
 
-    /// Must watchers have been told all before this step, for its outcome to be the same on both?
+    /// Must watchers have received all events before this step, for its outcome to be the same on both?
     fn disturbs_watchers(&self, act: &Act) -> bool {
         use pb::watch_request::RequestUnion;
         let watched = !self.theirs.streams().is_empty();
@@ -139,7 +139,7 @@ impl Pair {
             }
     }
 
-    /// Waits until the streams of both have told the same, the present included.
+    /// Waits until the streams of both have delivered the same events, the present included.
     async fn agree(&mut self, at: usize) -> Result<(), Difference> {
         if self.theirs.streams().is_empty() {
             return Ok(());
@@ -185,7 +185,7 @@ impl Pair {
         Some(revision)
     }
 
-    /// Which stream has not been told of the guard's last write.
+    /// Which stream has not received the guard's last write.
     fn behind(&self, revision: i64) -> Option<(String, String)> {
         let lacks = |peer: &Peer| {
             let mut lacking = peer

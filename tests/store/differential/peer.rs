@@ -20,11 +20,11 @@ use crate::store::differential::answer::Answer;
 use crate::store::differential::operation::{self, Act, Operation};
 use crate::store::differential::watches::Stream;
 
-/// Longest that one request may take: many times what either server grants itself.
+/// Longest that one request may take: many times either server's own timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The watcher every stream begins with: an event of its key comes after all that was written before.
 pub(crate) const GUARD: &[u8] = b"~guard";
-/// More than any message here; what may be received is the servers' to limit.
+/// More than any message here; only the servers limit the message size.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// A lease granted for less is waited for.
 const SHORT_SECONDS: i64 = 10;
@@ -90,7 +90,7 @@ impl Caller {
         Answer::of(self.raw::<Q, A>(path, message).await)
     }
 
-    /// One that is answered by both, whatever the state.
+    /// A request that both servers answer in any state.
     pub(crate) async fn must<Q, A>(&self, path: &'static str, message: Q) -> A
     where
         Q: Message + Send + Sync + 'static,
@@ -100,7 +100,7 @@ impl Caller {
         answer.unwrap_or_else(|status| panic!("{path}: {status}"))
     }
 
-    /// Whoever leads an election, from now on.
+    /// Observes the leaders of an election from now on.
     pub(crate) async fn observe(
         &self,
         name: &'static str,
@@ -146,7 +146,7 @@ impl Peer {
     pub(crate) async fn start(maker: Maker) -> Self {
         let mut store = Store::prepare(maker.clone()).with_option("--bcrypt-cost=4");
         if let Maker::Muster(_) = maker {
-            // Where nothing is said, history is bounded here and is not there.
+            // By default, muster bounds its history and etcd does not.
             store = store.with_option("--auto-compaction-retention=0");
         }
         store.restart();
@@ -171,7 +171,7 @@ impl Peer {
         }
     }
 
-    /// Takes one step and says what came of it.
+    /// Takes one step and returns its result.
     pub(crate) async fn take(&mut self, operation: Operation) -> Answer {
         let caller = self.caller(operation.user);
         if (operation.over_json || matches!(operation.act, Act::Json { .. }))
@@ -212,7 +212,7 @@ impl Peer {
         Answer::of(result)
     }
 
-    /// A stream of its own, as lines of JSON: all that is asked stands in the body, so that nothing can be added later.
+    /// A stream of its own, as lines of JSON: the body contains all requests, so that nothing can be added later.
     async fn watch_as_json(&mut self, caller: &Caller, wish: String) {
         let number = FIRST_AS_JSON + self.streams.len();
         let body = in_json(&RequestUnion::CreateRequest(guard())).unwrap_or_default() + &wish;
@@ -251,7 +251,7 @@ impl Peer {
         };
         answered(1).await;
         let before = stream.created();
-        // Whether it hears of the next write or not is a matter of luck until the cancel is answered.
+        // Until the cancel is answered, it may or may not receive the next write.
         let ends = match &request {
             RequestUnion::CancelRequest(cancel) if stream.has(cancel.watch_id) => {
                 Some(cancel.watch_id)
@@ -333,8 +333,7 @@ fn guard() -> pb::WatchCreateRequest {
     }
 }
 
-/// The wish for a watcher as JSON, unless it is too long, or there are no words for it: a choice no version of the protocol
-/// has.
+/// The watch request as JSON, unless it is too long or JSON cannot express it: a choice no version of the protocol has.
 fn in_json(request: &RequestUnion) -> Option<String> {
     let creates = matches!(request, RequestUnion::CreateRequest(_));
     let request = pb::WatchRequest {

@@ -8,10 +8,10 @@ use crate::store::differential::excuse::Series;
 use crate::store::differential::operation::Operation;
 use crate::store::differential::pair::{Difference, Pair, cut};
 
-/// Sequences tried: each takes a few tens of milliseconds, so that a failure is told within seconds.
+/// Sequences tried: each takes a few tens of milliseconds, so that a failure is reported within seconds.
 const TRIES_MAX: usize = 150;
 
-/// The story of a failure: seed, shortest sequence, step and both answers.
+/// The report of a failure: seed, shortest sequence, step and both answers.
 pub(crate) async fn told(
     muster: &Maker,
     series: Series,
@@ -32,7 +32,7 @@ pub(crate) async fn told(
             let mut shorter = shortest.clone();
             shorter.drain(at..(at + piece).min(shortest.len()));
             match pair.run(&shorter).await {
-                // Another difference is another story.
+                // A different difference is a different failure.
                 Err(found) if found.kind() == last.kind() => {
                     shorter.truncate(found.at + 1);
                     shortest = shorter;

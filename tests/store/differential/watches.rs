@@ -1,7 +1,7 @@
 //! A watch stream with all it has been sent, sorted by watcher.
 //!
-//! In how many answers events come is a server's own affair. What is compared is, for each watcher, the row of what it
-//! was told; that no answer splits a revision or goes back is checked as answers come in.
+//! In how many answers events come is a server's own affair. The comparison uses each watcher's sequence of events; that no answer
+//! splits a revision or goes back is checked as answers come in.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,10 +16,10 @@ use tonic::{Response, Status, Streaming};
 
 use crate::store::differential::answer;
 
-/// The row of wishes that were refused.
+/// The row of watch requests that were refused.
 const REFUSED: i64 = i64::MIN;
 
-/// What each watcher of a stream was told, by id.
+/// The responses to each watcher of a stream, by id.
 pub(crate) type Told = BTreeMap<i64, Vec<Value>>;
 
 /// A stream under way; closed when dropped.
@@ -40,7 +40,7 @@ enum Line {
 #[derive(Default)]
 struct Heard {
     told: Told,
-    /// Answers to the wish for a watcher.
+    /// Responses to create requests.
     created: usize,
     /// The first of them was no refusal.
     guarded: bool,
@@ -48,7 +48,7 @@ struct Heard {
     whole: BTreeMap<i64, i64>,
     /// Pieces of one answer are still to come, by watcher.
     torn: BTreeMap<i64, bool>,
-    /// What must never be.
+    /// Violations of the watch guarantees.
     broken: Vec<String>,
     ended: Option<String>,
 }
@@ -108,7 +108,7 @@ impl Stream {
         })
     }
 
-    /// Hears all there is, until `hear` says how it ended.
+    /// Reads all responses, until `hear` reports how the stream ended.
     fn listen<F>(
         requests: mpsc::UnboundedSender<pb::WatchRequest>,
         hear: impl FnOnce(Arc<Mutex<Heard>>) -> F,
@@ -131,13 +131,13 @@ impl Stream {
     }
 
     pub(crate) fn send(&self, request: pb::watch_request::RequestUnion) {
-        // A stream that has ended shows it in what it was told.
+        // A stream that has ended shows that in its recorded responses.
         let _ = self.requests.send(pb::WatchRequest {
             request_union: Some(request),
         });
     }
 
-    /// How many wishes for a watcher were answered, or whether none will be any more.
+    /// How many create requests were answered, or whether none will be any more.
     pub(crate) fn created(&self) -> Option<usize> {
         let heard = lock(&self.heard);
         heard.ended.is_none().then_some(heard.created)
@@ -160,7 +160,7 @@ impl Stream {
         heard.ended.is_none() && fate.is_some_and(|told| !says(told, "canceled"))
     }
 
-    /// Is the guard, a stream's first watcher, there and not told of that revision?
+    /// Does the guard, a stream's first watcher, exist and still lack that revision?
     pub(crate) fn lacks(&self, revision: i64) -> bool {
         let heard = lock(&self.heard);
         heard.guarded
@@ -212,7 +212,7 @@ impl Heard {
             }
             row.push(told);
         } else {
-            // Whether watchers are caught up alone or along with others decides what the header says.
+            // Whether watchers are caught up alone or along with others determines the header.
             row.extend(
                 answer
                     .events
@@ -232,7 +232,7 @@ impl Heard {
             .map(|kv| kv.mod_revision);
         let (Some(first), Some(last)) = (revisions.clone().min(), revisions.clone().max()) else {
             if id == -1 && !answer.created {
-                // Progress: whoever watches has been told all up to here.
+                // Progress: every watcher has received all events up to here.
                 for whole in self.whole.values_mut() {
                     *whole = header.max(*whole);
                 }

@@ -1,4 +1,4 @@
-//! Users, roles and what they may, in the words of version 2.
+//! Users, roles and their permissions, through the API of version 2.
 
 use end_to_end::http::Response;
 use end_to_end::store::{Maker, Store};
@@ -27,8 +27,8 @@ fn written(store: &Store, path: &str) -> u64 {
     body["node"]["modifiedIndex"].as_u64().expect("an index")
 }
 
-/// Each writer goes on until it is refused. What one of them was let in for before the permission was taken away, and
-/// came to the log after that, must not be done.
+/// Each writer goes on until it is refused. A write that was authorized before the permission was revoked, but reached the log
+/// afterwards, must not be applied.
 #[test]
 fn a_permission_that_was_taken_away_lets_no_write_through() {
     let maker = Maker::Muster(env!("CARGO_BIN_EXE_muster").into());
@@ -80,9 +80,9 @@ fn a_permission_that_was_taken_away_lets_no_write_through() {
     assert_eq!(ask_as(&store, "u:pw", "GET", "/mine/y", "").status, 401);
 }
 
-/// Whoever does not say who it is goes as far as the role `guest`.
+/// An unauthenticated request has the permissions of the role `guest`.
 #[test]
-fn guests_may_what_their_role_may() {
+fn unauthenticated_requests_have_the_guest_role_s_permissions() {
     let store = ours();
     let client = store.client();
     for line in [
@@ -230,7 +230,7 @@ root:secret DELETE /enable
 }
 
 #[test]
-fn both_versions_speak_of_the_same_users_and_roles() {
+fn v2_and_v3_share_users_and_roles() {
     let store = ours();
     let client = store.client();
     let auth = |user: &str, method: &str, path: &str, body: &str| {
@@ -247,12 +247,12 @@ fn both_versions_speak_of_the_same_users_and_roles() {
     assert_eq!(auth("", "PUT", "/roles/r", role).status, 201);
     let shown = client.run(&["role", "get", "r"]);
     assert!(shown.contains("[/app/, /app0) (prefix /app/)"), "{shown}");
-    // A role that is none cannot be given.
+    // A nonexistent role cannot be granted.
     let unknown = r#"{"user":"u","password":"pw","roles":["none"]}"#;
     assert_eq!(auth("", "PUT", "/users/u", unknown).status, 404);
     let user = r#"{"user":"u","password":"pw","roles":["r"]}"#;
     assert_eq!(auth("", "PUT", "/users/u", user).status, 200);
-    // What version 3 allows is shown as far as there are words for it.
+    // Permissions of version 3 are shown as far as version 2 can express them.
     for line in [
         "role grant-permission r read /p/ --prefix",
         "role grant-permission r write /from /fz",

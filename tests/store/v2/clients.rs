@@ -9,13 +9,13 @@ use end_to_end::{programs, wait};
 
 use super::{ours, theirs};
 
-/// What the distribution's etcdctl says with `ETCDCTL_API=2`, its exit status first.
+/// The output of the distribution's etcdctl with `ETCDCTL_API=2`, its exit status first.
 fn etcdctl(store: &Store, line: &str) -> String {
     let output = Command::new(programs::etcdctl_of_distribution())
         .env_clear()
         .env("ETCDCTL_API", "2")
         .args(["--endpoints", &store.endpoint()])
-        // By itself it gives a request two seconds and a command five: less than a busy disk takes now and then.
+        // By default it gives a request two seconds and a command five: less than a busy disk takes now and then.
         .args(["--timeout=20s", "--total-timeout=60s"])
         .args(line.split(' '))
         .output()
@@ -40,7 +40,7 @@ fn etcdctl(store: &Store, line: &str) -> String {
 }
 
 #[test]
-fn etcdctl_of_version_2_is_answered_alike() {
+fn etcdctl_v2_gets_the_same_responses_as_from_etcd() {
     let (ours, theirs) = (ours(), theirs());
     for line in "ls
 mk /a 1

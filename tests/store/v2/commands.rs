@@ -1,5 +1,4 @@
-//! `muster ctl` with `ETCDCTL_API=2` says what the distribution's etcdctl 3.4 says: the same commands on two fresh stores
-//! of one kind.
+//! `muster ctl` with `ETCDCTL_API=2` prints the same as the distribution's etcdctl 3.4: the same commands on two fresh stores of one kind.
 
 use std::process::Command;
 
@@ -10,7 +9,7 @@ use end_to_end::wait;
 
 use super::{ask, ours, theirs};
 
-/// By itself etcdctl gives a request two seconds and a command five: less than a busy disk takes now and then.
+/// By default etcdctl gives a request two seconds and a command five: less than a busy disk takes now and then.
 const PATIENT: [&str; 2] = ["--timeout=20s", "--total-timeout=60s"];
 
 fn our_client(store: &Store) -> Command {
@@ -47,7 +46,7 @@ fn said(mut command: Command) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn commands_say_the_same() {
+fn commands_print_the_same_as_etcdctl() {
     let lines = "mk /x 1
 mk /x 1
 set /x 2
@@ -114,7 +113,7 @@ fn about((status, mut out, error): (Option<i32>, String, String)) -> (Option<i32
 }
 
 #[test]
-fn members_are_told_alike() {
+fn member_commands_print_the_same_as_etcdctl() {
     let store = theirs();
     for line in [
         "member list",
@@ -131,7 +130,7 @@ fn members_are_told_alike() {
         let words = |mut command: Command| {
             command.args(line.split(' '));
             let (status, out, err) = said(command);
-            // What a program says about itself differs.
+            // The programs' help texts differ.
             let out = if line == "member" { String::new() } else { out };
             (status, out, err)
         };
@@ -143,9 +142,9 @@ fn members_are_told_alike() {
     }
 }
 
-/// The same of users and roles, and what ends them: three pairs of client and store, one of them ours throughout.
+/// The same comparison for users and roles, including their deletion: three pairs of client and store, one of them ours throughout.
 #[test]
-fn users_and_roles_are_changed_alike() {
+fn user_and_role_commands_behave_as_in_etcdctl() {
     let lines = "user list
 user list x
 user add
@@ -230,14 +229,14 @@ frob";
             command.stdin(std::process::Stdio::null());
             command.args(line.split(' '));
             let (status, out, err) = said(command);
-            // What a program says about itself differs; of its refusals the first line counts.
+            // The programs' help texts differ; only the first line of an error is compared.
             let out = match out.contains("USAGE") || out.contains("Usage") {
                 true => String::new(),
                 false => out,
             };
             (status, out, err)
         });
-        // A password that nobody types: etcdctl takes it from terminals alone, and says more.
+        // No password is typed: etcdctl reads it only from a terminal, and prints more.
         if line == "user add w" || line.starts_with("user passwd") {
             assert_eq!(told[1].0, told[2].0, "{line}");
             continue;
@@ -252,9 +251,9 @@ frob";
     }
 }
 
-/// Nobody there: what is said depends on the client, the status does not.
+/// Without a server, the message depends on the client but the status does not.
 #[test]
-fn a_cluster_that_is_not_there_is_told_alike() {
+fn an_unreachable_cluster_gives_the_same_status_as_etcdctl() {
     let nowhere = "http://127.0.0.1:9";
     for line in [
         "get /x",
@@ -297,7 +296,7 @@ fn shown(mut command: Command, words: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn changes_are_shown_alike() {
+fn watch_commands_print_the_same_as_etcdctl() {
     let store = theirs();
     let after = super::base(&store).to_string();
     for line in [

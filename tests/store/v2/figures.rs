@@ -12,7 +12,7 @@ fn json(store: &Store, path: &str) -> Value {
 }
 
 #[test]
-fn requests_about_members_are_answered_alike() {
+fn member_requests_are_answered_as_by_etcd() {
     let (ours, theirs) = (ours(), theirs());
     let mut wrong = Vec::new();
     for (line, body) in [
@@ -62,7 +62,7 @@ fn requests_about_members_are_answered_alike() {
     }
 }
 
-/// What fields there are.
+/// Reduces a value to its field names.
 fn shape_of(value: &mut Value) {
     match value {
         Value::Array(list) => list.iter_mut().for_each(shape_of),
@@ -72,7 +72,7 @@ fn shape_of(value: &mut Value) {
 }
 
 #[test]
-fn figures_are_counted_or_left_out() {
+fn statistics_are_counted_or_omitted() {
     let (ours, theirs) = (ours(), theirs());
     for store in [&ours, &theirs] {
         for line in [
@@ -95,7 +95,7 @@ fn figures_are_counted_or_left_out() {
     ] {
         assert_eq!(told[name], expected[name], "{name}");
     }
-    // What etcd reads and writes by itself it counts, too.
+    // etcd also counts its own internal reads and writes.
     assert_eq!([&told["setsSuccess"], &told["getsFail"]], [1, 1]);
     let [told, mut expected] = [&ours, &theirs].map(|store| json(store, "/v2/stats/self"));
     for name in ["recvAppendRequestCnt", "sendAppendRequestCnt"] {
@@ -119,7 +119,7 @@ fn figures_are_counted_or_left_out() {
 }
 
 #[test]
-fn it_may_be_switched_off() {
+fn the_v2_api_can_be_disabled() {
     let maker = Maker::Muster(env!("CARGO_BIN_EXE_muster").into());
     let mut store = Store::prepare(maker).with_option("--enable-v2=false");
     store.restart();

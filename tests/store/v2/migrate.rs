@@ -1,5 +1,4 @@
-//! The way in for whoever has an etcd 2: what a real etcd 3.4 kept of version 2 is in a store of ours as it was there. And
-//! copies of folders of our own.
+//! Migration from etcd 2: the version 2 data of a real etcd 3.4 arrives unchanged in a muster store. Also backups of muster's own folders.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,7 +39,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// An etcd 3.4 that has much of what version 2 can do behind it.
+/// An etcd 3.4 whose history uses most features of version 2.
 fn filled(options: &[&str]) -> Store {
     let mut store = Store::prepare(Maker::EtcdOfDistribution).with_option("--enable-v2");
     for option in options {
@@ -88,21 +87,21 @@ PUT /ends value=1&ttl=1"
     store
 }
 
-/// What is below a path, and below all that is hidden there.
+/// Lists the nodes below a path, including those below hidden nodes.
 fn listed(store: &Store, path: &str) -> Value {
     let line = format!("GET {path}?recursive=true&sorted=true&quorum=true");
     serde_json::from_str(&ask(store, &line).body).expect("JSON")
 }
 
-/// Without what is not kept: the ends, and the indexes of directories, which here come from what they hold. Without
-/// indexes, without the names made of them too.
+/// Without the data that is not kept: the expiration times, and the indexes of directories, which here come from their content.
+/// Without indexes, without the names made of them too.
 fn kept(value: &mut Value, with_indexes: bool) {
     match value {
         Value::Array(list) => list.iter_mut().for_each(|one| kept(one, with_indexes)),
         Value::Object(map) => {
             map.remove("ttl");
             map.remove("expiration");
-            // Ours shows bytes that are no text in a second way, etcd only what it can show of them.
+            // muster also shows non-UTF-8 bytes in a second form; etcd shows only their printable part.
             map.remove("valueBase64");
             let holds = map.get("nodes").is_some();
             if !with_indexes || map.get("dir") == Some(&true.into()) {
@@ -144,7 +143,7 @@ fn opened(data: &Path) -> Store {
 }
 
 #[test]
-fn keys_of_an_etcd_2_come_in() {
+fn etcd_2_keys_are_migrated() {
     // Everything in the log; and a snapshot with a log behind it.
     for options in [&[][..], &["--snapshot-count=40"]] {
         let mut etcd = filled(options);
@@ -184,7 +183,7 @@ fn keys_of_an_etcd_2_come_in() {
         let store = opened(&new);
         assert_eq!(base(&store), index);
         assert_eq!(content(&store, true), expected);
-        // Bytes that are no text are in the log as they were; a snapshot of etcd has them no more.
+        // Non-UTF-8 bytes are unchanged in the log; a snapshot of etcd has them no more.
         if options.is_empty() {
             let output = store
                 .client()
@@ -198,7 +197,7 @@ fn keys_of_an_etcd_2_come_in() {
         assert_eq!(base(&store), index + 1);
         drop(store);
 
-        // From a backup that etcd's own tool made; it renumbers what it keeps.
+        // From a backup that etcd's own tool made; it renumbers the entries that it keeps.
         let output = Command::new(programs::etcdctl_of_distribution())
             .env_clear()
             .env("ETCDCTL_API", "2")
@@ -261,7 +260,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
         .rposition(|byte| *byte != 0)
         .unwrap_or_default();
     let mut bytes = whole.clone();
-    // In what a request says, which its record's checksum is about.
+    // In the content of a request, which its record's checksum covers.
     let path = b"/1/swapped";
     let at = whole.windows(path.len()).position(|bytes| bytes == path);
     bytes[at.expect("the request")] ^= 1;
@@ -272,7 +271,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
         err.contains("at byte") && err.contains("hint: stop etcd and copy the folder again"),
         "{err}"
     );
-    // The end of a log that was being written is no damage.
+    // A torn tail of the log does not count as damage.
     std::fs::write(&log, &whole[..used - 3]).expect("written");
     let torn = folder.join("torn");
     let (status, _, err) = migrate(data, &torn);
@@ -309,7 +308,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
 }
 
 #[test]
-fn what_is_no_etcd_2_is_told() {
+fn a_source_other_than_an_etcd_2_folder_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let to = folder.path().join("to");
     for (words, said) in [

@@ -7,7 +7,7 @@ use end_to_end::wait;
 use super::{align_ttls, ask, base, ours, said, same, theirs};
 
 #[test]
-fn requests_are_answered_alike() {
+fn requests_are_answered_as_by_etcd() {
     let lines = "GET /
 GET /a
 PUT /a value=1
@@ -152,16 +152,16 @@ pub(super) fn made_up(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn made_up_sequences_are_answered_alike() {
+fn generated_sequences_are_answered_as_by_etcd() {
     // 4 seeds of 150 requests see each pair of kinds on each pair of names several times.
     for seed in 1..=4_u64 {
         same(made_up(seed).iter().map(String::as_str));
     }
 }
 
-/// Events of both, told by index, as far as they say the same: what a write was called is not kept.
+/// Events of both stores, read by index, as far as they are comparable: the action name of a write is not kept.
 #[test]
-fn watchers_are_told_alike() {
+fn watchers_get_the_same_events_as_from_etcd() {
     let (ours, theirs) = (ours(), theirs());
     let (our_base, their_base) = (base(&ours), base(&theirs));
     let writes = [
@@ -195,14 +195,14 @@ fn watchers_are_told_alike() {
                         base + index
                     )
                 };
-                // etcd tells of hidden names from history, though not when they change.
+                // etcd reports hidden names from history, though not when they change.
                 if index == 3 || recursive == "false" && path != "/w/a" {
                     continue;
                 }
                 let mut told = said(&ask(&ours, &line(our_base)), our_base);
                 let mut expected = said(&ask(&theirs, &line(their_base)), their_base);
                 for answer in [&mut told.1, &mut expected.1] {
-                    // A name below one's own is told once, from where it was asked.
+                    // A name below the watched one is reported once, from the requested index.
                     if let Some(prev) = answer
                         .get_mut("prevNode")
                         .and_then(|prev| prev.as_object_mut())
@@ -218,7 +218,7 @@ fn watchers_are_told_alike() {
 }
 
 #[test]
-fn what_has_a_time_to_live_ends() {
+fn files_and_directories_with_a_ttl_expire() {
     let store = ours();
     for (write, read) in [
         ("PUT /file value=x&ttl=1", "/file"),

@@ -10,7 +10,7 @@ fn put(client: &Etcdctl, key: &str, value: &str) {
 }
 
 #[test]
-fn each_version_sees_what_the_other_wrote() {
+fn each_api_version_sees_the_other_s_writes() {
     let store = ours();
     let client = store.client();
     assert_eq!(ask(&store, "PUT /a/b value=1").status, 201);
@@ -29,7 +29,7 @@ fn each_version_sees_what_the_other_wrote() {
         revision.contains(&format!("\"Revision\" : {index}\n")),
         "{revision}"
     );
-    // A directory is what has keys below it, and stays when the last of them goes by version 2.
+    // A directory is a path with keys below it. It stays when its last key is deleted through version 2.
     put(&client, "/made/by/three", "x");
     assert!(
         ask(&store, "GET /made")
@@ -118,7 +118,7 @@ fn watchers_see_the_other_versions_writes() {
 }
 
 #[test]
-fn users_are_asked_for_by_name_and_password() {
+fn v2_users_authenticate_by_name_and_password() {
     let store = ours();
     let client = store.client();
     for words in [
@@ -127,7 +127,7 @@ fn users_are_asked_for_by_name_and_password() {
         "user add u:pw",
         "role add r",
         "role grant-permission r readwrite /mine --prefix",
-        // Of the directory by itself, not of what is in it.
+        // A permission for the directory itself, not for its content.
         "role grant-permission r read /dir",
         "user grant-role u r",
         "auth enable",
@@ -207,7 +207,7 @@ fn the_marker_of_a_subdirectory_is_not_its_parents() {
 }
 
 #[test]
-fn watchers_see_what_a_marker_replaced() {
+fn watchers_see_the_node_that_a_marker_replaced() {
     let store = ours();
     let client = store.client();
     let file = r#""prevNode":{"key":"/a","value":"old""#;

@@ -1,4 +1,4 @@
-//! What members say, and what is made of it.
+//! Member statuses, and the findings derived from them.
 
 use std::time::SystemTime;
 
@@ -42,7 +42,7 @@ fn state_of(all: &[MemberProbe], what: &str) -> Severity {
 }
 
 #[test]
-fn three_that_agree_are_fine() {
+fn three_consistent_members_pass_all_checks() {
     let found = evaluate(&three());
     assert!(
         found.iter().all(|one| one.state == Severity::Ok),
@@ -50,7 +50,7 @@ fn three_that_agree_are_fine() {
     );
 }
 
-/// A change to three members that are well, which finding shows it, and how.
+/// A change to three healthy members, which finding shows it, and how.
 type Case = (fn(&mut Vec<MemberProbe>), &'static str, Severity);
 
 #[test]
@@ -153,7 +153,7 @@ fn each_trouble_is_named() {
 }
 
 #[test]
-fn a_learner_is_no_voter_and_answers_no_read() {
+fn a_learner_that_refuses_reads_is_not_a_fault() {
     let mut all = three();
     all.push(examined(4, "3.5.1"));
     all[3].learner = true;
@@ -163,7 +163,7 @@ fn a_learner_is_no_voter_and_answers_no_read() {
 }
 
 #[test]
-fn an_etcd_that_tells_its_quota_in_its_metrics_alone_is_understood() {
+fn the_quota_is_read_from_metrics_if_the_status_lacks_it() {
     let mut one = examined(1, "3.5.1");
     one.status.as_mut().unwrap().db_size_quota = 0;
     one.metrics.as_mut().unwrap().text = "etcd_server_quota_backend_bytes 2.147483648e+09\n".into();

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_keys_with_an_index() {
+    fn responses_parse_into_keys_and_an_index() {
         let body = r#"[{"Key":"app/name","Value":"eA=="},{"Key":"app/folder/","Value":null}]"#;
         let known = parse_listing(&response(200, &[("x-consul-index", "7")], body), "c").unwrap();
         assert_eq!((known.index, known.is_filtered), (7, false));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_listing_is_told_apart() {
+    fn failed_listings_are_classified_by_reason() {
         let index = ("x-consul-index", "1");
         for (status, headers, body, reason) in [
             (403, &[index][..], "Permission denied", Reason::Refused),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_left_something_out_says_so() {
+    fn the_acl_filter_header_marks_a_listing_as_filtered() {
         let headers = [
             ("x-consul-index", "5"),
             ("x-consul-results-filtered-by-acls", "true"),
@@ -225,7 +225,7 @@ mod tests {
 
     /// Answers recorded from Consul 1.8.7 with `default_policy` deny.
     #[test]
-    fn only_a_word_about_the_index_is_a_right() {
+    fn only_an_index_check_error_proves_read_permission() {
         let errors =
             |what: &str| json!({"Results": null, "Errors": [{"OpIndex": 0, "What": what}]});
         for (status, body, may) in [

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_have_one_each_and_many_share() {
+    fn few_prefixes_get_one_watch_each_and_many_share_watches() {
         assert!(plan(&[]).is_empty());
         let few = plan(&["app/", "db/", "dns/"]);
         let shown: Vec<&str> = few.iter().map(|watch| &*watch.key_prefix).collect();

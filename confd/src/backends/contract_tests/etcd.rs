@@ -1,4 +1,4 @@
-//! A real etcd behind a relay that says something else in its place now and then, and rights that end and return.
+//! A real etcd behind a relay that sometimes replaces its responses, and permissions that are revoked and restored.
 
 use end_to_end::store::{Maker, Store};
 
@@ -6,7 +6,7 @@ use super::Scene;
 use super::relay::{Relay, Says};
 
 #[test]
-fn etcd_s_answers_and_a_good_file() {
+fn etcd_failures_keep_the_last_good_file() {
     use Says::*;
     let store = Store::start(Maker::Etcd);
     let folder = tempfile::tempdir().unwrap();
@@ -37,7 +37,7 @@ fn etcd_s_answers_and_a_good_file() {
 }
 
 #[test]
-fn rights_in_etcd_that_end_and_return() {
+fn revoked_etcd_permissions_keep_the_file_until_they_are_restored() {
     let store = Store::start(Maker::Etcd);
     let (client, relay) = (store.client(), Relay::start(store.port()));
     let grant = ["role", "grant-permission", "reader", "read", "--prefix"];

@@ -14,7 +14,7 @@ fn put(server: &Redis, value: usize) {
 }
 
 #[test]
-fn redis_s_answers_and_a_good_file() {
+fn redis_failures_keep_the_last_good_file() {
     use Says::*;
     let server = Redis::start(&NOTIFYING);
     let folder = tempfile::tempdir().unwrap();
@@ -45,7 +45,7 @@ fn redis_s_answers_and_a_good_file() {
 }
 
 #[test]
-fn rights_in_redis_that_end_and_return() {
+fn revoked_redis_permissions_keep_the_file_until_they_are_restored() {
     let server = Redis::start(&NOTIFYING);
     let allow = |keys| {
         server.tell(&[

@@ -8,7 +8,7 @@ use super::Scene;
 use super::relay::{Relay, Says};
 
 #[test]
-fn zookeeper_s_answers_and_a_good_file() {
+fn zookeeper_failures_keep_the_last_good_file() {
     use Says::*;
     let server = ZooKeeper::start();
     let runtime = Runtime::new().unwrap();
@@ -22,7 +22,7 @@ fn zookeeper_s_answers_and_a_good_file() {
     }
     let relay = Relay::start(server.address().port());
     let rows = [
-        // A server without a quorum, and one past its limit of connections, closes without a word.
+        // A server without a quorum, and one past its limit of connections, closes the connection silently.
         (CutShort(0), "unreachable"),
         // The session has begun, and one of the two nodes was read.
         (CutShort(300), "unreachable"),
@@ -46,7 +46,7 @@ fn zookeeper_s_answers_and_a_good_file() {
 }
 
 #[test]
-fn a_node_that_may_not_be_read_keeps_a_good_file() {
+fn an_unreadable_node_keeps_the_last_good_file() {
     let server = ZooKeeper::start();
     let runtime = Runtime::new().unwrap();
     let options = Options {

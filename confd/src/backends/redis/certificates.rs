@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn replaced_certificates_count_from_the_next_connection_on() {
+    async fn replaced_certificates_apply_to_the_next_connection() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str| folder.path().join(name);
         sign(folder.path());

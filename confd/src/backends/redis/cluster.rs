@@ -89,7 +89,7 @@ d4 127.0.0.1:7004@17004 master - 0 1700000000000 3 connected
     }
 
     #[test]
-    fn a_node_shows_its_slots_only_while_they_stay() {
+    fn own_slots_fails_during_slot_migration_or_failover() {
         assert!(own_slots(NODES).unwrap_err().contains("moving"));
         let calm = NODES.replace(" [8000->-b2]", "");
         assert_eq!(own_slots(&calm).unwrap(), ["0-8191"]);

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_method_asks_its_own_way() {
+    fn each_login_method_builds_its_own_request() {
         let text = str::to_owned;
         for (login, mount, path, body) in [
             (
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_a_token() {
+    fn token_lifetime_and_renewability_are_parsed() {
         let answer =
             json!({"auth": {"client_token": "t", "lease_duration": 60, "renewable": true}});
         let granted = IssuedToken::read(&answer).unwrap();

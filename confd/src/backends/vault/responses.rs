@@ -112,7 +112,7 @@ mod tests {
 
     /// The bodies are from Vault's documentation.
     #[test]
-    fn only_vault_s_own_word_says_that_there_is_nothing() {
+    fn only_a_genuine_vault_response_means_that_a_secret_is_absent() {
         let deleted =
             r#"{"data":{"data":null,"metadata":{"deletion_time":"2024-01-01T00:00:00Z"}}}"#;
         for (status, body, what) in [

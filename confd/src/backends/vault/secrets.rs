@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_keys() {
+    fn secrets_are_flattened_into_keys() {
         for (secret, expected) in [
             (json!({"value": "text"}), vec![("/s/a", "text")]),
             (
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_says_of_a_mount() {
+    fn mount_path_and_kv_version_are_parsed() {
         let answer = json!({"data": {"path": "kv/team/", "options": {"version": "2"}}});
         let mount = Mount::read(&answer).unwrap();
         assert_eq!((mount.path.as_str(), mount.versioned), ("kv/team/", true));

@@ -173,7 +173,7 @@ mod tests {
     use crate::settings::config::BackendKind;
 
     #[tokio::test]
-    async fn files_that_go_wait_or_fail_are_told_apart() {
+    async fn diff_distinguishes_removed_waiting_and_failed_files() {
         let home = tempfile::tempdir().unwrap();
         for folder in ["conf.d", "templates"] {
             std::fs::create_dir(home.path().join(folder)).unwrap();

@@ -194,7 +194,7 @@ mod tests {
     use crate::settings::config::Args;
 
     #[test]
-    fn the_file_that_is_read_is_looked_at_and_the_backend_counts() {
+    fn doctor_checks_the_config_file_and_backend_in_use() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("other.toml");
         std::fs::write(&path, "interval = 60\n").unwrap();

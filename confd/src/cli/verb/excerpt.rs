@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_place_is_marked() {
+    fn an_excerpt_marks_the_error_position() {
         let text = "one\n\tä {{ x }}\n";
         let shown = "  2 | \tä {{ x }}\n    | \t     ^\n";
         assert_eq!(mark_position(text, 2, 7).as_deref(), Some(shown));
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fault_with_a_place_has_one() {
+    fn only_a_fault_with_a_source_position_has_an_excerpt() {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join("templates")).unwrap();
         std::fs::write(home.path().join("templates/a.tera"), "{{ x\n").unwrap();

@@ -220,7 +220,7 @@ mod tests {
     use crate::decide::plan::Owner;
 
     #[test]
-    fn files_of_names_are_known_by_them() {
+    fn for_each_files_are_selected_by_name() {
         let home = tempfile::tempdir().unwrap();
         for folder in ["conf.d", "templates"] {
             std::fs::create_dir(home.path().join(folder)).unwrap();

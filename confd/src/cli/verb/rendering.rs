@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_s_word_is_told() {
+    fn agent_status_is_formatted_for_a_resource() {
         let status = serde_json::json!({"resources": [{
             "name": "web", "state": "retrying", "revision": 7, "because": "/a changed at revision 9",
             "stale": {"step": "check", "message": "check_cmd failed"},

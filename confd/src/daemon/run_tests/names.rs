@@ -3,7 +3,7 @@
 use super::*;
 use crate::decide::agent::Done;
 
-/// A resource that makes `out/<name>.conf` for each name below `/sites`, and tells `log` of each reload.
+/// A resource that makes `out/<name>.conf` for each name below `/sites`, and records each reload in `log`.
 pub(super) fn sites(home: &Home, more: &str) {
     home.template("sites", "{{ vars.each }}={{ getv(key='/port') }}");
     let text = format!(
@@ -16,7 +16,7 @@ pub(super) fn sites(home: &Home, more: &str) {
 }
 
 #[tokio::test]
-async fn one_time_is_not_over_before_the_names_and_their_keys_are_known() {
+async fn onetime_waits_for_the_for_each_names_and_their_keys() {
     let home = Home::new();
     home.template(
         "sites",
@@ -43,7 +43,7 @@ async fn one_time_is_not_over_before_the_names_and_their_keys_are_known() {
 }
 
 #[tokio::test]
-async fn each_name_has_a_file_that_goes_with_it() {
+async fn each_name_has_a_file_that_is_removed_with_it() {
     let home = Home::new();
     sites(&home, "");
     home.memory
@@ -75,10 +75,10 @@ async fn each_name_has_a_file_that_goes_with_it() {
     assert_eq!(
         told,
         ["a", "b", "b", "c"],
-        "the service is told of the end, too"
+        "the service is also reloaded after the removal"
     );
     agent.stop().await;
-    // Nobody was there when these went; one more stands elsewhere from now on.
+    // These changes happen while the agent is down: keys are deleted, and the destination moves.
     home.memory.remove("/sites/a/port");
     let text = home.read("confd/conf.d/sites.yaml");
     home.write(
@@ -95,7 +95,7 @@ async fn each_name_has_a_file_that_goes_with_it() {
 }
 
 #[tokio::test]
-async fn a_file_whose_reload_fails_is_gone_until_the_service_is_told() {
+async fn a_removed_file_stays_pending_until_its_reload_succeeds() {
     let home = Home::new();
     let up = home.path("up");
     sites(&home, "rollback: false\n");
@@ -131,7 +131,7 @@ async fn a_file_whose_reload_fails_is_gone_until_the_service_is_told() {
 }
 
 #[tokio::test]
-async fn what_is_left_is_emptied_or_kept_if_so_wished() {
+async fn on_missing_empties_or_keeps_the_file_of_a_deleted_name() {
     for (policy, left) in [("empty", ""), ("keep", "a=1")] {
         let home = Home::new();
         sites(&home, &format!("on_missing: {policy}\n"));
@@ -143,7 +143,7 @@ async fn what_is_left_is_emptied_or_kept_if_so_wished() {
         })
         .await;
         home.memory.remove("/sites/a/port");
-        wait_for(&agent, "what is left", |status| {
+        wait_for(&agent, "the leftover file", |status| {
             let seen = status.source.revision == 3 && status.ready;
             let there = status.resources.iter().any(|one| one.name == "sites/a");
             seen && there == (policy == "empty") && home.read("out/a.conf") == left

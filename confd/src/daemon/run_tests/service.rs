@@ -1,11 +1,11 @@
-//! A service that confd keeps: started when its files are in place, and told of what changes.
+//! A service that confd supervises: it is started when its files are in place, and signalled when they change.
 
 use super::names::sites;
 use super::*;
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{SupervisorCommand, supervise};
 
-/// Keeps a service that has read what stands in `running`: it copies the files in `out` at its start and at SIGUSR2.
+/// Supervises a service whose loaded configuration is in `running`: it copies the files in `out` at its start and at SIGUSR2.
 async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<SupervisorCommand>) {
     let script = "cd \"$1\"; read_all() { cat out/* > running; }\n\
                   trap read_all USR2\ntrap 'exit 0' TERM\nsleep 0.1; read_all\nwhile :; do sleep 0.02; done\n";
@@ -31,7 +31,7 @@ async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<SupervisorCommand>) {
 }
 
 #[tokio::test]
-async fn a_kept_service_is_started_and_told_before_it_is_asked() {
+async fn a_supervised_service_is_started_and_signalled_before_verification() {
     let home = Home::new();
     let proof = format!(
         "verify_cmd: for i in $(seq 200); do cat {out}/* | cmp -s - {running} && exit; sleep 0.05; done; exit 1\n",
@@ -58,7 +58,7 @@ async fn a_kept_service_is_started_and_told_before_it_is_asked() {
 }
 
 #[tokio::test]
-async fn a_kept_service_is_told_when_one_name_goes_and_another_comes() {
+async fn a_supervised_service_is_signalled_when_a_name_is_replaced() {
     let home = Home::new();
     sites(&home, "");
     let text = std::fs::read_to_string(home.path("confd/conf.d/sites.yaml")).unwrap();

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_counts_for_its_bound() {
+    fn each_duration_is_counted_in_its_bucket() {
         let mut durations = Durations::default();
         for ms in [0, 5, 6, 300, 90_000] {
             durations.observe(Duration::from_millis(ms));

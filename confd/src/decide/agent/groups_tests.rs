@@ -1,5 +1,4 @@
-//! Several resources of one service: it is told once for all files of a pass, and whoever's file it does not take goes back
-//! alone.
+//! Several resources of one service. The service is reloaded once for all files of a pass, and only a rejected file is rolled back.
 
 use proptest::prelude::*;
 
@@ -8,7 +7,7 @@ use super::*;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Three files and a service that reads all of them, and refuses all if one holds what it does not take.
+/// Three files and a service that reads all of them, and refuses all if one has content that it rejects.
 struct Shop {
     agent: Machine,
     now: Duration,
@@ -19,7 +18,7 @@ struct Shop {
     files: BTreeMap<String, Arc<str>>,
     running: BTreeMap<String, Arc<str>>,
     kept: BTreeMap<ContentHash, Arc<str>>,
-    /// What it does not take.
+    /// Contents that the service rejects.
     poison: BTreeSet<String>,
     reloads: usize,
 }
@@ -145,7 +144,7 @@ impl Shop {
                 (name, pass, Done::Restored(Ok(same)))
             }
             Effect::SaveCopy { name, content, .. } => {
-                // Another file may stand there by now.
+                // The file may have been replaced by now.
                 let text = self.files[&name].clone();
                 if ContentHash::of(text.as_bytes()) == content {
                     self.kept.insert(content, text);
@@ -158,14 +157,14 @@ impl Shop {
         self.step(Input::Done { name, pass, done });
     }
 
-    /// What is not to blame is in place, what is stays away, and the service runs on what is there.
+    /// Checks that good files are in place, rejected files are not, and the service runs on the current files.
     fn check(&self) {
         for name in NAMES {
             let wanted = &self.keys[&format!("/{name}")];
             let there = &*self.files[name];
             match self.poison.contains(wanted) {
-                true => assert_ne!(there, wanted, "{name} is what the service refuses"),
-                false => assert_eq!(there, wanted, "{name} is not to blame"),
+                true => assert_ne!(there, wanted, "{name} has content that the service rejects"),
+                false => assert_eq!(there, wanted, "{name} was not rejected"),
             }
         }
         assert_eq!(self.files, self.running);
@@ -208,7 +207,7 @@ fn a_reload_takes_as_long_for_each_of_its_files() {
 }
 
 #[test]
-fn whose_file_is_refused_goes_back_alone() {
+fn only_the_resource_with_the_rejected_file_is_rolled_back() {
     let mut shop = Shop::open();
     shop.poison.insert("b1".to_owned());
     shop.write(&[1, 1, 1]);
@@ -229,7 +228,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn whoever_is_to_blame_the_others_get_there(
+    fn good_resources_converge_for_any_set_of_rejected_files(
         poison in proptest::collection::btree_set((0usize..3, 1u8..4), 0..4),
         turns in proptest::collection::vec((proptest::array::uniform3(1u8..4), proptest::collection::vec((0usize..5, 0u64..200), 0..30)), 1..4),
     ) {
@@ -249,7 +248,7 @@ proptest! {
 
 /// The old files of the others go back while a new one comes, which the service does not take either.
 #[test]
-fn who_goes_back_beside_another_bad_one_is_tried_again() {
+fn a_file_rolled_back_together_with_a_bad_one_is_retried() {
     let mut shop = Shop::open();
     shop.poison = ["b3", "c2"].map(str::to_owned).into();
     // As many steps as bring c's file between the two reloads of the others.

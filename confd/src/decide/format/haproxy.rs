@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn structure_is_seen_to_and_meaning_is_not() {
+    fn the_check_validates_structure_but_not_semantics() {
         let good = "# all\nglobal\n  log stdout format raw local0\ndefaults\n  mode http\nbackend a\n  server x 10.0.0.1:80\n\
             peers p\n  bind :1\n  server here\n\
             backend b\n  server x 10.0.0.2:80 check # 'one\n  http-request deny if { path \"/a b\" }\n";

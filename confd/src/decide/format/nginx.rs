@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn structure_is_seen_to_and_meaning_is_not() {
+    fn the_check_validates_structure_but_not_semantics() {
         let good = r#"
 # a { comment
 events {}

@@ -25,7 +25,7 @@ fn between(old: &str, new: &str) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn what_the_runtime_api_can_say_and_what_only_a_reload_does() {
+fn changes_become_runtime_api_commands_or_require_a_reload() {
     let table: &[(&str, &str, Expected)] = &[
         ("", "", Ok(&[])),
         ("# the shop\n", "\n   # another comment\n", Ok(&[])),
@@ -71,7 +71,7 @@ fn what_the_runtime_api_can_say_and_what_only_a_reload_does() {
                 "enable server shop/c",
             ]),
         ),
-        // The order of servers is nothing anybody sees.
+        // The order of servers has no visible effect.
         (
             "  server a 10.0.0.1:80 check\n  server b 10.0.0.2:80 weight 10 check # the second\n",
             "  server b 10.0.0.2:80 weight 10 check\n  server a 10.0.0.1:80 check\n",
@@ -140,7 +140,7 @@ const STATE: &str = "1
 ";
 
 #[test]
-fn what_runs_is_held_against_the_file() {
+fn running_server_state_is_compared_with_the_file() {
     let now = parse_server_states(STATE);
     assert_eq!(now.len(), 3);
     assert!(mismatches(FILE, &now).unwrap().is_empty());
@@ -193,7 +193,7 @@ fn the_files_of_a_set_are_read_as_one() {
         between(&old, &new).unwrap(),
         ["set server shop/a addr 10.0.0.9 port 80"]
     );
-    // What is new in a certificate, or behind a mark that is none of a comment there, takes a reload.
+    // A changed certificate needs a reload. So does a change after a comment character that starts no comment at that position.
     for file in [
         (certificate, "-----BEGIN other"),
         ("color: #1", "color: #2"),

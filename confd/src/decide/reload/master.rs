@@ -112,7 +112,7 @@ mod tests {
 ";
 
     #[test]
-    fn processes_tell_what_the_answer_did_not() {
+    fn the_reload_verdict_is_inferred_from_the_process_list() {
         let before = parse_processes(BEFORE);
         let expected = Processes {
             workers: vec![1271],

@@ -137,7 +137,7 @@ mod tests {
         - {src: a.tera, dest: /etc/a, check_cmd: 'look {{src}}'}\n- {src: b.tmpl, dest: /etc/b, keys: [/b], mode: \"0600\"}\n";
 
     #[test]
-    fn each_file_has_its_own_and_what_all_have() {
+    fn files_of_a_set_have_their_own_and_shared_settings() {
         let set = parse("web.yaml", SET, &Defaults::default()).unwrap();
         assert_eq!((set.name.as_str(), set.src.as_str()), ("web", "a.tera"));
         assert_eq!(set.keys, ["/all", "/b"]);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_set_is_told() {
+    fn an_invalid_file_set_is_refused_with_a_hint() {
         for (text, message, hint) in [
             ("files: x", "files is not a list", ""),
             ("files: []", "names no file", ""),

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_driver_is_refused_with_a_hint() {
+    fn an_invalid_driver_is_refused_with_a_hint() {
         for (text, message, hint) in [
             (
                 "reload: nginx -s reload",

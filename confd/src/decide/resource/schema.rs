@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_has_a_form_whose_examples_are_read() {
+    fn every_key_has_a_schema_with_valid_examples() {
         let schema = schema();
         let keys = &schema["$defs"]["resource"]["properties"];
         for name in KEYS {
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn every_driver_takes_exactly_what_the_form_says() {
+    fn every_driver_accepts_exactly_the_keys_in_its_schema() {
         for name in Driver::NAMES {
             let (needed, keys) = settings(name);
             let mut table = json!({"driver": name});

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_master_s_word_is_taken() {
+    async fn the_master_s_reload_response_decides_the_result() {
         let home = tempfile::tempdir().unwrap();
         for (name, answers, expected) in [
             (

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_taken_or_says_why_not() {
+    async fn a_request_succeeds_or_fails_with_the_reason() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/-/reload?x=1", listener.local_addr().unwrap());
         let server = std::thread::spawn(move || {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_service_behind_a_socket_file_is_asked() {
+    async fn requests_reach_a_service_over_a_unix_socket() {
         let home = tempfile::tempdir().unwrap();
         let socket = home.path().join("web.sock");
         let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn containers_with_the_label_are_told() {
+    async fn containers_with_the_label_are_signalled_or_restarted() {
         let home = tempfile::tempdir().unwrap();
         let socket = home.path().join("docker.sock");
         let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();

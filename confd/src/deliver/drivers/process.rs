@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_number_and_a_process_that_is_gone_are_told_of() {
+    fn an_invalid_pid_file_and_a_dead_process_are_reported() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("pid");
         let message = |text: Option<&str>| {

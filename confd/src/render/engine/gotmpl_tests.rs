@@ -117,7 +117,7 @@ fn shown(error: &TemplateError) -> String {
     }
 }
 
-/// Go's spelling, Tera's (empty where the row is about what only Go does), and what both give.
+/// The Go template, the Tera template (empty if the feature exists only in Go), and the output of both.
 const BOTH: &[(&str, &str, &str)] = &[
     (
         r#"{{with cget "/sealed/a"}}{{.Key}}={{.Value}}{{end}} {{range cgets "/sealed/*"}}{{.Value}},{{end}} {{join (cgetvs "/sealed/*") "-"}}"#,
@@ -500,7 +500,7 @@ fn pairs_and_values_print_as_in_go() {
 }
 
 #[test]
-fn faults_while_rendering_are_gos_with_their_place() {
+fn render_errors_have_go_s_text_and_a_position() {
     for (go, place, wanted) in [
         (
             "a\n  {{getv \"/no\"}}\n{{getv \"/a/x\"}}",
@@ -584,7 +584,7 @@ fn faults_while_rendering_are_gos_with_their_place() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_copied() {
+fn non_utf8_bytes_are_copied_unchanged() {
     let sources = [(
         "t.tmpl".to_owned(),
         b"\xef\xbb\xbf\xff{{getv \"/b\"}}".to_vec(),

@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_must_be_is_let_through_as_it_is_or_refused() {
+    fn must_filters_pass_valid_values_unchanged_and_refuse_others() {
         for (judge, good, bad) in [
             (
                 must_port as Quote,

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_gos() {
+    fn base_and_dir_behave_as_in_go() {
         for (path, last, above) in [
             ("", ".", "."),
             ("/", "/", "/"),

@@ -107,7 +107,7 @@ fn vault_logs_in_by_each_type() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_its_reason() {
+fn invalid_backend_settings_are_refused_with_a_reason() {
     for (line, said, hint) in [
         (
             "-backend dynamodb -table t",

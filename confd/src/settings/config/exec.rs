@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_and_what_cannot_be() {
+    fn exec_settings_are_parsed_and_invalid_ones_refused() {
         assert_eq!(settings(&[]).unwrap(), None);
         let some = settings(&["nginx"]).unwrap().unwrap();
         assert_eq!(

@@ -170,7 +170,7 @@ mod tests {
     use crate::settings::config::Args;
 
     #[test]
-    fn every_key_has_a_form_whose_example_is_read() {
+    fn every_key_has_a_schema_with_a_valid_example() {
         let home = tempfile::tempdir().unwrap();
         let schema = schema();
         for name in [FILE_KEYS, BACKEND_KEYS].concat() {

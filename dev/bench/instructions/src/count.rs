@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn valgrinds_number_is_found() {
+    fn valgrind_instruction_count_is_parsed() {
         for (said, wanted) in [
             (
                 "==7== Events    : Ir\n==7== Collected : 3604581\n==7== \n",

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_can_be_prepared_and_done() {
+    fn every_path_can_be_prepared_and_run() {
         for path in PATHS {
             (path.prepare)(TURN)();
         }

@@ -74,7 +74,7 @@ mod tests {
     use crate::paths::PATHS;
 
     #[test]
-    fn a_change_is_told_in_percent() {
+    fn a_change_is_reported_in_percent() {
         for (count, before, wanted) in [
             (110, Some(100), "+10.0 %"),
             (99, Some(100), "-1.0 %"),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn kept_counts_are_of_paths_there_are() {
+    fn saved_counts_match_the_list_of_paths() {
         let file = File::new(env!("CARGO_MANIFEST_DIR")).join("counts.json");
         let kept: Vec<_> = read(&file).unwrap().into_keys().collect();
         let mut names: Vec<_> = PATHS.iter().map(|path| path.name.to_owned()).collect();

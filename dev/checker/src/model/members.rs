@@ -97,7 +97,7 @@ impl Members {
         Ok(())
     }
 
-    /// A member has said what it is called.
+    /// A member has published its name.
     ///
     /// # Errors
     /// It was removed.

@@ -1,6 +1,5 @@
-//! A lease ends never early, and late by at most a bound (etcd API guarantees, "leases"; Raft thesis
-//! 6.4.1 on clocks): whoever was told that a lease lives has its time to live from the moment of
-//! asking, as measured by a clock that is as much too fast as clocks may be. Only the bound on
+//! A lease ends never early, and late by at most a bound (etcd API guarantees, "leases"; Raft thesis 6.4.1 on clocks): a confirmed
+//! lease lasts for its TTL from the time of the request, measured by a clock with the largest allowed drift. Only the bound on
 //! being late needs a leader and a majority, so it is looked at when all faults are over.
 
 use std::collections::BTreeMap;
@@ -21,7 +20,7 @@ struct Promised {
     renewed: Time,
 }
 
-/// What holders of leases were told.
+/// The confirmations that lease holders have received.
 #[derive(Debug, Default)]
 pub struct Promises {
     leases: BTreeMap<LeaseId, Promised>,
@@ -37,7 +36,7 @@ impl Promises {
         self.granted.insert(id, index);
     }
 
-    /// A holder is told that there is no such lease.
+    /// A holder receives "lease not found".
     pub fn missed(&self, model: &Model, id: LeaseId, floor_index: u64) -> Check {
         let known = self
             .granted
@@ -71,7 +70,7 @@ impl Promises {
     /// A lease that was gone at a moment, and that no client had revoked, had lived its time.
     pub fn holds(&self, skew: u64, id: LeaseId, decided: Time) -> Check {
         let Some(promised) = self.leases.get(&id) else {
-            // Whoever asked for it has not been answered.
+            // The client that requested the lease has no response yet.
             return Ok(());
         };
         let ttl = u64::try_from(promised.ttl_seconds).unwrap_or(0) * SECOND;
@@ -90,7 +89,7 @@ impl Promises {
     }
 }
 
-/// All is quiet for longer than any lease lives unless somebody keeps it alive, as `kept` says.
+/// Checks the end state, after an idle period longer than any TTL. Only the leases that `kept` reports as kept alive may remain.
 pub fn finished(model: &Model, kept: impl Fn(LeaseId) -> bool) -> Check {
     match model.leases().find(|lease| !kept(*lease)) {
         None => Ok(()),

@@ -1,6 +1,6 @@
-//! Reads are linearizable: each shows the store at one revision of the log order, whole, and not an
-//! older one than any client had been told of when the read was asked (etcd API guarantees, "strict
-//! serializability"; Raft thesis, section 6.4). Serializable reads show one revision, whole.
+//! Reads are linearizable: each shows the store at one revision of the log order, whole, and not an older one than any client had
+//! seen when the read was requested (etcd API guarantees, "strict serializability"; Raft thesis, section 6.4). Serializable reads
+//! show one revision, whole.
 //!
 //! This is a complete check, not a search: a revision names its state, so that the only question left
 //! is whether it was too old.
@@ -13,7 +13,7 @@ use crate::history::{Op, OpId, What};
 use crate::model::Model;
 use crate::promises::{Check, broken};
 
-/// What is known about the turn a read was answered in: the member's compaction before and after.
+/// The member's compacted revision before and after the turn that answered a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
     /// Last compaction before the turn.

@@ -1,5 +1,5 @@
-//! What a watcher is shown: ordered, unique, reliable, atomic, resumable, bookmarkable (etcd API
-//! guarantees, "watch"), each with its own name, checked event by event against the log.
+//! The guarantees for a watcher's events: ordered, unique, reliable, atomic, resumable, bookmarkable (etcd API guarantees,
+//! "watch"), each with its own name, checked event by event against the log.
 
 use store_machine::reply::{Event, EventKind};
 use store_machine::request::KeyRange;
@@ -10,13 +10,12 @@ use store_watch::watcher::WatchSpec;
 use crate::model::Model;
 use crate::promises::{Check, broken};
 
-/// What one watcher, over all its connections, has been shown.
+/// The events that one watcher has received over all its connections.
 #[derive(Clone, Debug)]
 pub struct Shown {
-    /// What it asks for.
+    /// The watch request.
     pub spec: WatchSpec,
-    /// Everything below has been shown, or will never be. `None` until the first creation says from
-    /// where on.
+    /// Everything below has been shown, or will never be. `None` until the first creation sets the start revision.
     pub next: Option<i64>,
     /// Events seen.
     pub events: u64,
@@ -41,7 +40,7 @@ impl Shown {
             }
     }
 
-    /// Whether an event is shown as the log has it. Whoever does not ask for the former pair need not see it.
+    /// Whether an event is shown as the log has it. The previous pair is required only if the watcher requested it.
     fn same(&self, expected: &Event, found: &Event, model: &Model) -> bool {
         if self.spec.prev_kv || found.prev.is_some() {
             same_event(expected, found, model.compacted())
@@ -50,7 +49,7 @@ impl Shown {
         }
     }
 
-    /// What is left to be shown up to a revision.
+    /// The events that are still to be delivered, up to a revision.
     fn left<'a>(&'a self, model: &'a Model, to: i64) -> impl Iterator<Item = &'a Event> {
         let from = self.next.unwrap_or(i64::MAX);
         (from..=to)
@@ -144,7 +143,7 @@ impl Shown {
         if compacted > model.compacted() || next >= compacted {
             return self.fault("watch is resumable", compacted, "refused as compacted");
         }
-        // Whoever reads the state there and goes on has missed nothing.
+        // A client that reads the state at that revision and continues from there misses nothing.
         self.next = Some(compacted);
         Ok(())
     }

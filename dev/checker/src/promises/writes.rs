@@ -2,8 +2,8 @@
 //! them; an outcome that is not known is reported as not known, never as "absent" (etcd API
 //! guarantees: atomicity, durability, strict serializability; Raft paper, section 8).
 //!
-//! Since every write has its place in the log, linearizability of writes is a comparison of places: a
-//! write asked after another was known to be done must stand behind it.
+//! Since every write has its place in the log, linearizability of writes is a comparison of places: a write asked after another was
+//! known to be done must come after it.
 
 use store_machine::error::Refusal;
 use store_machine::reply::Reply;

@@ -1,7 +1,7 @@
-//! The order of writes, found from what each revision holds: a put is known by its value, a delete by the
-//! revision its client was told, the end of a lease by the keys that went with it.
+//! The order of writes, found from the events of each revision: a put is known by its value, a delete by the revision in its
+//! response, the end of a lease by the keys that went with it.
 //!
-//! The model applies what is found, so that answers, events and order are judged by one thing.
+//! The model applies the writes in that order, so that answers, events and order are judged by one thing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +79,7 @@ impl Order {
         }
     }
 
-    /// Writes that changed no key, at the revision the model has come to, as far as clients were told.
+    /// Writes that changed no key, at the revision the model has come to, as far as responses show them.
     fn without_change(
         &mut self,
         clues: &mut Clues,
@@ -154,15 +154,15 @@ enum Owner {
     Lease(LeaseId),
 }
 
-/// What tells whose a revision is.
+/// The evidence that links a revision to its request.
 struct Clues {
     /// Values that are put, each by one request.
     values: BTreeMap<Bytes, usize>,
-    /// Requests that removed keys and were told at which revision.
+    /// Requests that removed keys, by the revision in their response.
     removed: BTreeMap<i64, usize>,
     /// Acknowledged writes that changed no key, by revision, in the order they were asked in.
     still: BTreeMap<i64, Vec<usize>>,
-    /// Deletes and ends of leases nobody was told about, with the highest revision known when they were asked.
+    /// Unanswered deletes and lease revocations, with the highest revision known when they were requested.
     open: BTreeMap<usize, i64>,
 }
 
@@ -216,7 +216,7 @@ impl Clues {
                     Reply::Txn(reply) if reply.replies.iter().any(changes) => {
                         self.removed.insert(revision, number);
                     }
-                    // The end of a lease without keys is one; of others, the keys tell first.
+                    // This includes revoking a lease without keys. Other revocations are identified by their keys first.
                     _ => self.still.entry(revision).or_default().push(number),
                 }
             }

@@ -62,7 +62,7 @@ impl Story {
         self.now
     }
 
-    /// The store takes a command, whatever clients know of it.
+    /// The store applies a command, whether or not its client gets a response.
     fn happens(&mut self, command: &Command) -> (Body, i64) {
         let (reply, revision) = self.model.apply(command);
         if self
@@ -174,7 +174,7 @@ fn two_puts() -> Story {
 }
 
 #[test]
-fn a_history_of_everything_holds() {
+fn a_valid_history_with_every_operation_passes() {
     let mut story = two_puts();
     story.read_at("a", 3, Consistency::Linearizable);
     story.read_at("a", 2, Consistency::Serializable);
@@ -214,7 +214,7 @@ fn a_history_of_everything_holds() {
 }
 
 #[test]
-fn what_nobody_was_told_may_happen_or_not() {
+fn an_unanswered_write_may_or_may_not_be_applied() {
     let mut story = two_puts();
     story.ask(What::Write(put("a", "lost", 0)));
     let found = put("a", "found", 0);
@@ -228,7 +228,7 @@ fn what_nobody_was_told_may_happen_or_not() {
     assert_eq!((account.unknown, account.happened), (4, 2));
 }
 
-/// Whoever wants to end a lease that has ended, and is not told so, has not ended it.
+/// An unanswered revoke of a lease that had already ended is not the cause of its end.
 #[test]
 fn a_revoke_that_comes_too_late_ends_nothing() {
     let mut story = Story::new();
@@ -266,7 +266,7 @@ fn an_acknowledged_write_that_is_gone_is_found() {
     story.tell(number, 4, Ok(Body::Applied(Reply::Delete(reply))));
     story.breaks("acknowledged writes are kept");
 
-    // The log went back: it ends before what somebody has read.
+    // The log went back: it ends before a revision that a client has read.
     let mut story = two_puts();
     story.read_at("a", 3, Consistency::Linearizable);
     story.recorded.log.pop();
@@ -293,7 +293,7 @@ fn a_refused_write_that_happens_is_found() {
 }
 
 #[test]
-fn what_nobody_asked_for_is_found() {
+fn an_unrequested_write_is_found() {
     let mut story = two_puts();
     story.happens(&put("a", "3", 0));
     story.breaks("only what was asked for happens");
@@ -304,7 +304,7 @@ fn what_nobody_asked_for_is_found() {
 
 #[test]
 fn writes_out_of_their_order_are_found() {
-    // Acknowledged at 3, asked before the write that stands at 2 was: fine for overlapping ones only.
+    // Acknowledged at 3, asked before the write at 2 was: fine for overlapping ones only.
     let mut story = Story::new();
     let (first, second) = (put("a", "1", 0), put("a", "2", 0));
     let one = story.ask(What::Write(first.clone()));
@@ -451,7 +451,7 @@ fn a_lease_that_ends_early_is_found() {
     });
     story.breaks("a lease never ends early");
 
-    // Nothing was attached: its holder is told.
+    // No key was attached: the holder receives "lease not found".
     let mut story = Story::new();
     story.grant(7, 2);
     let keep = story.ask(What::KeepAlive(LeaseId(7)));

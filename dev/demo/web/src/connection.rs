@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_matters_in_a_head() {
+    fn path_close_and_delay_are_parsed_from_a_request_head() {
         let request = |path: &str, close, delay| Request {
             path: path.into(),
             close,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_tells_who_and_whether_the_connection_stays() {
+    fn a_response_names_the_instance_and_sets_the_connection_header() {
         let request = Request::parse(b"GET /x HTTP/1.1\r\n\r\n");
         let answer = request.response("web-1", true);
         assert!(answer.ends_with("\r\n\r\nweb-1 answers /x\n"), "{answer}");

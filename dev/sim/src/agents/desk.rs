@@ -1,4 +1,4 @@
-//! What an agent's shell has at hand: the moment, the chance, and the way to a member and back.
+//! The context of an agent's shell: the time, the random generator, and the connection to a member.
 
 use bytes::Bytes;
 use store_machine::command::Command;
@@ -19,18 +19,18 @@ use crate::promises::kept::Kept;
 use crate::queue::Event;
 use crate::world::World;
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// The registrator of a site, in one of its lives.
+    /// One process of a site's registrator.
     Registrar { site: usize, life: u64 },
-    /// A confd, in one of its lives.
+    /// One process of a confd.
     Renderer { renderer: usize, life: u64 },
-    /// Who writes the keys that are no containers'.
+    /// The writer of the keys that belong to no container.
     Editor,
 }
 
-/// What is asked of a member.
+/// A request to a member.
 #[derive(Debug)]
 pub(crate) enum Wish {
     /// A transaction that may write.
@@ -62,7 +62,7 @@ impl Wish {
         }
     }
 
-    /// The lease whose remaining life the answer tells.
+    /// The lease whose remaining TTL the response reports.
     const fn lease(&self) -> Option<LeaseId> {
         match self {
             Self::Grant { id, .. } | Self::Read(Read::KeepAlive(id)) => Some(*id),
@@ -133,7 +133,7 @@ impl Desk<'_> {
         self.chance.skewed(50, longest)
     }
 
-    /// A member that answers, by place and life; `None` where nobody does.
+    /// A member that answers, by place and life; `None` if no member answers.
     pub(crate) fn connect(&mut self) -> Option<(usize, u64)> {
         let places = self.world.used_hosts();
         let place = places[self.chance.place(places.len())];

@@ -1,5 +1,5 @@
-//! Who writes the keys that are no containers': two keys far apart, always in one transaction and with one value,
-//! so that a file that shows both shows whether the transaction was seen whole.
+//! The writer of the keys that belong to no container: two keys far apart, always in one transaction and with one value, so that a
+//! file that shows both shows whether the transaction was seen whole.
 
 use bytes::Bytes;
 use store_machine::reply::Reply;

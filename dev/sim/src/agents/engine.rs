@@ -1,6 +1,5 @@
-//! A container engine: containers come and go, events are told over a stream that breaks, forgets and is
-//! late, and it restarts, with its containers or without. What it is asked it answers as things are just
-//! then.
+//! A container engine: containers come and go, events are sent over a stream that breaks, forgets and is late, and it restarts,
+//! with its containers or without. It answers requests from its current state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
@@ -14,7 +13,7 @@ use super::desk::Desk;
 use super::registrar::{Fact, Question};
 use crate::clock::Time;
 
-/// Events an engine remembers for those who connect later: a small ring, so that it is too small at times.
+/// Events an engine remembers for later connections: a small ring, so that it is too small at times.
 const RING_EVENTS: usize = 12;
 /// Containers at a time.
 const CONTAINERS_MAX: usize = 6;
@@ -23,7 +22,7 @@ const CONTAINERS_MAX: usize = 6;
 const LOOP_DEATHS: usize = 5;
 const LOOP_NANOS: i64 = 60_000_000_000;
 const STABLE_NANOS: i64 = 15_000_000_000;
-/// What all clocks of machines show when a world begins, nanoseconds since 1970.
+/// The time on all wall clocks when a world begins, in nanoseconds since 1970.
 const EPOCH_NANOS: i64 = 1_700_000_000_000_000_000;
 
 /// Nanoseconds since 1970 on every machine's wall.
@@ -31,16 +30,16 @@ pub(crate) fn wall_nanos(now: Time) -> i64 {
     EPOCH_NANOS + i64::try_from(now).unwrap_or(i64::MAX / 2_000) * 1_000
 }
 
-/// A container and what is behind it.
+/// A container and its simulation state.
 struct Living {
     container: Container,
-    /// It was told to stop.
+    /// It has received a stop signal.
     leaving: bool,
     /// When it died of itself.
     deaths: VecDeque<i64>,
 }
 
-/// Events on their way to who listens.
+/// Events on their way to the listener.
 struct Stream {
     number: u64,
     life: u64,
@@ -74,7 +73,7 @@ impl Engine {
         }
     }
 
-    /// The keys and values that what runs demands, each by every container that does.
+    /// The keys and values that the running containers need, with each container that needs them.
     pub(crate) fn demanded(&self, rules: &Rules) -> BTreeMap<String, Vec<String>> {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for living in self.containers.values() {
@@ -85,7 +84,7 @@ impl Engine {
         all
     }
 
-    // ---- what happens to containers ---------------------------------------------------------
+    // ---- container changes ------------------------------------------------------------------
 
     /// Something happens to one of them.
     pub(crate) fn churn(&mut self, desk: &mut Desk<'_>, rules: &Rules) {
@@ -243,7 +242,7 @@ impl Engine {
         self.up = false;
     }
 
-    /// What a container demands from now on.
+    /// Records the keys that a container needs from now on.
     fn demand(&self, desk: &mut Desk<'_>, rules: &Rules, id: &str) {
         let living = self.containers.get(id);
         let demanded = living
@@ -253,7 +252,7 @@ impl Engine {
             .demanded(desk.now, id, &demanded.unwrap_or_default());
     }
 
-    // ---- what it tells ----------------------------------------------------------------------
+    // ---- events -----------------------------------------------------------------------------
 
     /// The time of an event: no two have the same.
     fn tick(&mut self, now: Time) -> i64 {
@@ -278,7 +277,7 @@ impl Engine {
         if self.ring.len() > RING_EVENTS {
             self.ring.pop_front();
         }
-        // Nothing but an event tells that a container has started again in no time.
+        // Only an event reveals that a container restarted instantly.
         let may_be_lost = desk.plan.lossy && action != Action::Start;
         if may_be_lost && !desk.well() && desk.chance.once_in(20) {
             return;
@@ -325,14 +324,14 @@ impl Engine {
         Some(self.streams)
     }
 
-    /// The stream ends, and who listens learns of it.
+    /// The stream ends, and the listener is notified.
     pub(crate) fn end_stream(&mut self, desk: &mut Desk<'_>) {
         let reason = "the stream ended".to_owned();
         self.send(desk, Input::EngineDown { reason });
         self.stream = None;
     }
 
-    /// Nobody listens any more.
+    /// The listener disconnects.
     pub(crate) fn hang_up(&mut self) {
         self.stream = None;
     }
@@ -372,7 +371,7 @@ impl Engine {
                 id: container.id.clone(),
                 name: container.name.clone(),
                 running: container.run == Run::Running,
-                // The engine's list tells of health.
+                // The engine's list includes the health state.
                 fingerprint: format!("{:?}", container.health),
             })
             .collect()
@@ -391,7 +390,7 @@ impl Living {
     }
 }
 
-/// Delay of what an engine says.
+/// Delay of an engine's responses and events.
 pub(crate) fn engine_delay(desk: &mut Desk<'_>) -> Time {
     let longest = if desk.well() {
         1_000
@@ -401,7 +400,7 @@ pub(crate) fn engine_delay(desk: &mut Desk<'_>) -> Time {
     desk.chance.skewed(100, longest)
 }
 
-/// What a container should have in the store, by the rules that the registrator goes by.
+/// The keys that a container should have in the store, by the registrator's rules.
 fn wanted(container: &Container, rules: &Rules, wall_nanos: i64) -> BTreeMap<String, String> {
     let passage = rules.gate.evaluate(container, wall_nanos);
     if passage.blocked_reason.is_some() {

@@ -1,4 +1,4 @@
-//! What a run does to its agents: drawn before anything happens.
+//! The faults that a run applies to its agents: drawn before anything happens.
 
 use crate::chance::Chance;
 use crate::clock::Time;
@@ -27,7 +27,7 @@ pub(crate) struct Plan {
     pub(crate) engine_restarts: bool,
     /// Event streams end.
     pub(crate) stream_ends: bool,
-    /// Events are lost without a word.
+    /// Events are lost silently.
     pub(crate) lossy: bool,
     /// Agents are killed.
     pub(crate) crashes: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Plan {
     pub(crate) breaks: bool,
     /// Calls to engines that fail, per mille.
     pub(crate) engine_faults: u64,
-    /// Largest delay of what an engine says.
+    /// Largest delay of an engine's responses and events.
     pub(crate) engine_delay_max: Time,
     /// Mean time between two edits of the pair of keys.
     pub(crate) edit_every: Time,

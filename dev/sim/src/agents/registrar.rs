@@ -1,5 +1,5 @@
-//! The shell around a registrator's machine: what `registrator/src/observe/docker.rs` and `run.rs` do, over a
-//! simulated engine, and in `registrar/session.rs` what `registry.rs` does, over the members.
+//! The shell around a registrator's machine: the equivalent of `registrator/src/observe/docker.rs` and `run.rs` over a simulated
+//! engine, and in `registrar/session.rs` that of `registry.rs` over the members.
 
 mod session;
 
@@ -23,7 +23,7 @@ use crate::promises::{Check, registered};
 use crate::world::World;
 use session::Session;
 
-/// Where records stand.
+/// The prefix of the records.
 pub(crate) const SERVICES: &str = "/services";
 
 /// Time between two lists of all containers: longer in real life, shorter here than the patience of peace.
@@ -31,18 +31,18 @@ const RESYNC_MS: u64 = 15_000;
 /// Waits between two tries to reach an engine, as the shell has them.
 const FOLLOW_FLOOR: Duration = Duration::from_millis(100);
 const FOLLOW_CEILING: Duration = Duration::from_secs(2);
-/// Events that are replayed on every reconnect, and what is looked back to at a start.
+/// Events that are replayed on every reconnect, and how far a start looks back.
 const OVERLAP_NANOS: i64 = 5_000_000_000;
 const LOOK_BACK_NANOS: i64 = 60_000_000_000;
 
-/// What is asked of an engine.
+/// A request to an engine.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
     List(u64),
     Inspect(u64, String),
 }
 
-/// What happens to the process of a registrator.
+/// An event for the process of a registrator.
 #[derive(Debug)]
 pub(crate) enum Fact {
     /// It tries to follow its engine.
@@ -87,7 +87,7 @@ pub(crate) struct Registrar {
     pub(crate) rules: Rules,
     pub(crate) lease: i64,
     ttl_seconds: i64,
-    /// The key that says who speaks for the node.
+    /// The key that names the node's active agent.
     presence: String,
     pub(crate) paused: Time,
     life: u64,
@@ -228,7 +228,7 @@ impl Registrar {
         }
     }
 
-    /// Tells the machine a fact and performs what it orders.
+    /// Gives the machine an input and performs its effects.
     fn step(&mut self, desk: &mut Desk<'_>, input: Input) {
         let Some(life) = &mut self.up else { return };
         let now = Now {
@@ -300,7 +300,7 @@ impl Registrar {
         }
     }
 
-    /// Whether the store says what runs, and nothing else, and will for as long as it runs.
+    /// Checks that the store lists exactly the running containers, and will for as long as they run.
     pub(crate) fn unsettled(&self, world: &World, engine: &Engine) -> Check {
         let kept = self.up.as_ref().is_some_and(|life| life.session.kept);
         registered::kept_alive(self.site, kept)?;

@@ -1,6 +1,5 @@
-//! The shell around a confd machine: what `confd/src/daemon/run.rs` and `run/jobs.rs` do, over files in memory and
-//! simulated services, killed between any two steps and within them. What brings the keys is in
-//! `renderer/feed.rs`.
+//! The shell around a confd machine: the equivalent of `confd/src/daemon/run.rs` and `run/jobs.rs` over files in memory and
+//! simulated services, killed between any two steps and within them. The source of the keys is in `renderer/feed.rs`.
 
 mod disk;
 mod feed;
@@ -36,7 +35,7 @@ use service::Service;
 /// Time between two comparisons of every file with its render: longer in real life.
 const RESYNC: Duration = Duration::from_secs(15);
 
-/// What happens to the process of a confd.
+/// An event for the process of a confd.
 #[derive(Debug)]
 pub(crate) enum Fact {
     /// It tries to reach a member.
@@ -180,8 +179,7 @@ impl Renderer {
         self.paused = 0;
     }
 
-    /// The machine under it starts anew: services read the files that are there, and of what was saved and not
-    /// forced to disk something else may be left.
+    /// Its host reboots: services read the current files, and data that was saved but not synced may differ afterwards.
     pub(crate) fn reboot(&mut self, desk: &mut Desk<'_>) {
         self.crash(desk);
         for (name, service) in &mut self.services {
@@ -197,7 +195,7 @@ impl Renderer {
         }
     }
 
-    /// Somebody edits a file by hand.
+    /// Simulates a manual edit of a file.
     pub(crate) fn edit(&mut self, desk: &mut Desk<'_>) {
         let names = resources::NAMES;
         let name = names[desk.chance.place(names.len())];
@@ -243,7 +241,7 @@ impl Renderer {
             if let Fact::Perform(effect) = fact
                 && let Effect::Reload { name, .. } = *effect
             {
-                // The command goes on without who has started it.
+                // The command outlives the process that started it.
                 let _ = self.command(desk, &name);
             }
             return Ok(());
@@ -266,7 +264,7 @@ impl Renderer {
         Ok(())
     }
 
-    /// Tells the machine a fact; what it orders takes its time.
+    /// Gives the machine an input; its effects take simulated time.
     fn step(&mut self, desk: &mut Desk<'_>, input: Input) {
         let Some(life) = &mut self.up else { return };
         let now = Duration::from_millis(life.clock.moment(desk.now).0);
@@ -319,7 +317,7 @@ impl Renderer {
         }
     }
 
-    /// A step of a pass is carried out, and its end is told a little later.
+    /// A step of a pass is carried out, and its end is reported a little later.
     fn perform(&mut self, desk: &mut Desk<'_>, effect: Effect) -> Check {
         let (name, pass, done) = match effect {
             Effect::Render {
@@ -432,7 +430,7 @@ impl Renderer {
         Ok(Done::Rendered(output))
     }
 
-    /// The staged file is put in place: what was rendered at one revision.
+    /// The staged file is put in place: the content rendered at one revision.
     fn replace(
         &mut self,
         desk: &mut Desk<'_>,
@@ -524,7 +522,7 @@ impl Renderer {
         self.step(desk, Input::Tick);
     }
 
-    /// Whether every file is what a render gives now, and its service runs on it.
+    /// Whether every file equals a fresh render, and its service runs on it.
     pub(crate) fn unsettled(&self, world: &World) -> Check {
         let revision = world.canon.model.revision();
         for (name, unit) in resources::edition(self.edition) {
@@ -546,7 +544,7 @@ impl Renderer {
     }
 }
 
-/// What a template gives at a revision, by the model's keys.
+/// A template's output at a revision, by the model's keys.
 fn fresh(world: &World, unit: &CompiledResource, revision: i64) -> String {
     let snapshot = whole::snapshot(&world.canon.model, resources::ranges(), revision);
     let output = render(

@@ -1,4 +1,4 @@
-//! `simulate`: runs worlds and says what broke, and how to see it again.
+//! `simulate`: runs worlds and reports each violation and how to reproduce it.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -85,7 +85,7 @@ fn named(name: &str) -> Result<Bug, String> {
     found.ok_or_else(|| format!("no bug is called {name}\nhint: known are {BUGS:?}"))
 }
 
-/// A first seed from what differs between two processes.
+/// A first seed from values that differ between two processes.
 fn mixed(process: u64) -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let micros = now.map_or(0, |now| now.as_micros());
@@ -147,7 +147,7 @@ fn hunt(seeds: u64) -> ExitCode {
     code
 }
 
-/// Whether a bug is found, and three cells that say when and how.
+/// Whether a bug is found, and three cells that show when and how.
 fn first(bug: Bug, blind: bool, seeds: u64) -> (bool, String) {
     let options = Options {
         bug: Some(bug),

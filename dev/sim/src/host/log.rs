@@ -1,5 +1,5 @@
-//! What the disk thread of `store/server` does, cut into moments: write all that is queued, sync
-//! once, release what waited; between that purge and prepare the next segment.
+//! The disk thread of `store/server`, divided into steps: write all that is queued, sync once, release the waiting messages;
+//! between that purge and prepare the next segment.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ const RETRY: Time = SECOND;
 /// Bytes of a snapshot written at once. Small, so that snapshots take several steps here, too.
 const CHUNK_BYTES: usize = 2 << 10;
 
-/// What a moment of the disk comes to.
+/// The result of one disk step.
 #[derive(Debug)]
 pub(crate) enum Next {
     /// Nothing to do.
@@ -59,7 +59,7 @@ enum Reserve {
     NoRoom,
 }
 
-/// The log of one life and what is on its way to it.
+/// The log of one process, and its pending writes.
 pub(crate) struct Log {
     wal: Wal<SimDisk>,
     appends: Vec<Append>,
@@ -112,7 +112,7 @@ impl Log {
         self.purge = Some(index);
     }
 
-    /// Begins a snapshot; false when that failed for good.
+    /// Begins a snapshot; false when that failed permanently.
     pub(crate) fn order_snapshot(&mut self, bug: Option<Bug>, snapshot: Snapshot) -> bool {
         self.snapshot = None;
         let Snapshot { mut mark, content } = snapshot;
@@ -137,8 +137,7 @@ impl Log {
         }
     }
 
-    /// One step of the snapshot; what to tell the member, and whether there is more to do. `Err`: the
-    /// process ends.
+    /// One step of the snapshot. Returns the input for the member, and whether there is more to do. `Err`: the process ends.
     pub(crate) fn snapshot_step(
         &mut self,
         bug: Option<Bug>,
@@ -182,7 +181,7 @@ impl Log {
         }
     }
 
-    /// Takes what is queued and writes it. Inputs for the member are added to `inbox`.
+    /// Writes the queued tasks. Inputs for the member are added to `inbox`.
     pub(crate) fn begin(&mut self, bug: Option<Bug>, inbox: &mut Vec<Input>) -> Next {
         if self.batch.is_none() && !self.appends.is_empty() {
             self.batch = Some(self.gather(bug));
@@ -204,7 +203,7 @@ impl Log {
         Next::Syncs
     }
 
-    /// The sync is through. Returns what it releases.
+    /// The sync has finished. Returns the effects that it releases.
     pub(crate) fn end(
         &mut self,
         bug: Option<Bug>,
@@ -237,7 +236,7 @@ impl Log {
         Ok(then)
     }
 
-    /// Bugs that answer too early: what they release before the sync.
+    /// Bugs that answer too early: the messages that they release before the sync.
     pub(crate) fn early(&mut self, bug: Option<Bug>, inbox: &mut Vec<Input>) -> Vec<Envelope> {
         let Some(batch) = &mut self.batch else {
             return Vec::new();
@@ -337,10 +336,10 @@ impl Log {
     }
 }
 
-/// What an entry takes in the log besides its body, about.
+/// Approximate size of an entry in the log, without its body.
 const ENTRY_BYTES: usize = 32;
 
-/// How the log numbers what a body means, as `store/server` does.
+/// The log's numbers for the kinds of entry bodies, as in `store/server`.
 pub(crate) const fn kind(kind: EntryKind) -> u8 {
     match kind {
         EntryKind::Normal => 0,

@@ -1,4 +1,4 @@
-//! Starting a process on what its disk holds, as `store/server` does, and ending it.
+//! Starting a process from its disk, as `store/server` does, and ending it.
 
 use std::path::Path;
 
@@ -22,18 +22,18 @@ use crate::promises::durability;
 pub(crate) enum End {
     /// In order.
     Stopped,
-    /// Killed: what it wrote stays with the operating system.
+    /// Killed: its writes stay with the operating system.
     Killed,
-    /// The power went: what was not synced survives in any part.
+    /// Power cut: any part of the unsynced writes may survive.
     PowerCut(Tear, u64),
 }
 
 /// Why a process did not start.
 #[derive(Debug)]
 pub(crate) enum Refused {
-    /// The disk fails, as it was told to; another try may do.
+    /// An injected disk error; a retry may succeed.
     Io,
-    /// What was on the disk is not as it should be.
+    /// The data on the disk is damaged.
     Damage(String),
 }
 
@@ -122,7 +122,7 @@ impl Host {
             vote,
             entries,
         };
-        // What the log says is there, it says is durable.
+        // The log reports all recovered data as durable.
         let now_durable = Durable {
             terms: recovered
                 .entries
@@ -188,7 +188,7 @@ impl Host {
         };
         match end {
             End::Stopped => {
-                // A disk that fails now has failed; the next start shows what is there.
+                // A disk error here is ignored; the next start shows the disk's state.
                 let _ = life.log.close();
             }
             End::Killed => {}

@@ -1,5 +1,5 @@
-//! Every request is answered exactly once, unless its member is gone before (`store_member::input::Token`),
-//! and what a member says of itself does not go back: the revision and the term in its headers.
+//! Every request is answered exactly once, unless its member is gone before (`store_member::input::Token`), and the revision and
+//! the term in a member's headers never decrease.
 
 use store_member::response::Header;
 
@@ -33,8 +33,7 @@ pub(crate) fn answered(
     Ok(())
 }
 
-/// All is quiet for longer than a member's patience: nobody waits any more who asked a process that is
-/// still there.
+/// Checks the end state, after an idle period longer than the request timeout: no request to a live process is still waiting.
 pub(crate) fn finished(history: &History, there: impl Fn(usize, u64) -> bool) -> Check {
     let waits =
         history.ops.iter().enumerate().find(|(_, op)| {

@@ -1,13 +1,12 @@
-//! An entry is applied only when a majority holds it for certain (Raft paper, section 5.3, and figure
-//! 2: persistent state is updated on stable storage before responding): a majority of the voters, as the log
-//! has them there; who learns does not count. What was durable is there after a restart, the vote included
-//! (figure 2: `currentTerm`, `votedFor` and `log[]` are persistent).
+//! An entry is applied only when a majority holds it for certain (Raft paper, section 5.3, and figure 2: persistent state is
+//! updated on stable storage before responding): a majority of the voters, as the log has them there; learners do not count.
+//! Durable state survives a restart, the vote included (figure 2: `currentTerm`, `votedFor` and `log[]` are persistent).
 
 use crate::host::{Durable, Slot};
 use crate::promises::{Check, broken};
 
-/// The entry at `index` has been applied somewhere for the first time; one of these voter sets has decided,
-/// and this is what each member has on disk.
+/// The entry at `index` has been applied somewhere for the first time; one of these voter sets has decided, and each member's disk
+/// content is given.
 pub(crate) fn committed<'a>(
     index: u64,
     slot: &Slot,
@@ -32,8 +31,8 @@ pub(crate) fn committed<'a>(
     )
 }
 
-/// What was durable before a restart and is not there any more, in words. An entry may have been replaced by one
-/// of a later term: an append that was written, not synced, and survived.
+/// Describes the durable state that a restart has lost. An entry may have been replaced by one of a later term: an append that was
+/// written, not synced, and survived.
 pub(crate) fn lost(before: &Durable, now: &Durable) -> Option<String> {
     let (old, new) = (before.vote, now.vote);
     let changed = old.voted_for != 0 && new.voted_for != old.voted_for;
@@ -54,7 +53,7 @@ pub(crate) fn lost(before: &Durable, now: &Durable) -> Option<String> {
         match now.terms.get(index) {
             Some(found) if found == term => {}
             Some(found) if found > term => replaced = *found,
-            // Cut by what replaced an entry before it.
+            // Truncated when an earlier entry was replaced.
             None if replaced > 0 => {}
             found => {
                 return Some(format!(

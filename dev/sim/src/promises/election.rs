@@ -1,22 +1,21 @@
-//! Election safety: at most one leader in a term (Raft paper, figure 3 and section 5.2), and leader
-//! completeness: whoever leads has every committed entry (figure 3, section 5.4). A sole voter may believe that it
-//! leads before its vote is durable; it counts when the first of the others hears of it, and before that nothing
-//! is said in a term that is not on disk (figure 2).
+//! Election safety: at most one leader in a term (Raft paper, figure 3 and section 5.2), and leader completeness: a leader has
+//! every committed entry (figure 3, section 5.4). A sole voter may believe that it leads before its vote is durable; it counts when
+//! the first of the others learns of it, and before that nothing is sent in a term that is not on disk (figure 2).
 
 use std::collections::BTreeMap;
 
 use crate::host::Shadow;
 use crate::promises::{Canon, Check, broken};
 
-/// Who led.
+/// The leader of each term.
 #[derive(Debug, Default)]
 pub(crate) struct Elections {
-    /// Member and its life, by term.
+    /// Member and process number, by term.
     leaders: BTreeMap<u64, (u64, u64)>,
 }
 
 impl Elections {
-    /// A member says that it leads.
+    /// A member reports that it leads.
     pub(crate) fn leads(
         &mut self,
         term: u64,
@@ -31,7 +30,7 @@ impl Elections {
                 format!("member {member} (life {life}) and {first:?} both led in term {term}"),
             );
         }
-        // Who learns late that it has won need not have what later leaders have committed.
+        // A member that learns late that it won need not have the entries that later leaders committed.
         let last = canon.last_before(term);
         let Some(committed) = canon.slot(last) else {
             return Ok(());
@@ -54,7 +53,7 @@ impl Elections {
         self.leaders.get(&term) == Some(&who)
     }
 
-    /// Whether anybody led in a term.
+    /// Whether a term had a leader.
     pub(crate) fn led(&self, term: u64) -> bool {
         self.leaders.contains_key(&term)
     }
@@ -65,7 +64,7 @@ impl Elections {
     }
 }
 
-/// A member says something in a term; `durable` is the last one on its disk.
+/// A member sends a message in a term; `durable` is the last one on its disk.
 pub(crate) fn said(member: u64, term: u64, durable: u64) -> Check {
     if term <= durable {
         return Ok(());

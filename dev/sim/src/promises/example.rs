@@ -46,7 +46,7 @@ pub(crate) fn members(voters: u64) -> Members {
 pub(crate) fn canon(commands: &[Command]) -> Canon {
     let mut canon = Canon::new(members(3));
     for command in commands {
-        // What it comes to is the model's business.
+        // The model decides the outcome.
         let _ = canon.model.apply(command);
         canon.push(slot(1, "x"), 1);
     }

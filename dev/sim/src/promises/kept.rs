@@ -1,9 +1,8 @@
-//! No live container's key is ever removed (design, "Simulation"; design of the registrator: a container that
-//! runs stays registered). The exact rule: a registrator's transaction deletes a pair only if at some moment
-//! since the look at the container on which the pair was written was asked for (the answer is from a moment between
-//! question and answer, which nobody but the engine knows) no container demanded it: none that runs, is
-//! well, and was not told to stop. What else takes keys away is the end of a lease, which `promises/lease.rs` allows only when nobody
-//! has kept it alive for its whole life.
+//! No live container's key is ever removed (design, "Simulation"; design of the registrator: a container that runs stays
+//! registered). The exact rule: a registrator's transaction deletes a pair only if at some moment since the look at the container
+//! on which the pair was written was asked for (the answer is from a moment between question and answer, which only the engine
+//! knows) no container demanded it: none that runs, is well, and has received no stop signal. The only other way to lose keys is
+//! the end of a lease, which `promises/lease.rs` allows only after a whole TTL without a keep-alive.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ use crate::promises::{Check, broken};
 pub(crate) struct Kept {
     /// Value and since when without a break, by key and container.
     demands: BTreeMap<(String, String), (String, Time)>,
-    /// When the pair that stands there was ordered, by key.
+    /// When the write of the current pair was ordered, by key.
     written: BTreeMap<String, Time>,
     /// Looks at a container: when the answer was known, and from when it is.
     looks: BTreeMap<String, Vec<(Time, Time)>>,
@@ -40,12 +39,12 @@ impl Kept {
         }
     }
 
-    /// A registrator learns now what a container was like, which it asked at a moment.
+    /// A registrator now receives a container's state, which it requested at an earlier time.
     pub(crate) fn looked(&mut self, now: Time, id: &str, at: Time) {
         self.looks.entry(id.to_owned()).or_default().push((now, at));
     }
 
-    /// From when what was known about a container at a moment is.
+    /// The time of the observation of a container that was current at `when`.
     fn known(&self, id: &str, when: Time) -> Time {
         let looks = self.looks.get(id).map_or(&[][..], Vec::as_slice);
         let before = looks.iter().rev().find(|(known, _)| *known <= when);
@@ -90,10 +89,10 @@ mod tests {
         BTreeMap::from([("k".to_owned(), value.to_owned())])
     }
 
-    /// What happens, one after the other, a microsecond each.
+    /// A step of a history; each takes one microsecond.
     enum Move {
         Wants(&'static str, &'static str),
-        /// The registrator learns what it is like, or was like before the last so many moves.
+        /// The registrator learns the container's state as of this many moves ago.
         Looks(&'static str, Time),
         Ends(&'static str),
         Put,
@@ -101,7 +100,7 @@ mod tests {
     use Move::{Ends, Looks, Put, Wants};
 
     #[test]
-    fn a_pair_goes_only_when_nobody_wanted_it_for_a_moment() {
+    fn a_key_may_be_deleted_only_after_it_was_briefly_unwanted() {
         let cases: [(&str, &[Move], bool); 10] = [
             (
                 "it runs all the time",
@@ -120,7 +119,7 @@ mod tests {
                 true,
             ),
             (
-                "nobody has looked since it runs",
+                "not inspected since it started",
                 &[Looks("a", 0), Wants("a", "1"), Put],
                 true,
             ),
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_registrator_wrote_is_nobodys() {
+    fn a_key_that_no_registrator_wrote_may_be_deleted() {
         let mut state = Kept::default();
         state.demanded(1, "a", &wants("1"));
         assert_eq!(state.deleted("k", b"1"), Ok(()));

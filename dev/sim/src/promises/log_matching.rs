@@ -63,8 +63,8 @@ impl Logs {
         Ok(())
     }
 
-    /// A sole voter has forgotten that it led, and the entries above `index` it made then: nobody has ever heard
-    /// of terms in which nobody `led`.
+    /// A sole voter has forgotten that it led, and the entries above `index` it made then: no other member has seen the terms for
+    /// which `led` is false.
     pub(crate) fn forget(&mut self, index: u64, led: impl Fn(u64) -> bool) {
         let above = usize::try_from(index)
             .unwrap_or(usize::MAX)

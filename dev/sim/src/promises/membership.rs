@@ -1,6 +1,5 @@
-//! Members change one at a time (Raft thesis, chapter 4.1), no leader before an entry of its own term is
-//! committed (Ongaro's correction of July 2015); what a change is answered with is what became of it;
-//! only who was removed ends as removed.
+//! Members change one at a time (Raft thesis, chapter 4.1), no leader before an entry of its own term is committed (Ongaro's
+//! correction of July 2015); the response to a change matches its outcome; only a removed member exits as removed.
 //!
 //! Changes are few, so all configurations there ever were are kept and looked through.
 
@@ -24,7 +23,7 @@ struct State {
 }
 
 impl State {
-    /// Whether a change of voters or learners made it: one of those that are made one at a time.
+    /// Whether a change of voters or learners made it: such changes are made one at a time.
     fn is_for_raft(&self) -> bool {
         match &self.made_by {
             Some(
@@ -35,7 +34,7 @@ impl State {
     }
 }
 
-/// What an operator asks for.
+/// An operator's request.
 #[derive(Clone, Debug)]
 pub(crate) enum Wish {
     Change(MemberChange),
@@ -43,7 +42,7 @@ pub(crate) enum Wish {
     List,
 }
 
-/// What became of it, as far as its operator can know.
+/// The outcome of a request, as far as the operator can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Open,
@@ -104,7 +103,7 @@ impl Memberships {
         &self.states[above.max(1) - 1].members
     }
 
-    /// Whether members changed, or what is known of them, in `from + 1..=to`.
+    /// Whether members changed, or their attributes, in `from + 1..=to`.
     pub(crate) fn changed_within(&self, from: u64, to: u64) -> bool {
         let after = self.states.partition_point(|state| state.index <= from);
         self.states
@@ -115,11 +114,11 @@ impl Memberships {
     /// The voter sets that may decide on the entry at `index`: those after all that is before it, or those before
     /// the last change that raft knows of.
     ///
-    /// A leader counts by what it has applied, and may decide on a change and on what follows it at once. It is
-    /// safe while one change at most is not applied (Raft thesis, chapter 4.1): majorities before and after one
-    /// change of one voter have a member in common, so that whoever is elected by either has the entry, and the next
-    /// change is decided by the voters after this one, behind all of it. A new address is a command like any
-    /// other, which waits for no change and none waits for it: it says nothing of which changes are applied.
+    /// A leader counts by its applied membership, and may decide on a change and on the entries after it at once. It is safe while
+    /// one change at most is not applied (Raft thesis, chapter 4.1): majorities before and after one change of one voter have a
+    /// member in common, so that a leader elected by either has the entry, and the next change is decided by the voters after this
+    /// one, behind all of it. A new address is a command like any other, which waits for no change and none waits for it: it does
+    /// not show which changes are applied.
     pub(crate) fn may_decide(&self, index: u64) -> [Vec<u64>; 2] {
         let before = self.states.partition_point(|state| state.index < index);
         let last = before.max(1) - 1;
@@ -146,7 +145,7 @@ impl Memberships {
         order.wish.clone()
     }
 
-    /// Changes that may happen yet, for all anybody knows.
+    /// Changes with an unknown outcome, which may still happen.
     pub(crate) fn open(&self) -> impl Iterator<Item = &MemberChange> {
         let now = &self.states[self.states.len() - 1].members;
         self.orders
@@ -183,7 +182,7 @@ impl Memberships {
                 format!("entry {index} changes {differ} voters"),
             );
         }
-        // The id of an addition is new each time, so it can be told whose it is.
+        // The id of an addition is new each time, so it identifies the request.
         let absent = |order: &&Order| {
             let Wish::Change(MemberChange::Add(added)) = &order.wish else {
                 return false;
@@ -208,7 +207,7 @@ impl Memberships {
         Ok(())
     }
 
-    /// A member answers what it was asked.
+    /// A member answers a request.
     pub(crate) fn answered(&mut self, order: usize, outcome: &Result<Body, Failure>) -> Check {
         let last = self.states.len() - 1;
         let Some(order) = self.orders.get_mut(order) else {
@@ -267,7 +266,7 @@ impl Memberships {
         Ok(())
     }
 
-    /// What is asked of a process that is still there must have been answered.
+    /// Every request to a live process must have been answered.
     pub(crate) fn finished(&self, there: impl Fn(usize, u64) -> bool) -> Check {
         let waits = |order: &&Order| {
             !order.answered && order.asked_of.is_some_and(|(host, life)| there(host, life))
@@ -305,7 +304,7 @@ impl Memberships {
         )
     }
 
-    /// A process ends because it is told that it is a member no more.
+    /// A process exits because it is notified of its removal.
     pub(crate) fn ended_as_removed(&self, member: u64) -> Check {
         if self.states[self.states.len() - 1]
             .members
@@ -353,7 +352,7 @@ pub(crate) fn proposed(
     )
 }
 
-/// What a member adds of itself is left out.
+/// Ignores the attributes that a member publishes itself.
 fn same(members: &Members, list: &[MemberInfo]) -> bool {
     let key = |it: &MemberRecord| (it.id, it.learner, it.peer_urls.clone());
     let told = list

@@ -1,8 +1,7 @@
-//! Peace brings service and agreement (liveness: Raft paper, section 5.6 "timing and availability"; thesis, 4.2.3
-//! on servers that disturb; etcd's documentation on failures: "once the network partition clears, the minority side
-//! automatically recognizes the leader and recovers its state"). When faults have ended and a bound has passed,
-//! writes are served, all members are at the same entry, nobody takes the lead from who has it, and who was
-//! removed and could know it has ended.
+//! Peace brings service and agreement (liveness: Raft paper, section 5.6 "timing and availability"; thesis, 4.2.3 on servers that
+//! disturb; etcd's documentation on failures: "once the network partition clears, the minority side automatically recognizes the
+//! leader and recovers its state"). When faults have ended and a bound has passed, writes are served, all members are at the same
+//! entry, the leader does not change, and every removed member that could learn of its removal has exited.
 //!
 //! When the world looks at it is in `world/peace.rs`.
 
@@ -29,7 +28,7 @@ pub(crate) fn watched(there: bool) -> Check {
     )
 }
 
-/// What a member has applied of the log; `None` where no process runs.
+/// Checks a member's applied index; `None` where no process runs.
 pub(crate) fn agreed(member: u64, applied: Option<u64>, last: u64) -> Check {
     if applied == Some(last) {
         return Ok(());
@@ -51,8 +50,8 @@ pub(crate) fn undisturbed(before: u64, now: u64) -> Check {
     )
 }
 
-/// A process of no member runs, and knows these; `removed`: one of them knows that it was removed. Who only
-/// learns is told when it asks.
+/// A non-member's process runs and knows these members; `removed`: one of them knows of its removal. A learner is notified only
+/// when it asks.
 pub(crate) fn gone(member: u64, known: &[MemberRecord], removed: bool) -> Check {
     let votes = known.iter().any(|it| it.id == member && !it.learner);
     if !votes || !removed {

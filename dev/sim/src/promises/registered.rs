@@ -1,7 +1,7 @@
-//! The registrar converges (design of the agents: level, not edge): when nothing goes wrong any more, the keys
-//! on a registrator's lease are what the containers of its engine demand that run, with their values, and
-//! nothing else; and it is the registrator that keeps the lease alive, since keys that an earlier session left
-//! behind may be right by chance and go with their lease. Then it rests.
+//! The registrar converges (design of the agents: level, not edge): when nothing goes wrong any more, the keys on a registrator's
+//! lease are the keys that the running containers of its engine demand, with their values, and nothing else; and it is the
+//! registrator that keeps the lease alive, since keys that an earlier session left behind may be right by chance and go with their
+//! lease. Then it writes nothing more.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,7 @@ use crate::promises::{Check, broken};
 
 const PROMISE: &str = "the registrar converges";
 
-/// Compares the keys on a lease, in key order, with what is demanded. Several containers may demand one key, of
-/// which one has it.
+/// Compares the keys on a lease, in key order, with the demanded keys. Several containers may demand one key, of which one has it.
 pub(crate) fn converged<'a>(
     site: usize,
     on_lease: impl Iterator<Item = (&'a [u8], &'a [u8])>,
@@ -75,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_runs_is_there_and_nothing_else() {
+    fn registered_keys_must_match_the_running_containers() {
         type Pairs = &'static [(&'static str, &'static str)];
         let cases: [(Pairs, Option<&str>); 6] = [
             (&[("a", "1"), ("twin", "x")], None),
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_a_lease_that_nobody_keeps_are_not_there_to_stay() {
+    fn a_registrator_must_keep_its_lease_alive() {
         assert_eq!(kept_alive(1, true), Ok(()));
         assert_eq!(
             kept_alive(1, false).unwrap_err().detail,
@@ -123,13 +122,13 @@ mod tests {
     }
 
     #[test]
-    fn who_has_converged_writes_nothing() {
+    fn a_converged_registrator_must_not_write() {
         assert_eq!(rests(7, 7), Ok(()));
         assert!(rests(7, 8).is_err());
     }
 
     #[test]
-    fn the_time_of_a_record_is_no_difference() {
+    fn convergence_ignores_a_record_s_timestamp() {
         let record = |time: &str| format!("{{\"name\":\"web\",\"updated_at\":\"{time}\"}}");
         let (old, new) = ("2020-01-01T00:00:00.000Z", "2026-01-01T00:00:00.000Z");
         let demanded = BTreeMap::from([("a".to_owned(), vec![record(old)])]);

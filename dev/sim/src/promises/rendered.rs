@@ -1,12 +1,12 @@
-//! The renderer converges (design, "Simulation": every rendered file equals a fresh render; confd's promise: the
-//! service runs on it): when nothing goes wrong any more and the keys rest, each file is what its template gives
-//! from the keys as they are, and its service was told to read just that.
+//! The renderer converges (design, "Simulation": every rendered file equals a fresh render; confd's promise: the service runs on
+//! it): when nothing goes wrong any more and the keys rest, each file equals its template's output for the current keys, and its
+//! service has loaded exactly that.
 
 use crate::promises::{Check, broken};
 
 const PROMISE: &str = "the renderer converges";
 
-/// Compares a file, and what its service runs on, with a fresh render.
+/// Compares a file, and the content that its service has loaded, with a fresh render.
 pub(crate) fn converged(
     name: &str,
     fresh: &str,
@@ -32,8 +32,7 @@ pub(crate) fn converged(
     Ok(())
 }
 
-/// What a fresh render gives was taken back, because the service did not take it: then it runs on the file that was put
-/// back.
+/// The service rejected the fresh render, which was rolled back. The service must then run on the restored file.
 pub(crate) fn taken_back(name: &str, file: Option<&[u8]>, runs: Option<&[u8]>) -> Check {
     if runs == file {
         return Ok(());
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_taken_back_runs() {
+    fn a_service_must_run_on_the_rolled_back_file() {
         assert_eq!(taken_back("f", Some(b"old"), Some(b"old")), Ok(()));
         assert!(taken_back("f", Some(b"old"), Some(b"new")).is_err());
     }

@@ -1,6 +1,6 @@
-//! State machine safety: no two members apply different entries at the same index (Raft paper, figure
-//! 3), and the same entries give the same state (determinism; etcd issue 18667 is what happens
-//! otherwise). The model, a dumb twin of the machine, must agree with both.
+//! State machine safety: no two members apply different entries at the same index (Raft paper, figure 3), and the same entries give
+//! the same state (determinism; etcd issue 18667 shows what happens otherwise). The model, a naive implementation of the machine,
+//! must agree with both.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ impl States {
         let index = machine.applied().0;
         let same = machine.members() == members.list()
             && members.removed.iter().all(|id| machine.is_removed(*id));
-        // One that joins knows nobody yet.
+        // A joining member knows no members yet.
         if !same && index > 0 {
             return broken(
                 "same state at same index",

@@ -1,7 +1,6 @@
-//! Every file that is put in place is a fresh render at one revision (confd's promise: each pass renders from one
-//! immutable snapshot, a transaction is seen whole by all files): what a pass sees is what the store held at that
-//! revision in the ranges it reads, all of it and nothing else; the file is what the template gives from that; and
-//! no pass goes back to an earlier revision than one before it.
+//! Every file that is put in place is a fresh render at one revision (confd's promise: each pass renders from one immutable
+//! snapshot, a transaction is seen whole by all files): a pass sees exactly the store's content at that revision in the ranges it
+//! reads; the file is the template's output for that content; and no pass goes back to an earlier revision than one before it.
 
 use bytes::Bytes;
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
@@ -28,7 +27,7 @@ fn entries<'a>(
     })
 }
 
-/// What the store held in these ranges.
+/// The store's content in these ranges at a revision.
 pub(crate) fn snapshot(model: &Model, ranges: &[KeyRange], revision: i64) -> Snapshot {
     let pairs = model.everything(revision);
     let entries = entries(&pairs, ranges).map(|(key, entry)| (key.clone(), entry));
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn passes_go_forward_and_files_are_what_was_rendered() {
+    fn passes_must_not_go_back_and_files_must_match_their_render() {
         assert_eq!(forward("f", 5, 5), Ok(()));
         assert_eq!(forward("f", 5, 6), Ok(()));
         assert!(forward("f", 5, 4).is_err());

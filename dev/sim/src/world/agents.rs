@@ -1,4 +1,4 @@
-//! What passes between the agents and the members.
+//! The messages between the agents and the members.
 
 use store_member::input::Token;
 use store_member::response::{Body, Failure, Header};
@@ -66,7 +66,7 @@ impl World {
         true
     }
 
-    /// Nothing goes wrong for agents from now on, and what did is put right.
+    /// Stops injecting faults into agents and repairs the existing ones.
     pub(crate) fn agents_in_peace(&mut self) {
         let Some(agents) = &mut self.agents else {
             return;

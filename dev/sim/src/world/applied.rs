@@ -1,5 +1,4 @@
-//! What a member has in its log and has applied, as seen after each of its turns: compared with what
-//! all others have, and with the model.
+//! A member's log and applied state after each of its turns, compared with all other members and with the model.
 
 use store_machine::command::Command;
 use store_machine::reply::Reply;
@@ -105,7 +104,7 @@ impl World {
         Ok(())
     }
 
-    /// A member leads, and others may hear of it.
+    /// A member leads, and others may learn of it.
     fn leads(&mut self, place: usize, term: u64) -> Check {
         let host = &self.hosts[place];
         let who = (host.id, host.life);
@@ -117,7 +116,7 @@ impl World {
         if self.blind { Ok(()) } else { elected }
     }
 
-    /// A member says something to another.
+    /// A member sends a message to another.
     pub(super) fn said(&mut self, place: usize, message: &PeerMessage) -> Check {
         let PeerMessage::Raft(raft) = message else {
             return Ok(());
@@ -135,7 +134,7 @@ impl World {
         election::said(host.id, raft.term, host.durable.vote.term)
     }
 
-    /// What the member has applied in this turn.
+    /// Checks the entries that the member applied in this turn.
     pub(super) fn applied(&mut self, place: usize, told_members: bool) -> Check {
         let Some(life) = &mut self.hosts[place].up else {
             return Ok(());
@@ -163,7 +162,7 @@ impl World {
             };
             if !self.blind {
                 let deciders = self.memberships.may_decide(index);
-                // A promise holds for whoever relied on it, also when the disk is gone by now.
+                // A member that relied on a promise may still do so, even if the disk has been lost since.
                 let disks = self.hosts.iter().flat_map(|host| {
                     let all = [Some(&host.durable), host.wiped.as_ref()];
                     all.into_iter().flatten().map(|disk| (host.id, disk))
@@ -195,7 +194,7 @@ impl World {
     fn committed(&mut self, index: u64, slot: Slot, term: u64) -> Check {
         if let Some(command) = command_of(&slot) {
             if decided_in(&command).is_some_and(|term| term != slot.term) {
-                // Decided in another reign: no member carries it out.
+                // Decided in another term: no member carries it out.
                 self.canon.push(slot, term);
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! What clients and watchers do, and what they are told.
+//! The requests of clients and watchers, and their responses.
 
 use store_member::Member;
 use store_member::input::StreamEvent;
@@ -122,7 +122,7 @@ impl World {
         if owed > 0 {
             self.tell_stream(number, StreamEvent::Credit(owed));
         }
-        // Who was removed and does not know it shows nothing new.
+        // A member that does not know of its removal delivers no new events.
         let leaves = self.net.well && !self.is_member(host);
         match self.chance.below(10) {
             draw if leaves || (draw == 0 && !self.quiet) => {

@@ -73,7 +73,7 @@ impl World {
         match life.log.end(bug, &mut host.durable, &mut facts) {
             Ok(released) => {
                 for fact in facts {
-                    // A bug has told already.
+                    // An injected bug has already acknowledged it.
                     if bug != Some(Bug::AckBeforeDurable) {
                         self.tell(place, fact);
                     }

@@ -1,5 +1,5 @@
-//! Who changes the members while all goes on: adds them to vote or to learn, promotes, removes, replaces the
-//! dead, moves addresses, asks leaders to hand over. Hosts come and go with it.
+//! The operator, who changes the members during the run: adds voters and learners, promotes, removes, replaces the dead, moves
+//! addresses, asks leaders to hand over. Hosts come and go with it.
 
 use store_machine::MemberRecord;
 use store_machine::command::{Command, MemberChange};
@@ -148,12 +148,12 @@ impl World {
         MemberChange::Add(record)
     }
 
-    /// An address, now and then one that somebody has.
+    /// An address, now and then one that is already in use.
     fn some_url(&mut self) -> String {
         format!("p{}", self.chance.below(200))
     }
 
-    /// A wish arrives at a member.
+    /// An operator's request arrives at a member.
     pub(super) fn wish_arrives(&mut self, host: usize, order: usize) {
         let life = self.hosts[host].life;
         let wish = self.memberships.arrives(order, host, life);
@@ -179,7 +179,7 @@ impl World {
         self.memberships.answered(order, outcome)
     }
 
-    /// A process has ended because its member was removed. Whoever looks after it may start it again.
+    /// A process has ended because its member was removed. Its supervisor may start it again.
     pub(super) fn removed(&mut self, place: usize) {
         self.say(|| format!("member {} is one no more", place + 1));
         if !self.chance.once_in(3) && self.settled(&[]) {
@@ -188,8 +188,8 @@ impl World {
         self.end(place, End::Killed);
     }
 
-    /// Whether all voters but these have the last change of members on disk as committed. Who is not needed by then
-    /// is not needed any more: an operator asks them before taking anything away.
+    /// Whether all voters but these have the last change of members on disk as committed. A member that is not needed by then is
+    /// never needed again: an operator asks them before taking anything away.
     fn settled(&self, but: &[u64]) -> bool {
         let last = self.memberships.last_change();
         let voters = self.canon.model.members.voters();
@@ -200,7 +200,7 @@ impl World {
         voters.iter().filter(|id| !but.contains(id)).all(knows)
     }
 
-    /// Now and then an operator stops what it has removed itself.
+    /// Sometimes the operator stops a member that it has removed.
     fn retire_the_removed(&mut self) {
         for place in 0..self.hosts.len() {
             let removed = self
@@ -217,7 +217,7 @@ impl World {
         }
     }
 
-    /// A disk is lost for good, if what is left can still decide.
+    /// Loses a disk permanently, if the remaining members still have a quorum.
     pub(crate) fn lose(&mut self, place: usize) {
         if self.is_spare(place) {
             self.say(|| format!("the disk of member {} is lost for good", place + 1));
@@ -226,7 +226,7 @@ impl World {
         }
     }
 
-    /// The folder of a member is deleted, and it starts again with its old flags, if what is left can still decide.
+    /// The folder of a member is deleted, and it starts again with its old flags, if the remaining members still have a quorum.
     pub(crate) fn wipe(&mut self, place: usize) {
         if self.is_spare(place) {
             self.empty(place);
@@ -268,7 +268,7 @@ impl World {
         }
     }
 
-    /// Whether what is left can decide without this member, whatever else is on its way.
+    /// Whether the remaining members have a quorum without this one, for any outcome of the pending changes.
     fn is_spare(&self, place: usize) -> bool {
         let id = place as u64 + 1;
         let members = &self.canon.model.members;
@@ -306,7 +306,7 @@ impl World {
     }
 }
 
-/// Where a member lives.
+/// The index of a member's host.
 pub(super) fn place_of(id: u64) -> usize {
     usize::try_from(id - 1).unwrap_or(usize::MAX)
 }

@@ -1,5 +1,5 @@
-//! The two phases of a run: faults, then peace, in which the cluster must heal by itself, serve, and
-//! still hold everything it ever acknowledged (liveness).
+//! The two phases of a run: faults, then peace, in which the cluster must heal automatically, serve, and still hold everything it
+//! ever acknowledged (liveness).
 
 use store_machine::MemberRecord;
 use store_machine::revision::LeaseId;
@@ -37,7 +37,7 @@ impl World {
         self.run(self.plan.safety)?;
         if self.plan.ruin && self.plan.members > 1 {
             self.ruin();
-            // Faults go on: whoever is wrong to serve has every chance to.
+            // Faults continue, so that a member that wrongly serves has every chance to do so.
             return self.run(self.now + RUINED);
         }
         self.end_faults();
@@ -102,7 +102,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether anybody whom this host's member knows has removed it.
+    /// Whether any member that this host's member knows has removed it.
     fn known_as_removed(&self, host: &Host, known: &[MemberRecord]) -> bool {
         known.iter().any(|other| {
             let other = self.hosts[place_of(other.id)].member();
@@ -110,7 +110,7 @@ impl World {
         })
     }
 
-    /// What is not yet as it must be at the end.
+    /// Checks that the required end state is reached.
     fn unsettled(&self) -> Check {
         let last = self.canon.last();
         for host in &self.hosts {

@@ -1,5 +1,5 @@
-//! One turn of a member, and what becomes of its orders. Everything a member says or does is checked
-//! here and in `world/applied.rs`, before anybody else hears of it.
+//! One turn of a member, and the handling of its effects. Every message and action of a member is checked here and in
+//! `world/applied.rs` before it is delivered.
 
 use store_machine::command::Command;
 use store_machine::reply::{EventKind, Reply};
@@ -44,7 +44,7 @@ impl World {
         let ends = match effects.fatal.take() {
             Some(Fatal::Removed { .. }) => {
                 if self.chance.once_in(2) {
-                    // It ends before it has said its last.
+                    // The process exits before its last messages are sent.
                     effects.sends.clear();
                 }
                 true
@@ -301,7 +301,7 @@ impl World {
     }
 }
 
-/// Whether an answer says that a write was done.
+/// Whether a response reports that a write was done.
 pub(super) const fn done(outcome: &Result<Body, Failure>) -> bool {
     matches!(
         outcome,

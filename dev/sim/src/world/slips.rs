@@ -1,5 +1,4 @@
-//! Known bugs that need the world's hand: what a member says or hears is changed on its way, as a shell with
-//! that bug would change it.
+//! Known bugs that the world must inject: it changes a member's messages in transit, as a shell with that bug would.
 
 use store_machine::command::Command;
 use store_member::effects::PeerMessage;
@@ -24,7 +23,7 @@ impl World {
         false
     }
 
-    /// A bug: what a learner has counts as if a voter had it.
+    /// A bug: a learner's entries count as if a voter had them.
     fn count_learner(&mut self, place: usize, to: u64, message: &PeerMessage) {
         let members = &self.canon.model.members;
         let learns = members.learners().contains(&(place as u64 + 1));
@@ -58,7 +57,7 @@ impl World {
         }
     }
 
-    /// A bug: whatever answer to a heartbeat arrives is taken for one to the last.
+    /// A bug: any heartbeat response is treated as a response to the latest heartbeat.
     pub(super) fn confuse_rounds(&self, place: usize, message: &mut PeerMessage) {
         if self.bug == Some(Bug::RoundConfirmedByOldAnswer)
             && let (PeerMessage::Raft(raft), Some(life)) = (message, &self.hosts[place].up)
@@ -68,7 +67,7 @@ impl World {
         }
     }
 
-    /// A bug: what this member believes to have ended is revoked through whoever leads now.
+    /// A bug: leases that this member believes expired are revoked through the current leader.
     pub(super) fn revoke_as_old_leader(&mut self, place: usize) {
         let Some(member) = self.hosts[place]
             .member()

@@ -222,7 +222,7 @@ impl Writer {
     }
 }
 
-/// What Go makes of a table without results.
+/// Go's results for a table that has none yet.
 fn judged(table: &str) -> String {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/judge");
     let mut go = Command::new("go")

@@ -52,7 +52,7 @@ impl Object for Level {
 fn int(value: &Value) -> i64 {
     match value {
         Value::Int(number) => *number,
-        other => panic!("{other:?} is no int"),
+        other => panic!("{other:?} is not an int"),
     }
 }
 
@@ -184,7 +184,7 @@ pub(super) fn all() -> Arc<Functions> {
             "half",
             Function::new(&[Type::Float], |args| match &args[0] {
                 Value::Float(number) => Ok(Value::Float(number / 2.0)),
-                other => panic!("{other:?} is no float"),
+                other => panic!("{other:?} is not a float"),
             }),
         ),
         (
@@ -202,7 +202,7 @@ pub(super) fn all() -> Arc<Functions> {
             "size",
             Function::new(&[Type::Map(&Type::Any)], |args| match &args[0] {
                 Value::Map(map) => Ok(Value::Int(i64::try_from(map.entries().len()).unwrap())),
-                other => panic!("{other:?} is no map"),
+                other => panic!("{other:?} is not a map"),
             }),
         ),
         (

@@ -1,5 +1,5 @@
-//! Whether the engine does what Go does: `table.rs` compares it with what Go made of the templates in `tests/table/`,
-//! `differential.rs` with a Go that is installed, on templates made from a seed.
+//! Checks that the engine behaves like Go. `table.rs` compares it with Go's results for the templates in `tests/table/`.
+//! `differential.rs` compares it with an installed Go, on templates generated from a seed.
 
 #![allow(clippy::unwrap_used, reason = "all of this is a test")]
 

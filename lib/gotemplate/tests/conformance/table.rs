@@ -1,8 +1,8 @@
-//! Tables of templates and what Go makes of them.
+//! Tables of templates and their results in Go.
 //!
-//! A line holds a template; the one beneath it begins with `  = ` and the output, or with `  ! ` and the error. `␤` stands
-//! for a line break, `‹ff›` for a byte. Lines that begin with `# ` are comments. To add a template, write its line and let Go
-//! fill in the rest: `cd tests/judge && go run . ../table/*.txt`.
+//! A line holds a template; the one beneath it begins with `  = ` and the output, or with `  ! ` and the error. `␤` represents a
+//! line break, `‹ff›` for a byte. Lines that begin with `# ` are comments. To add a template, write its line and let Go fill in the
+//! rest: `cd tests/judge && go run . ../table/*.txt`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -62,7 +62,7 @@ fn encoded(text: &[u8]) -> String {
     out
 }
 
-/// The line that stands beneath a template.
+/// Returns the result line that follows a template.
 pub(super) fn outcome(line: &str) -> String {
     let template = Template::parse("t", &decoded(line), functions::all());
     match template.and_then(|template| template.render(Value::Nil)) {
@@ -72,7 +72,7 @@ pub(super) fn outcome(line: &str) -> String {
 }
 
 #[test]
-fn every_row_is_gos() {
+fn every_table_row_renders_as_in_go() {
     let tables = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/table");
     let (mut count, mut wrong) = (0, Vec::new());
     for table in std::fs::read_dir(tables).unwrap() {

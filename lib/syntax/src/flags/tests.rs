@@ -48,7 +48,7 @@ fn spelled(line: &str) -> Result<String, String> {
     let words = line.split(' ').map(OsString::from);
     let spelled = normalize(words, &program(), &["publish"]);
     let spelled = spelled.map_err(|error| error.to_string())?;
-    // What comes out is what clap reads.
+    // clap can parse the result.
     let words = std::iter::once("tool".into()).chain(spelled.iter().cloned());
     match program().try_get_matches_from(words) {
         Err(error) if error.exit_code() != 0 => panic!("{line}: {spelled:?}: {error}"),
@@ -117,7 +117,7 @@ fn every_line_has_one_spelling() {
 }
 
 #[test]
-fn what_cannot_be_read_is_said_in_cobra_s_words() {
+fn invalid_arguments_are_refused_with_cobra_s_messages() {
     for (line, wanted) in [
         ("frob", r#"unknown command "frob" for "tool""#),
         ("member frob", r#"unknown command "frob" for "tool member""#),
@@ -143,7 +143,7 @@ fn what_cannot_be_read_is_said_in_cobra_s_words() {
 }
 
 #[test]
-fn words_are_bytes() {
+fn arguments_may_be_arbitrary_bytes() {
     let key = OsString::from_vec(vec![0xff, b'=', 0xfe]);
     let words = [OsString::from("put"), key.clone(), key.clone()];
     let spelled = normalize(words, &program(), &[]);

@@ -1,4 +1,4 @@
-//! Streams of frames, cut at every place, against what they should become.
+//! Streams of frames, cut at every place, against their expected rewritten form.
 
 use tokio::io::AsyncReadExt as _;
 
@@ -61,7 +61,7 @@ impl AsyncRead for Parts {
     }
 }
 
-/// A connection with requests of all kinds, and what is to become of it.
+/// A connection with requests of all kinds, and its expected rewritten form.
 fn connection() -> (Vec<u8>, Vec<u8>) {
     let settings = frame(4, 0, &[0; 12]);
     let data = frame(0, 1, b"\x00\x00\x00\x00\x05hello");
@@ -151,7 +151,7 @@ fn every_kind_of_literal_and_padding_is_found() {
 }
 
 #[test]
-fn coded_authorities_are_judged_by_what_they_say() {
+fn huffman_coded_authorities_are_validated_after_decoding() {
     // "https://www.example.com" and "www.example.com" of RFC 7541, appendix C.
     let coded = |text: &[u8]| {
         let mut block = vec![0x41, 0x80 | text.len() as u8];
@@ -166,6 +166,6 @@ fn coded_authorities_are_judged_by_what_they_say() {
 }
 
 #[test]
-fn the_stand_in_is_an_authority() {
+fn the_replacement_is_a_valid_authority() {
     assert!(Authority::try_from(&REPLACEMENT[1..]).is_ok());
 }

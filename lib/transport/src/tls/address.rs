@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_domain_is_one_label_longer() {
+    fn a_name_is_within_a_domain_only_one_label_below_it() {
         for (name, domain, within) in [
             ("a.example.org.", "example.org", true),
             ("A.Example.org", "example.org", true),

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_tls_policies_are_refused_with_a_hint() {
         let rsa = "TLS_RSA_WITH_AES_128_GCM_SHA256";
         let cbc = "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA";
         let good = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_is_told_with_what_becomes_of_it() {
+    fn each_key_is_listed_with_its_migration_outcome() {
         let held = |pairs: &[(&str, &str)]| -> StoredKeys {
             let pairs = pairs.iter();
             pairs

@@ -47,7 +47,7 @@ mod tests {
     use crate::rules::container::{Binding, NetworkMode, Port};
 
     #[test]
-    fn nothing_is_lost_by_keeping_it() {
+    fn a_compact_container_expands_to_the_original() {
         let mut container = web("a", 1_000);
         let mut odd = container.clone();
         odd.env = vec!["PATH=/bin".into(), "no equals sign".into(), String::new()];

@@ -299,7 +299,7 @@ mod tests {
     const LATER: &str = "2026-11-20T04:48:45.000Z";
 
     #[test]
-    fn nothing_is_lost_by_keeping_it() {
+    fn a_compact_evaluation_expands_to_the_original() {
         for kinds in [
             &[Kind::Native][..],
             &[Kind::Registrator],
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_the_store_stands_in_for_the_wanted_one_and_the_record() {
+    fn a_stored_value_is_shared_as_the_wanted_value_and_the_record() {
         let mut decided = CompactEvaluation::from(of(&[Kind::Native, Kind::Registrator], LATER));
         let earlier = CompactEvaluation::from(of(&[Kind::Native, Kind::Registrator], EARLIER));
         let (key, stored) = earlier.wanted.iter().nth(1).unwrap();

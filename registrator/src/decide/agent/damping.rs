@@ -82,7 +82,7 @@ mod tests {
     const SECOND: i64 = 1_000_000_000;
 
     #[test]
-    fn held_after_many_deaths_and_freed_after_a_long_life() {
+    fn a_container_is_suppressed_after_many_crashes_and_released_when_stable() {
         for (deaths, started, now, want) in [
             (&[1, 2, 3, 4][..], 4, 5, DampingState::Stable),
             (&[1, 2, 3, 4, 5], 5, 6, DampingState::Suppressed(14_000)),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_loop_is_either_free_or_never_let_go() {
+    fn a_steady_crash_loop_is_never_suppressed_or_never_released() {
         for life in 1..60 {
             let mut damping = Damping::default();
             let mut held = false;

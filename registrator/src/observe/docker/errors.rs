@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_was_made_again_is_told_from_an_engine_that_is_down() {
+    fn a_recreated_socket_is_distinguished_from_a_stopped_engine() {
         let mounts = "619 600 0:24 /docker.sock//deleted /var/run/docker.sock rw,nosuid - tmpfs tmpfs rw\n\
                       620 600 0:24 /other.sock /run/other.sock rw,nosuid - tmpfs tmpfs rw\n";
         assert!(is_deleted_mount(mounts, "/var/run/docker.sock"));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_is_gone_is_told_from_an_engine_in_trouble() {
+    fn a_missing_container_is_distinguished_from_an_engine_error() {
         for (status_code, message, is_gone) in [
             (404, "No such container: a", true),
             // Recorded from Podman 4.3.1.
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_engine_is_called_old() {
+    fn an_old_engine_is_reported_as_too_old() {
         for (api, old) in [
             ("1.40", true),
             ("1.41", false),

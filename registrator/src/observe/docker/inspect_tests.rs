@@ -6,7 +6,7 @@ fn inspected(answer: serde_json::Value) -> Container {
     container(serde_json::from_value(answer).unwrap()).unwrap()
 }
 
-/// What engine 20.10 (API 1.41) says, cut to what is read.
+/// An inspection from engine 20.10 (API 1.41), reduced to the fields that are read.
 fn of_20_10() -> serde_json::Value {
     json!({
         "Id": "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
@@ -62,7 +62,7 @@ fn an_inspection_by_engine_20_10() {
     assert_eq!(found.env[1], "SERVICE_NAME=web");
 }
 
-/// What engine 29 (API 1.52) says differently: no legacy address, gateway priorities.
+/// The differences in engine 29 (API 1.52): no legacy address, gateway priorities.
 #[test]
 fn an_inspection_by_engine_29() {
     let mut answer = of_20_10();
@@ -146,7 +146,7 @@ fn network_modes() {
 }
 
 #[test]
-fn an_empty_answer_is_no_container() {
+fn an_inspection_without_an_id_yields_no_container() {
     for none in [json!({}), json!({"Id": ""})] {
         assert_eq!(container(serde_json::from_value(none).unwrap()), None);
     }
@@ -168,7 +168,7 @@ fn list_entries() {
     });
     let found = of(entry.clone()).unwrap();
     assert_eq!((found.name.as_str(), found.running), ("web", true));
-    // The order of the engine's lists means nothing; what they say does.
+    // The order of the engine's lists does not matter; their content does.
     let mut turned = entry.clone();
     turned["Ports"].as_array_mut().unwrap().reverse();
     assert_eq!(of(turned).unwrap().fingerprint, found.fingerprint);

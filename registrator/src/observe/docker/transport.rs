@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_shell_that_gives_up_says_why() {
+    async fn a_failed_shell_reports_its_stderr() {
         let docker = by("echo 'Permission denied (publickey).' >&2; exit 255");
         let error = super::super::one_line(&docker.ping().await.unwrap_err());
         assert!(error.contains("Permission denied (publickey)."), "{error}");

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_kept_and_spread() {
+    fn retry_after_is_honoured_with_jitter() {
         let left = |text: Option<&str>, seed| {
             let (limit, mut headers) = (RateLimit::default(), HeaderMap::new());
             assert_eq!(limit.remaining(), None);

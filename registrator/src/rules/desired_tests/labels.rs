@@ -1,4 +1,4 @@
-//! What labels, and people over their heads, change about what is registered.
+//! How labels and manual overrides change registrations.
 
 use super::*;
 
@@ -75,7 +75,7 @@ fn records_have_the_routes_of_their_port() {
     );
     theirs.exposed.clear();
     assert_eq!(routed(&theirs, &rules), ["nginx:8080 a.test"]);
-    // Published ports are what they are.
+    // With published ports, the route uses the published port.
     rules.internal = false;
     theirs
         .published
@@ -84,7 +84,7 @@ fn records_have_the_routes_of_their_port() {
 }
 
 #[test]
-fn a_prefix_stands_before_names_and_ids() {
+fn the_service_prefix_is_prepended_to_names_and_ids() {
     let mut container = base();
     let at = binding("0.0.0.0:1080");
     container.published.insert(port("80"), vec![at]);
@@ -95,7 +95,7 @@ fn a_prefix_stands_before_names_and_ids() {
 }
 
 #[test]
-fn who_is_admitted() {
+fn opt_in_and_filters_decide_which_containers_are_registered() {
     let mut container = base();
     container
         .published
@@ -138,7 +138,7 @@ fn who_is_admitted() {
 }
 
 #[test]
-fn addresses_from_where_labels_say() {
+fn labels_select_the_registered_address() {
     let mut container = base();
     container
         .published
@@ -215,7 +215,7 @@ fn addresses_from_where_labels_say() {
 }
 
 #[test]
-fn an_address_from_a_label_the_agent_was_told_of() {
+fn the_configured_address_label_sets_the_address() {
     let mut container = base();
     container
         .published
@@ -301,7 +301,7 @@ fn overrides_and_maintenance_take_out_of_layouts_without_states() {
 }
 
 #[test]
-fn a_faulty_tag_costs_the_tag_and_not_the_service() {
+fn an_invalid_tag_is_dropped_and_the_service_is_kept() {
     let mut container = base();
     let at = vec![binding("0.0.0.0:1080")];
     container.published.insert(port("80"), at);
@@ -353,7 +353,7 @@ fn a_label_declares_a_port_only_by_its_name() {
     assert_eq!(decide(&named, &internal), plain);
 }
 
-/// `SERVICE_IP` stands for the host's address, so it says nothing where the container's own counts.
+/// `SERVICE_IP` replaces the host's address, so it has no effect where the container's own address is used.
 #[test]
 fn another_address_of_the_host() {
     let mut container = labelled(&base(), &[("SERVICE_IP", "10.9.9.9")]);

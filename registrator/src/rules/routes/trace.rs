@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_as_people_type_them() {
+    fn typed_addresses_are_parsed() {
         for (text, expected) in [
             ("Shop.test.", "shop.test"),
             ("shop.test:8080/api/", "shop.test/api/"),

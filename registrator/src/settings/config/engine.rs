@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_or_several() {
+    fn one_or_several_engine_urls_are_parsed() {
         for (text, want) in [
             ("unix:///a.sock", "unix:///a.sock"),
             ("none", "none"),

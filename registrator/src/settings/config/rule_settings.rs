@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_agent_was_told_decides_beside_it() {
+    fn a_running_agent_s_settings_fill_in_unset_flags() {
         let given = Args {
             internal: true,
             ttl: Some("5".to_owned()),

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_says_why() {
+    fn an_invalid_uri_is_refused_with_a_reason() {
         for (text, part) in [
             ("skydns2://h1:2379", "is not a DNS name"),
             ("redis://h1", "of a known kind"),

@@ -45,7 +45,7 @@ fn export(machine: &Machine, piece: usize) -> Vec<u8> {
     file
 }
 
-/// Reads it with what a file of etcd does not say, or says otherwise.
+/// Imports the file, supplying the state that an etcd file omits or stores differently.
 fn import_as(file: &[u8], machine: &Machine) -> Result<Machine, ImportError> {
     let state = machine.snapshot_begin().state();
     let imported = import(&Tree::open(file)?, UNBOUNDED, |found| {
@@ -128,7 +128,7 @@ fn machine(steps: Vec<Step>) -> Machine {
                 continue;
             }
         };
-        // What is refused changes nothing.
+        // A refused command changes nothing.
         let _ = machine.apply(Index(index), command);
     }
     machine
@@ -138,7 +138,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_machine_comes_back(steps in steps(), piece in 1..20_000_usize) {
+    fn a_machine_survives_export_and_import(steps in steps(), piece in 1..20_000_usize) {
         let machine = machine(steps);
         let file = export(&machine, piece);
         let found = import_as(&file, &machine).unwrap();
@@ -216,7 +216,7 @@ fn file_of(versions: &[(i64, &str, i64)]) -> Vec<u8> {
 }
 
 #[test]
-fn a_key_on_a_lease_that_there_is_not_hangs_on_none() {
+fn a_key_with_a_missing_lease_is_imported_without_a_lease() {
     let file = file_of(&[(2, "a", 9), (3, "b", 9), (4, "b", 1), (5, "c", 0)]);
     let imported = import(&Tree::open(&file[..]).unwrap(), UNBOUNDED, |_| {}).unwrap();
     assert_eq!(imported.detached, 1);
@@ -245,7 +245,7 @@ fn another_file_of_bbolt_is_refused() {
 }
 
 #[test]
-fn users_and_roles_come_back() {
+fn users_and_roles_survive_export_and_import() {
     let keys = |end| KeyRange {
         start: Bytes::from_static(b"a"),
         end,

@@ -59,7 +59,7 @@ mod tests {
     proptest! {
         /// Sorted and looked up; and exactly one has its turn.
         #[test]
-        fn as_a_sorted_line(line in proptest::collection::btree_map("[a-z]{1,4}", 1_i64..100_000, 1..20)) {
+        fn position_matches_a_sorted_list(line in proptest::collection::btree_map("[a-z]{1,4}", 1_i64..100_000, 1..20)) {
             let mut sorted: Vec<(i64, &[u8])> = line.iter().map(|(key, at)| (*at, key.as_bytes())).collect();
             sorted.sort_unstable();
             sorted.dedup_by_key(|(at, _)| *at);

@@ -1,4 +1,4 @@
-//! The mirror against a store that keeps every revision as a whole map (the dumb twin).
+//! The mirror against a store that keeps every revision as a whole map (the reference model).
 
 use std::collections::VecDeque;
 
@@ -506,7 +506,7 @@ fn another_cluster_is_read_again() {
 }
 
 #[test]
-fn no_ranges_is_complete_at_once() {
+fn a_mirror_without_ranges_is_complete_at_once() {
     let mut world = World::new(Vec::new(), false);
     world.store.states[0] = Map::new();
     world.connect();

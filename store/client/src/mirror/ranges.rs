@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_holds_what_is_below_a_path() {
+    fn a_tree_range_contains_the_keys_below_its_path() {
         let inside = |path, key: &str| KeyRange::tree(path).contains(key.as_bytes());
         assert!(inside("/a", "/a") && inside("/a", "/a/b") && inside("/a", "/a/"));
         assert!(!inside("/a", "/ab") && !inside("/a", "/") && !inside("/a", "/a0"));

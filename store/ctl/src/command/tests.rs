@@ -1,5 +1,5 @@
-//! etcdctl 3.7's whole command tree as a table: every command, each flag with a value that it takes, in every position. What
-//! is here must be read without complaint. (Made from its source, `etcdctl/ctlv3`.)
+//! etcdctl 3.7's whole command tree as a table: every command, each flag with a value that it takes, in every position. Every entry
+//! must parse without error. (Made from its source, `etcdctl/ctlv3`.)
 
 use std::ffi::OsString;
 
@@ -8,7 +8,7 @@ use clap::CommandFactory as _;
 use crate::Cli;
 use crate::cmdline;
 
-/// Flags that stand anywhere.
+/// Flags that are accepted at any position.
 const GLOBAL: &str = "--endpoints=a:1,b:2 --debug --write-out=json -w=json --hex --dial-timeout=2s --command-timeout=5s \
     --keepalive-time=2s --keepalive-timeout=6s --max-request-bytes=0 --max-recv-bytes=0 --insecure-transport \
     --insecure-transport=false --insecure-discovery --insecure-skip-tls-verify --cert=f --key=f --cacert=f \
@@ -120,7 +120,7 @@ fn every_command_takes_every_flag_in_every_position_and_twice() {
         reads(&[command.clone(), words(GLOBAL), rest.clone(), words(GLOBAL)].concat());
         for flag in words(flags) {
             let flag = vec![flag];
-            // Before its command a switch must say what it is: of a flag that is not known there the next word is the value.
+            // Before its command a switch needs an explicit value: a flag that is unknown there takes the next word as its value.
             let mut first = flag.clone();
             if !flag[0].to_string_lossy().contains('=') {
                 first[0].push("=true");
@@ -145,9 +145,9 @@ fn every_command_takes_every_flag_in_every_position_and_twice() {
     }
 }
 
-/// cobra takes the beginning of a command where only one of a family begins so. Commands of ours are no obstacle.
+/// cobra accepts a unique prefix of a subcommand. muster's own commands do not make a prefix ambiguous.
 #[test]
-fn the_beginning_of_a_command_is_as_good_as_in_etcdctl() {
+fn a_command_prefix_is_accepted_as_in_etcdctl() {
     let named = |line: &[&str]| {
         let read = syntax::flags::normalize(
             line.iter().map(OsString::from),

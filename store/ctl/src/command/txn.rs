@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_transaction_is_none() {
+    fn an_incomplete_transaction_is_refused() {
         let txn = Txn {
             args: Vec::new(),
             interactive: false,
@@ -193,7 +193,7 @@ mod tests {
             .request(&mut "\nput a 1\n\n\n".as_bytes())
             .expect("whole");
         assert_eq!(whole.success.len(), 1);
-        // Keys and values are bytes, and flags stand anywhere.
+        // Keys and values are bytes, and flags may be at any position.
         let input = b"value(\"\xff\") = \"\\xfe\"\n\nput \xff '\xfe x' --prev-kv --prev-kv\nd --prefix \xff\n\n\n";
         let whole = txn.request(&mut &input[..]).expect("whole");
         assert_eq!(whole.compare[0].key, &b"\xff"[..]);

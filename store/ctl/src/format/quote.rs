@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_printed_is_escaped() {
+    fn unprintable_bytes_are_escaped() {
         for (bytes, text) in [
             (&b"a b"[..], r#""a b""#),
             (b"\xff\x00z", r#""\xff\x00z""#),

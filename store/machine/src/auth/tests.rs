@@ -1,4 +1,4 @@
-//! What each change does, what each request needs, and bytes that stand in logs and snapshots.
+//! The effect of each change, the permission that each request needs, and the encodings in logs and snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -218,9 +218,9 @@ fn permissions_keep_the_order_of_their_keys() {
     );
 }
 
-/// Who × what, with the answer; `None` stands for nobody.
+/// Every kind of user against every permission, with the result; `None` is an anonymous caller.
 #[test]
-fn each_need_is_judged_for_everybody() {
+fn each_permission_is_checked_for_each_kind_of_user() {
     use Refusal as R;
     let auth = enabled();
     let single = &RangeEnd::Single;
@@ -301,7 +301,7 @@ fn each_need_is_judged_for_everybody() {
 }
 
 #[test]
-fn what_concerns_keys_needs_the_present_revision() {
+fn key_access_needs_the_current_auth_revision() {
     let mut auth = enabled();
     let root = actor(&auth, "root");
     auth.change(add("one more")).unwrap();
@@ -314,7 +314,7 @@ fn what_concerns_keys_needs_the_present_revision() {
 }
 
 #[test]
-fn a_role_alone_reads_and_writes_what_it_may() {
+fn a_role_check_allows_only_the_granted_access() {
     let auth = enabled();
     let (single, denied) = (RangeEnd::Single, Err(Refusal::PermissionDenied));
     for (role, need, wanted) in [
@@ -352,9 +352,9 @@ fn machine() -> Machine {
     machine
 }
 
-/// Commands and reads × {nobody, user without, with read, with write, root}.
+/// Commands and reads for each caller: anonymous, a user without roles, a reader, a writer, root.
 #[test]
-fn each_request_needs_what_it_touches() {
+fn each_request_needs_permission_for_the_keys_it_touches() {
     let machine = machine();
     let on_lease = |lease| {
         let mut put = put("a", "v");
@@ -380,7 +380,7 @@ fn each_request_needs_what_it_touches() {
         term,
     };
     let (get, set) = (|| TxnOp::Range(range("a")), || TxnOp::Put(put("a", "v")));
-    // Who may: nobody, a user without roles, reader, writer; root always may.
+    // Allowed or not, for: an anonymous caller, a user without roles, a reader, a writer. Root is always allowed.
     let none = [false, false, false, false];
     let anybody = [false, true, true, true];
     let all = [true; 4];
@@ -534,7 +534,7 @@ fn who_may(machine: &Machine, access: Access<'_>, wanted: [bool; 4]) {
     assert_eq!(machine.authorize(Some(&Actor::Store), access), Ok(()));
 }
 
-/// The command in the log is what counts, not what the member that took it has seen.
+/// The command in the log decides, not the state of the member that accepted it.
 #[test]
 fn commands_are_judged_when_they_are_applied() {
     let mut machine = machine();
@@ -561,7 +561,7 @@ fn commands_are_judged_when_they_are_applied() {
     let now = Some(actor(machine.auth(), "writer"));
     let refused = machine.apply(Index(25), write().with_actor(now));
     assert_eq!(refused.reply, Err(Refusal::PermissionDenied));
-    // Judged elsewhere: by what is no more, or by what is.
+    // Authorized elsewhere, at an outdated auth revision or at the current one.
     let judged = |auth: &Auth| {
         Some(Actor::Preauthorized {
             revision: auth.revision(),
@@ -578,7 +578,7 @@ fn commands_are_judged_when_they_are_applied() {
     );
 }
 
-/// These bytes stand in logs: a row may be added but never changed.
+/// These bytes are stored in logs: a row may be added but never changed.
 #[test]
 fn golden_bytes_of_changes_and_actors() {
     let user = Actor::User {
@@ -668,7 +668,7 @@ fn golden_bytes_of_changes_and_actors() {
         assert_eq!(bytes, golden, "{command:?}");
         assert_eq!(Command::decode(Bytes::from(golden)), Ok(command));
     }
-    // One inside another is no command.
+    // A nested one is not a valid command.
     assert!(Command::decode(Bytes::from_static(&[1, 20, 0, 20, 0, 4, 5])).is_err());
 }
 
@@ -732,7 +732,7 @@ proptest! {
         let covered = |key: &[u8]| granted.iter().any(|keys| keys.contains(key));
         let touched: Vec<_> = world.iter().filter(|key| wanted.contains(key)).collect();
         let twin = touched.iter().all(|key| covered(key));
-        // Of an empty range nothing is said.
+        // The result for an empty range is unspecified.
         if !touched.is_empty() {
             prop_assert_eq!(ranges.contains(&wanted.start, &wanted.end), twin);
         }
@@ -740,7 +740,7 @@ proptest! {
 }
 
 proptest! {
-    /// No bytes make it panic, and what is accepted has no second spelling.
+    /// Decoding never panics, and accepted bytes are the only encoding of their value.
     #[test]
     fn any_bytes_are_a_change_or_an_error(
         kind in 0u8..13,

@@ -1,4 +1,4 @@
-//! Golden bytes of every kind, and bytes that are no commands.
+//! Golden bytes of every kind, and invalid encodings.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -28,7 +28,7 @@ fn single(key: &'static str) -> KeyRange {
     KeyRange::single(Bytes::from_static(key.as_bytes()))
 }
 
-/// These bytes stand in logs: a row may be added but never changed while format 1 is read.
+/// These bytes are stored in logs: a row may be added but never changed while format 1 is read.
 #[test]
 fn golden_bytes() {
     let table: Vec<(Command, Vec<u8>)> = vec![
@@ -270,12 +270,12 @@ fn nesting_has_a_bound() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
-    fn what_is_written_is_read(command in command()) {
+    fn commands_round_trip(command in command()) {
         prop_assert_eq!(Command::decode(Bytes::from(encoded(&command))), Ok(command));
     }
 
-    /// No bytes make it panic, and what it accepts has no second spelling: members that compare
-    /// bytes and members that compare commands agree.
+    /// Decoding never panics, and each command has exactly one encoding: members that compare bytes and members that compare
+    /// commands agree.
     #[test]
     fn any_bytes_are_a_command_or_an_error(
         command in command(),

@@ -122,7 +122,7 @@ fn grows_and_shrinks_in_every_order() {
 }
 
 #[test]
-fn keys_that_share_less_may_come_among_those_that_share_much() {
+fn a_key_with_a_shorter_common_prefix_can_be_inserted_and_removed() {
     let strangers: [&[u8]; 7] = [
         b"",
         b"/",

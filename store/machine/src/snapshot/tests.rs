@@ -1,5 +1,4 @@
-//! Snapshots taken while commands go on, against a copy made when they began; and bytes that are
-//! no snapshots.
+//! Snapshots taken while commands go on, against a copy made when they began; and invalid snapshot bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -99,7 +98,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic_and_none_pass_damaged(
+    fn restore_never_panics_and_refuses_damaged_bytes(
         commands in prop::collection::vec(command(), 0..30),
         damages in prop::collection::vec((any::<prop::sample::Index>(), 1u8..=255), 1..3),
         cut in any::<prop::sample::Index>(),
@@ -156,7 +155,7 @@ fn golden_machine() -> Machine {
     ])
 }
 
-/// The golden machine in this version, with what stands in the place of the trail.
+/// The golden machine in this version, with the given content in place of the checksum trail.
 fn golden(version: u8, trail: &[u8]) -> Vec<u8> {
     let mut golden = b"muster-s".to_vec();
     golden.push(version);
@@ -175,7 +174,7 @@ fn golden(version: u8, trail: &[u8]) -> Vec<u8> {
     golden
 }
 
-/// Written once and kept: what stood in these bytes must be read for as long as the version is.
+/// Written once and kept: these bytes must stay readable for as long as this version is supported.
 #[test]
 fn golden_bytes() {
     let machine = golden_machine();
@@ -208,7 +207,7 @@ fn golden_bytes_of_version_1() {
     );
 }
 
-/// What the member had not scrubbed yet comes along, and the restored one scrubs it.
+/// The snapshot includes versions that were not scrubbed yet, and the restored machine scrubs them.
 #[test]
 fn the_scrub_goes_on_after_a_restore() {
     let put = Command::Put(crate::request::PutRequest {
@@ -231,9 +230,9 @@ fn the_scrub_goes_on_after_a_restore() {
     assert_eq!(dump(&restored), dump(&machine));
 }
 
-/// The quota, and which alarms the store raised by itself, come along.
+/// The snapshot keeps the quota, and which alarms the store raised automatically.
 #[test]
-fn room_comes_along() {
+fn a_snapshot_keeps_the_quota_and_space_alarms() {
     use crate::command::SpaceChange::{Free, Full, Quota};
     let by_hand = Command::AlarmRaise {
         member: 2,
@@ -281,7 +280,7 @@ fn framed(frames: &[(u8, &[u8])]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_well_summed_must_still_make_sense() {
+fn invalid_content_with_a_valid_checksum_is_refused() {
     // Applied 1, revision 3, nothing compacted; no leases, alarms, members.
     let state = (kind::STATE, &[1, 3, 0, 0, 0, 0, 0][..]);
     let of = |records: &'static [u8]| restored(&framed(&[state, (kind::RECORDS, records)])).err();

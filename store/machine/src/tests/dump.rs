@@ -8,7 +8,7 @@ use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
 use crate::{AuditStep, Machine};
 
-/// Everything that can be asked of a machine.
+/// Returns all observable state of a machine.
 pub(crate) fn dump(machine: &Machine) -> String {
     let mut out = format!(
         "{} {} {} {:?} {:?} {:?} size {} in use {} keys {}\n",

@@ -1,5 +1,5 @@
-//! The dumb twin: every version of every key in a vector, every question answered by looking at
-//! all of it, every command tried on a copy that is thrown away when it refuses.
+//! The reference model: every version of every key in a vector, every question answered by looking at all of it, every command
+//! tried on a copy that is thrown away when it refuses.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +114,7 @@ impl Twin {
                     self.space(Self::larger(txn))?;
                 }
                 let before = self.clone();
-                // Of two refusals, a write's comes first, wherever it stands.
+                // Of two refusals, a write's comes first, at any position.
                 let mut unread = None;
                 let mut reply = self.txn(txn, &before, events, &mut unread)?;
                 if let Some(refusal) = unread {
@@ -458,7 +458,7 @@ impl Twin {
             .collect()
     }
 
-    /// Forgets what the compaction put out of reach.
+    /// Drops the versions that the compaction made unreachable.
     fn forget(&mut self) {
         let compacted = self.compacted;
         self.keys.retain(|_, versions| {

@@ -1,4 +1,4 @@
-//! Random commands on the machine and its dumb twin, then every question to both.
+//! Applies random commands to the machine and its reference model, then compares all reads.
 
 use bytes::Bytes;
 use proptest::prelude::*;

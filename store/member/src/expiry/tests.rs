@@ -1,4 +1,4 @@
-//! The schedule against a dumb twin that looks at every lease each time.
+//! The schedule against a reference model that looks at every lease each time.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ impl Twin {
 
 proptest! {
     #[test]
-    fn ends_what_the_twin_ends(steps in prop::collection::vec(step(), 1..60)) {
+    fn expiry_matches_the_reference_model(steps in prop::collection::vec(step(), 1..60)) {
         let mut now = Moment(1_000);
         let mut expiry = Expiry::default();
         expiry.start(now, Vec::new(), 1_000);

@@ -1,4 +1,4 @@
-//! The log against a list of (index, term), and what it makes of a disk.
+//! The log against a list of (index, term), and its recovery from a disk.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -39,7 +39,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn holds_what_the_twin_holds(steps in prop::collection::vec(step(), 1..40)) {
+    fn the_log_matches_the_reference_model(steps in prop::collection::vec(step(), 1..40)) {
         let mut log = empty();
         let mut twin: Vec<(u64, u64)> = Vec::new();
         let mut start = (1, 1);

@@ -1,4 +1,4 @@
-//! Golden bytes of every kind, and bytes that are no messages.
+//! Golden bytes of every kind, and invalid encodings.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -303,7 +303,7 @@ fn golden_bytes() {
 }
 
 #[test]
-fn every_failure_comes_back() {
+fn every_failure_round_trips() {
     let mut failures = vec![
         Failure::NoLeader,
         Failure::LeaderChanged,

@@ -1,4 +1,4 @@
-//! Who may vote and acknowledge, and who has lost the right to: first starts, lost disks, old copies of disks.
+//! Which members may vote and acknowledge, and which have lost that right: first starts, lost disks, old copies of disks.
 
 use store_member::effects::Fatal;
 use store_member::input::Token;
@@ -9,7 +9,7 @@ fn lost(world: &World, id: u64) -> bool {
     matches!(world.nodes[&id].ended, Some(Fatal::DiskLost { .. }))
 }
 
-/// A write that is acknowledged by whoever leads.
+/// A write that is acknowledged by the current leader.
 fn write(world: &mut World, key: &str) -> Token {
     let leader = world.elect();
     let token = world.propose(leader, put(key, "1"));
@@ -109,7 +109,7 @@ fn two_empty_disks_wait_for_the_third_member_and_then_refuse() {
 }
 
 #[test]
-fn all_disks_lost_are_a_new_cluster() {
+fn losing_all_disks_starts_a_new_cluster() {
     let mut world = World::started(3);
     write(&mut world, "a");
     for id in 1..=3 {

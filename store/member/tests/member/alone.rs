@@ -1,4 +1,4 @@
-//! The life of a cluster of one.
+//! A cluster of one member.
 
 use store_machine::reply::Reply;
 use store_member::effects::Notice;
@@ -40,7 +40,7 @@ fn nothing_is_answered_before_its_sync() {
 }
 
 #[test]
-fn a_read_sees_what_is_acknowledged_and_nothing_else() {
+fn a_read_sees_only_acknowledged_writes() {
     let mut world = World::started(1);
     world.calm();
     let write = world.propose(1, put("a", "1"));

@@ -151,7 +151,7 @@ impl Chaos {
         }
     }
 
-    /// What can be checked at each step.
+    /// Checks the invariants that hold at each step.
     fn check(&mut self) {
         let mut highest = self.acknowledged;
         for (&id, node) in &self.world.nodes {
@@ -161,7 +161,7 @@ impl Chaos {
                     Ok(Body::Applied(_)) => highest = highest.max(reply.header.revision),
                     Ok(Body::Range(range)) => {
                         let read = self.reads.iter().find(|read| read.0 == reply.token);
-                        let least = read.expect("an answer nobody asked for").1;
+                        let least = read.expect("a response without a request").1;
                         let found = range.kvs.first().map_or(Revision(0), |kv| kv.mod_revision);
                         assert!(
                             found >= least,
@@ -226,7 +226,7 @@ impl Chaos {
             match self.world.outcome(*token) {
                 Some(Ok(_)) => assert_eq!(times, 1, "acknowledged {value} is there {times} times"),
                 Some(Err(Failure::NoLeader)) => {
-                    assert_eq!(times, 0, "{value} was not proposed, it was said");
+                    assert_eq!(times, 0, "{value} was reported as not proposed");
                 }
                 _ => assert!(times <= 1, "{value} is there {times} times"),
             }

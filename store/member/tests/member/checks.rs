@@ -1,5 +1,5 @@
-//! Members compare what they hold: one whose state differs is found, named with the first differing
-//! revision, and answers no client until a person has taken the alarm back; nobody else is named.
+//! Members compare their state. A member that differs is found and named with the first differing revision. It answers no client
+//! until an operator clears the alarm. No other member is named.
 
 use bytes::Bytes;
 use store_machine::alarm::{Alarm, AlarmKind};
@@ -56,8 +56,7 @@ fn running(members: u64, adjust: impl Fn(&mut Config)) -> World {
     world
 }
 
-/// Changes a value in the snapshot on a member's disk, so that it is still well formed: what a fault
-/// of memory leaves behind.
+/// Changes a value in the snapshot on a member's disk, so that it is still well formed: as after a memory fault.
 fn alter_snapshot(world: &mut World, id: u64, old: &str, new: &str) {
     let (_, chunks) = world.node(id).disk.snapshot.as_mut().unwrap();
     let mut bytes = chunks.concat();
@@ -79,7 +78,7 @@ fn replace(bytes: &mut [u8], old: &str, new: &str) -> bool {
     place.is_some()
 }
 
-/// What members were said to differ in, by whom.
+/// Returns the reported differences, each with the member that reported it.
 fn differences(world: &World) -> Vec<(u64, Difference)> {
     let notices = world.nodes.iter().flat_map(|(&id, node)| {
         let notices = node.notices.iter();
@@ -197,7 +196,7 @@ fn a_value_that_rots_on_one_member_is_found_and_its_revision_named() {
         assert_eq!(world.member(id).machine().alarms(), [corrupt(faulty)]);
     }
 
-    // It answers nobody; the others go on.
+    // It serves no client; the other members continue.
     let refused = Err(Failure::Refused(Refusal::Corrupt));
     for consistency in [Consistency::Linearizable, Consistency::Serializable] {
         let token = world.read(faulty, Read::Range(range("k1")), consistency);
@@ -214,13 +213,13 @@ fn a_value_that_rots_on_one_member_is_found_and_its_revision_named() {
             assert!(world.acknowledged(wrote) && world.acknowledged(read));
         }
     }
-    // What a person needs is answered there too: state, members, checksums, the alarms' end.
+    // It still serves an operator's requests: status, members, checksums, and clearing alarms.
     for read in [Read::Status, Read::Members, Read::HashKv(Revision(0))] {
         let token = world.read(faulty, read, Consistency::Serializable);
         assert!(world.acknowledged(token));
     }
 
-    // Taken back without a repair it comes again.
+    // If the alarm is cleared without a repair, it is raised again.
     let clear = Command::AlarmClear {
         member: faulty,
         kind: AlarmKind::Corrupt,
@@ -232,7 +231,7 @@ fn a_value_that_rots_on_one_member_is_found_and_its_revision_named() {
     world.pass(5_000);
     assert_eq!(world.member(leader).machine().alarms(), [corrupt(faulty)]);
 
-    // Removed, it is no business of the others any more.
+    // Once removed, it no longer affects the other members.
     let change = MemberChange::Remove { id: faulty };
     world.propose(leader, Command::Members(change));
     world.pass(1_000);
@@ -356,7 +355,7 @@ fn a_leader_that_differs_leads_no_more() {
 }
 
 #[test]
-fn streams_of_a_member_that_stands_apart_end() {
+fn watch_streams_of_a_corrupt_member_end() {
     let mut world = running(3, |config| config.snapshot_count = 10_000);
     let faulty = followers(&world)[0];
     let raise = Command::AlarmRaise {
@@ -381,7 +380,7 @@ fn streams_of_a_member_that_stands_apart_end() {
 }
 
 #[test]
-fn told_to_check_at_start_a_member_serves_when_it_is_known_to_be_sound() {
+fn with_check_at_start_a_member_serves_only_after_passing_the_check() {
     let mut world = running(3, |config| config.check_at_start = true);
     let [sound, faulty] = followers(&world)[..] else {
         panic!("three members");
@@ -421,7 +420,7 @@ fn told_to_check_at_start_a_member_serves_when_it_is_known_to_be_sound() {
 }
 
 #[test]
-fn with_nobody_there_a_member_serves_unchecked_after_a_minute() {
+fn without_peers_a_member_serves_unchecked_after_a_minute() {
     let mut world = running(2, |config| config.check_at_start = true);
     world.crash(1, 0);
     world.crash(2, 0);
@@ -438,7 +437,7 @@ fn with_nobody_there_a_member_serves_unchecked_after_a_minute() {
 }
 
 #[test]
-fn a_member_alone_neither_waits_nor_wakes() {
+fn a_single_member_is_ready_without_running_checks() {
     let mut world = running(1, |config| config.check_at_start = true);
     world.crash(1, 0);
     world.start(1);

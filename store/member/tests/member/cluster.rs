@@ -3,7 +3,7 @@
 use crate::world::{World, put};
 
 #[test]
-fn one_is_elected_and_replicates() {
+fn a_leader_is_elected_and_replicates() {
     let mut world = World::started(3);
     let leader = world.elect();
     let tokens: Vec<_> = (0..50)
@@ -38,7 +38,7 @@ fn a_write_needs_a_quorum() {
 }
 
 #[test]
-fn a_new_leader_takes_over_and_what_the_old_one_was_asked_is_done_once() {
+fn a_write_sent_to_the_old_leader_is_applied_once_by_the_new_one() {
     let mut world = World::started(3);
     let old = world.elect();
     let kept = world.propose(old, put("a", "1"));
@@ -107,7 +107,7 @@ fn acknowledged_writes_survive_the_crash_of_all() {
 }
 
 #[test]
-fn a_follower_acknowledges_only_what_is_durable() {
+fn a_follower_acknowledges_only_durable_entries() {
     let mut world = World::started(3);
     let leader = world.elect();
     world.calm();
@@ -127,7 +127,7 @@ fn a_long_pause_alone_does_not_make_a_follower_campaign() {
     let mut world = World::started(3);
     let leader = world.elect();
     let term = world.member(leader).header().term;
-    // Everybody stands still for a minute, as on a suspended machine.
+    // All members pause for a minute, as on a suspended machine.
     world.now = world.now.plus_ms(60_000);
     for id in world.ids() {
         world.turn(id);

@@ -1,5 +1,5 @@
-//! A crash at each step of a small life, with each part of the unsynced writes kept: what was
-//! acknowledged is there, what was not is wholly there or not at all.
+//! A crash at each step of a short run, with each part of the unsynced writes kept. Acknowledged writes survive; other writes
+//! survive completely or not at all.
 
 use store_machine::command::Command;
 use store_machine::revision::LeaseId;
@@ -87,14 +87,14 @@ fn check_state(world: &World, acknowledged: &[bool], proposed: usize) {
 }
 
 #[test]
-fn a_second_life_does_not_repeat_ids_or_answers() {
+fn a_restarted_member_does_not_repeat_ids_or_answers() {
     let mut world = World::started(1);
     world.calm();
     let token = world.propose(1, put("a", "1"));
     world.crash(1, 1);
     world.start(1);
     world.calm();
-    // The entry reached the disk, but who asked is gone with the first life.
+    // The entry reached the disk, but the request was lost in the crash.
     assert_eq!(world.value(1, "a").as_deref(), Some("1"));
     assert!(world.outcome(token).is_none());
 }

@@ -1,4 +1,4 @@
-//! Any member serves every request: what only the leader can do goes to it and comes back once.
+//! Any member serves every request: a request that needs the leader is forwarded to it and answered once.
 
 use store_machine::command::Command;
 use store_machine::reply::Reply;
@@ -79,7 +79,7 @@ fn a_refusal_comes_back_from_the_log() {
 }
 
 #[test]
-fn what_comes_twice_is_proposed_once() {
+fn a_duplicated_forward_is_proposed_once() {
     let (mut world, leader, follower) = started();
     let before = world.member(leader).machine().revision();
     let token = world.propose(follower, put("a", "1"));
@@ -116,7 +116,7 @@ fn what_comes_twice_is_proposed_once() {
 }
 
 #[test]
-fn what_a_leader_did_not_get_to_replicate_is_forwarded_to_the_next() {
+fn an_unreplicated_write_is_forwarded_to_the_next_leader() {
     let (mut world, leader, follower) = started();
     for id in world.ids().into_iter().filter(|&id| id != leader) {
         world.cut.insert((leader, id));
@@ -192,7 +192,7 @@ fn the_outcome_is_unknown_when_the_message_is_lost() {
 }
 
 #[test]
-fn an_entry_of_an_earlier_life_answers_nobody() {
+fn an_entry_from_before_a_restart_answers_no_request() {
     let (mut world, _, follower) = started();
     let lost = world.propose(follower, put("a", "1"));
     world.crash(follower, 0);
@@ -271,7 +271,7 @@ fn a_keep_alive_survives_the_crash_of_the_leader() {
 }
 
 #[test]
-fn lost_questions_are_asked_again() {
+fn lost_requests_are_sent_again() {
     let (mut world, _, follower) = started();
     let id = grant(&mut world, follower, 60);
     let token = world.read(follower, Read::KeepAlive(id), Consistency::Linearizable);

@@ -34,7 +34,7 @@ fn the_wanted_member_leads_within_a_heartbeat() {
 }
 
 #[test]
-fn what_is_asked_meanwhile_goes_to_the_new_leader() {
+fn writes_during_a_handover_go_to_the_new_leader() {
     let (mut world, leader, _) = started();
     let handed = hand_over(&mut world, leader, None);
     let tokens: Vec<Token> = (0..20)
@@ -50,7 +50,7 @@ fn what_is_asked_meanwhile_goes_to_the_new_leader() {
 }
 
 #[test]
-fn the_best_is_the_one_that_has_most() {
+fn a_handover_without_a_target_picks_the_most_up_to_date_member() {
     let (mut world, leader, others) = started();
     world.crash(others[0], 0);
     world.pass(1_500);
@@ -61,7 +61,7 @@ fn the_best_is_the_one_that_has_most() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_handovers_are_refused() {
     let (mut world, leader, others) = started();
     let forbidden = |forbidden| Some(Err(Failure::Forbidden(forbidden)));
     let token = hand_over(&mut world, others[0], Some(others[1]));
@@ -89,7 +89,7 @@ fn what_cannot_be_is_refused() {
 }
 
 #[test]
-fn one_that_does_not_take_it_leaves_the_lead_where_it_was() {
+fn a_handover_to_a_dead_member_times_out_and_keeps_the_leader() {
     let (mut world, leader, others) = started();
     world.crash(others[0], 0);
     let token = hand_over(&mut world, leader, Some(others[0]));
@@ -101,7 +101,7 @@ fn one_that_does_not_take_it_leaves_the_lead_where_it_was() {
     assert!(world.acknowledged(write));
 }
 
-/// How often a member has said that its disk is slow, and that it hands the lead over for it.
+/// How often a member has reported that its disk is slow, and that it hands the lead over for it.
 fn complaints(world: &World, id: u64) -> (usize, usize) {
     let count = |wanted: fn(&Notice) -> bool| {
         let notices = world.nodes[&id].notices.iter();
@@ -152,7 +152,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
     world.pass(100);
     let next = world.elect();
     assert!(others.contains(&next));
-    // Whatever became of it, nobody was told that there is no room.
+    // The write may have any outcome except a refusal for lack of space.
     let settled = matches!(
         world.outcome(meanwhile),
         Some(Ok(_) | Err(Failure::LeaderChanged))
@@ -164,7 +164,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
         assert!(world.acknowledged(token), "at {id}");
     }
     assert_eq!(complaints(&world, leader), (0, 1));
-    // Its own clients are refused, as what they write could not be told to them.
+    // Its own clients are refused, because it could not confirm their writes.
     let refused = world.propose(leader, put("b", "x"));
     let full = Some(&Err(Failure::Refused(Refusal::NoSpace)));
     assert_eq!(world.outcome(refused), full);
@@ -175,7 +175,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
 }
 
 #[test]
-fn where_all_disks_are_full_writes_are_refused_until_one_has_room() {
+fn with_all_disks_full_writes_are_refused_until_space_is_freed() {
     let (mut world, _, _) = started();
     for id in world.ids() {
         world.say(id, Input::DiskFull);
@@ -214,12 +214,12 @@ fn a_member_hands_over_for_its_disk_once_a_minute_at_most() {
 }
 
 #[test]
-fn where_nobody_is_faster_a_leader_with_a_slow_disk_leads_on() {
+fn a_leader_with_a_slow_disk_stays_if_no_follower_is_faster() {
     let (mut world, leader, others) = started();
     let term = world.member(leader).header().term;
     world.stalled.extend(world.ids());
     let token = world.propose(leader, put("a", "slow"));
-    // Heartbeats and their answers do not wait for the disk: nobody campaigns.
+    // Heartbeats and their answers do not wait for the disk: no member campaigns.
     world.pass(5_000);
     assert_eq!(world.leaders(), [leader]);
     assert_eq!(world.outcome(token), None);
@@ -241,7 +241,7 @@ fn where_nobody_is_faster_a_leader_with_a_slow_disk_leads_on() {
 }
 
 #[test]
-fn without_the_bound_or_without_others_a_slow_disk_is_endured() {
+fn a_slow_disk_causes_no_handover_without_a_limit_or_without_peers() {
     for (members, slow_sync_ms) in [(3, 0), (1, 1_000)] {
         let mut world = World::new(members, |config| config.slow_sync_ms = slow_sync_ms);
         for id in 1..=members {

@@ -61,7 +61,7 @@ fn ends_after_its_time_and_takes_its_keys_along() {
 }
 
 #[test]
-fn a_keep_alive_begins_the_time_anew() {
+fn a_keep_alive_resets_the_ttl() {
     let mut world = World::started(1);
     world.calm();
     grant(&mut world, 1, 9, 10);
@@ -136,7 +136,7 @@ fn a_new_leader_gives_every_lease_its_time_again() {
 }
 
 #[test]
-fn long_leases_are_checkpointed_and_a_renewal_takes_that_back() {
+fn long_leases_are_checkpointed_and_a_renewal_clears_the_checkpoint() {
     let mut world = World::started(3);
     let old = world.elect();
     // An hour.
@@ -252,7 +252,7 @@ fn grant_though_full(world: &mut World) {
 }
 
 #[test]
-fn what_another_reign_decided_ends_nothing() {
+fn lease_decisions_from_another_term_have_no_effect() {
     let mut world = World::started(3);
     let leader = world.elect();
     let id = LeaseId(5);
@@ -287,7 +287,7 @@ fn what_another_reign_decided_ends_nothing() {
     assert!(world.acknowledged(token));
 }
 
-/// What a lease has left by the leader's clock.
+/// A lease's remaining TTL by the leader's clock.
 fn left(world: &mut World, lease: i64) -> i64 {
     let leader = world.elect();
     let id = LeaseId(lease);
@@ -303,9 +303,9 @@ fn left(world: &mut World, lease: i64) -> i64 {
     }
 }
 
-/// How a reign ends: by a crash, by everybody's restart, by a hand-over.
+/// A leader's term ends by a crash, by a restart of all members, or by a handover.
 #[test]
-fn a_new_leader_goes_on_with_what_was_left() {
+fn a_new_leader_continues_with_the_remaining_ttl() {
     for end in ["crash", "restart of all", "hand-over"] {
         let mut world = World::started(3);
         let leader = world.elect();

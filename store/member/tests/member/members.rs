@@ -35,7 +35,7 @@ fn change(world: &mut World, at: u64, change: MemberChange) -> Result<Vec<u64>, 
     }
 }
 
-/// Until a member has what the leader has, and all has been said about it.
+/// Waits until a member has caught up with the leader and all messages about it are delivered.
 fn catches_up(world: &mut World, id: u64) {
     world.pass_until(20_000, |world| {
         let [leader] = world.leaders()[..] else {
@@ -65,7 +65,7 @@ fn member_ids(world: &World, id: u64) -> Vec<u64> {
 }
 
 #[test]
-fn a_full_leader_that_nobody_can_follow_declines() {
+fn a_leader_with_a_full_disk_and_no_successor_refuses_writes() {
     let mut world = World::started(1);
     world.elect();
     assert!(change(&mut world, 1, add(2, true)).is_ok());
@@ -82,7 +82,7 @@ fn a_full_leader_that_nobody_can_follow_declines() {
 }
 
 #[test]
-fn one_becomes_three_and_three_become_one() {
+fn a_cluster_grows_from_one_member_to_three_and_shrinks_to_one() {
     let mut world = World::started(1);
     world.elect();
     for i in 0..200 {
@@ -109,7 +109,7 @@ fn one_becomes_three_and_three_become_one() {
     let third = &world.member(1).members()[2];
     assert_eq!(third.name, "m3");
     assert_eq!(third.client_urls, ["http://client-3"]);
-    // The first leaves although it leads, asked of another.
+    // The first member is removed although it leads, by a request to another member.
     for id in [1, 2] {
         assert!(change(&mut world, 3, MemberChange::Remove { id }).is_ok());
         world.pass_until(10_000, |world| world.nodes[&id].ended.is_some());
@@ -132,7 +132,7 @@ fn two(world: &mut World) -> (u64, u64) {
 }
 
 #[test]
-fn who_is_left_of_two_serves_on() {
+fn the_remaining_member_of_two_keeps_serving() {
     let mut world = World::started(1);
     let (leader, other) = two(&mut world);
     let token = world.propose(
@@ -147,7 +147,7 @@ fn who_is_left_of_two_serves_on() {
 }
 
 #[test]
-fn a_member_leaves_when_another_knows_for_good() {
+fn a_removed_member_exits_once_its_removal_is_durable_on_another() {
     for leads in [true, false] {
         for syncs in [false, true] {
             let mut world = World::started(1);
@@ -165,7 +165,7 @@ fn a_member_leaves_when_another_knows_for_good() {
             if syncs {
                 world.pass(50);
             }
-            // The power goes at the other: what it knows of the change, it has on disk, or it asks again.
+            // The other member loses power. It either has the change on disk or asks for it again.
             world.crash(stays, 0);
             world.wire.clear();
             world.pass(50);
@@ -178,7 +178,7 @@ fn a_member_leaves_when_another_knows_for_good() {
 }
 
 #[test]
-fn a_learner_tells_no_voter_that_it_is_removed() {
+fn a_learner_does_not_notify_a_voter_of_its_removal() {
     let mut world = World::started(1);
     let (leader, other) = two(&mut world);
     assert!(change(&mut world, leader, add(3, true)).is_ok());
@@ -196,7 +196,7 @@ fn a_learner_tells_no_voter_that_it_is_removed() {
     serves(&mut world);
 }
 
-/// It knows a leader and nobody else: there is nobody to be compared with.
+/// It knows only a leader and no member list, so it has no peer to compare state with.
 #[test]
 fn a_member_that_waits_for_its_snapshot_sleeps() {
     let mut world = World::started(1);
@@ -210,7 +210,7 @@ fn a_member_that_waits_for_its_snapshot_sleeps() {
     catches_up(&mut world, 2);
 }
 
-/// Its vote is the majority: it leads at once. What a learner hears of that must not be unsaid by a crash.
+/// Its vote is the majority: it leads at once. A crash must not undo a term that a learner has already seen.
 #[test]
 fn a_sole_voter_is_silent_until_its_vote_is_durable() {
     let mut world = World::started(1);
@@ -236,7 +236,7 @@ fn a_sole_voter_is_silent_until_its_vote_is_durable() {
 }
 
 #[test]
-fn a_removed_leader_is_not_alone() {
+fn a_removed_leader_does_not_serve_as_a_single_member() {
     let mut world = World::started(1);
     let (leader, other) = two(&mut world);
     let token = world.propose(
@@ -262,7 +262,7 @@ fn a_removed_leader_is_not_alone() {
         }
     }
     assert!(world.acknowledged(token));
-    // It may lead for a while, but it serves nobody: the other may lead, too, and has all the say.
+    // It may lead for a while, but it serves no client: the other member may also lead, and only that one decides.
     world.cut.insert((leader, other));
     world.cut.insert((other, leader));
     assert!(!world.member(leader).is_sole_leader());
@@ -293,7 +293,7 @@ fn a_leader_asked_to_remove_itself_hands_over_first_and_answers() {
 }
 
 #[test]
-fn a_former_member_is_named_only_by_who_knows_it_after_a_power_cut() {
+fn a_member_is_listed_as_removed_only_once_the_removal_is_durable() {
     let mut world = World::started(3);
     let leader = world.elect();
     let gone = world.ids().into_iter().find(|&id| id != leader).unwrap();
@@ -359,7 +359,7 @@ fn a_dead_member_is_replaced() {
     start_joining(&mut world, 4);
     catches_up(&mut world, 4);
     serves(&mut world);
-    // The dead one comes back, and is told.
+    // The dead member returns and is notified of its removal.
     world.start(dead);
     world.pass_until(10_000, |world| world.nodes[&dead].ended.is_some());
     serves(&mut world);

@@ -27,7 +27,7 @@ fn a_paused_leader_serves_nothing_stale() {
     let write = world.propose(old, put("a", "1"));
     world.calm();
     assert!(world.acknowledged(write));
-    // The old leader is paused: what is said to it waits, and it says nothing.
+    // The old leader is paused: messages to it wait, and it sends none.
     let paused = world.node(old).member.take();
     let new = {
         world.pass_until(20_000, |world| {
@@ -39,7 +39,7 @@ fn a_paused_leader_serves_nothing_stale() {
     let write = world.propose(new, put("a", "2"));
     world.calm();
     assert!(world.acknowledged(write));
-    // It wakes and is asked before anybody has told it.
+    // It resumes and gets a read before it learns of the new leader.
     world.node(old).member = paused;
     world.wire.clear();
     assert_eq!(world.leaders().len(), 2);
@@ -118,14 +118,14 @@ fn a_new_leader_serves_no_read_before_its_first_commit() {
 }
 
 #[test]
-fn serializable_reads_need_nobody() {
+fn serializable_reads_need_no_leader() {
     let mut world = World::started(3);
     let read = world.read(1, Read::Range(range("a")), Consistency::Serializable);
     assert!(world.acknowledged(read));
 }
 
 #[test]
-fn a_follower_waits_until_it_has_applied_what_the_leader_had() {
+fn a_follower_read_waits_until_the_read_index_is_applied() {
     let mut world = World::started(3);
     let leader = world.elect();
     world.pass(200);

@@ -1,4 +1,4 @@
-//! A full store says so, lets things be removed, and recovers by itself.
+//! A full store raises an alarm, accepts deletions, and recovers automatically.
 
 use bytes::Bytes;
 use store_machine::Limits;
@@ -41,7 +41,7 @@ fn the_quota_raises_an_alarm() {
 }
 
 #[test]
-fn the_alarm_goes_when_there_is_room_again() {
+fn the_alarm_clears_when_space_is_freed() {
     let mut world = full();
     let all = KeyRange {
         start: Bytes::from_static(b"k"),
@@ -62,7 +62,7 @@ fn the_alarm_goes_when_there_is_room_again() {
     let token = world.propose(1, Command::Compact { revision });
     world.calm();
     assert!(world.acknowledged(token));
-    // It stays for a while, so that an operator who follows etcd's recipe finds it to take back.
+    // It stays for a while, so that an operator who follows etcd's recipe can still disarm it.
     world.calm();
     assert_eq!(world.member(1).machine().alarms().len(), 1);
     world.pass_until(20_000, |world| {
@@ -74,7 +74,7 @@ fn the_alarm_goes_when_there_is_room_again() {
 }
 
 #[test]
-fn the_alarm_survives_a_restart_and_still_goes() {
+fn the_alarm_survives_a_restart_and_still_clears() {
     let mut world = full();
     world.crash(1, 0);
     world.start(1);
@@ -86,7 +86,7 @@ fn the_alarm_survives_a_restart_and_still_goes() {
 }
 
 #[test]
-fn an_alarm_raised_by_hand_stays_until_it_is_taken_back_by_hand() {
+fn a_manual_alarm_stays_until_it_is_cleared_manually() {
     let mut world = World::started(1);
     world.calm();
     let (member, kind) = (1, AlarmKind::NoSpace);
@@ -103,7 +103,7 @@ fn an_alarm_raised_by_hand_stays_until_it_is_taken_back_by_hand() {
 }
 
 #[test]
-fn the_use_of_the_quota_is_said_once_per_bound() {
+fn quota_usage_is_reported_once_per_threshold() {
     let mut world = full();
     let said = |world: &World| -> Vec<u64> {
         let notices = world.nodes[&1].notices.iter();
@@ -119,7 +119,7 @@ fn the_use_of_the_quota_is_said_once_per_bound() {
 }
 
 #[test]
-fn members_started_with_another_quota_refuse_by_the_leaders() {
+fn members_with_different_quotas_enforce_the_leader_s_quota() {
     let mut world = World::new(3, |config| {
         config.limits = Limits {
             quota_bytes: QUOTA * config.id,
@@ -153,7 +153,7 @@ fn members_started_with_another_quota_refuse_by_the_leaders() {
 }
 
 #[test]
-fn a_full_disk_takes_what_gives_room_and_snapshots_are_tried() {
+fn a_full_disk_accepts_space_freeing_commands_and_tries_snapshots() {
     let mut world = World::started(1);
     world.calm();
     let token = world.propose(1, put("a", "x"));

@@ -1,6 +1,5 @@
-//! Lives of a member as text: each file in `transcripts/` holds commands, a line of dashes, and
-//! what the member ordered. `UPDATE_TRANSCRIPTS=1` rewrites what follows the dashes; review the
-//! difference like code.
+//! Transcripts of a member: each file in `transcripts/` holds commands, a line of dashes, and the member's effects.
+//! `UPDATE_TRANSCRIPTS=1` rewrites the text after the dashes; review the difference like code.
 //!
 //! Commands: `start`, `crash <appends kept>`, `sync`, `turn`, `pass <ms>`, `put <key> <value>`,
 //! `get <key>`, `get-local <key>`, `grant <lease> <seconds>`, `keep-alive <lease>`,

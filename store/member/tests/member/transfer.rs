@@ -14,7 +14,7 @@ use crate::world::{World, put};
 
 const KEYS: usize = 50;
 
-/// Three members; one of them is down, and the others have gone on beyond what their logs hold.
+/// Three members; one of them is down, and the others have purged the entries that it needs.
 fn lagging() -> (World, u64, u64) {
     let mut world = World::new(3, |config| {
         config.snapshot_count = 200;
@@ -54,7 +54,7 @@ fn parts(world: &World) -> Vec<(u64, usize)> {
     parts.collect()
 }
 
-/// Until a member has what the leader has.
+/// Waits until a member has caught up with the leader.
 fn catches_up(world: &mut World, id: u64) {
     world.pass_until(20_000, |world| {
         let leaders = world.leaders();
@@ -126,7 +126,7 @@ fn lost_parts_are_sent_again_from_where_they_were_lost() {
             world.sync(id);
         }
     }
-    // The link goes down for a while and takes along what is on it.
+    // The link goes down for a while and loses the messages in flight.
     world.cut.insert((leader, behind));
     world.cut.insert((behind, leader));
     world.calm();
@@ -199,7 +199,7 @@ fn about_to_write(world: &mut World, behind: u64) {
 }
 
 #[test]
-fn who_wrote_the_snapshot_and_could_not_say_so_goes_on_from_there() {
+fn a_receiver_whose_snapshot_ack_is_lost_continues_from_the_snapshot() {
     for crashes in [false, true] {
         let (mut world, leader, behind) = lagging();
         world.start(behind);
@@ -211,7 +211,7 @@ fn who_wrote_the_snapshot_and_could_not_say_so_goes_on_from_there() {
             world.crash(behind, 0);
             world.start(behind);
         } else {
-            // What it says is lost.
+            // Its messages are lost.
             world.cut.insert((behind, leader));
             world.calm();
             world.cut.clear();
@@ -219,13 +219,17 @@ fn who_wrote_the_snapshot_and_could_not_say_so_goes_on_from_there() {
         let term = world.member(leader).header().term;
         // The leader asks once in an election timeout.
         world.pass(3_000);
-        assert_eq!(world.member(leader).header().term, term, "by itself");
+        assert_eq!(
+            world.member(leader).header().term,
+            term,
+            "without a new election"
+        );
         catches_up(&mut world, behind);
     }
 }
 
 #[test]
-fn what_was_damaged_on_the_way_is_found_and_sent_again() {
+fn a_snapshot_damaged_in_transit_is_detected_and_sent_again() {
     let (mut world, _, behind) = lagging();
     world.start(behind);
     let mut damaged = 0;
@@ -277,7 +281,7 @@ fn a_snapshot_that_cannot_be_written_is_sent_again() {
 }
 
 #[test]
-fn watchers_see_what_came_with_the_snapshot_once_and_in_order() {
+fn watchers_see_the_events_of_a_received_snapshot_once_and_in_order() {
     let (mut world, leader, behind) = lagging();
     let last = world.member(leader).machine().revision();
     world.start(behind);

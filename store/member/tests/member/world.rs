@@ -1,4 +1,4 @@
-//! Members, their disks, a network and a clock in one thread; nothing happens by itself.
+//! Members, their disks, a network and a clock in one thread; the test drives every step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,7 +15,7 @@ use store_member::response::{Body, Consistency, Failure, MemberInfo};
 use store_member::{Config, Member, Moment, PeerMessage};
 use store_watch::batch::{Batch, StreamId};
 
-/// What survives a crash, and what may not.
+/// The durable state, and the unsynced state that a crash may lose.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) entries: Vec<Entry>,
@@ -47,7 +47,7 @@ pub(crate) struct Node {
     pub(crate) notices: Vec<Notice>,
     /// Why it has ended.
     pub(crate) ended: Option<Fatal>,
-    /// Lives so far: the seed of the next.
+    /// Number of starts so far: the seed of the next start.
     lives: u64,
 }
 
@@ -145,7 +145,7 @@ impl World {
         self.nodes[&id].member.as_ref().expect("this node is down")
     }
 
-    /// Starts a member on what its disk holds.
+    /// Starts a member from its disk.
     pub(crate) fn start(&mut self, id: u64) -> Effects {
         let (now, unlimited) = (self.now, self.unlimited);
         let node = self.node(id);
@@ -196,7 +196,7 @@ impl World {
         node.disk = Disk::default();
     }
 
-    /// Tells a member a fact, without ending its turn.
+    /// Gives a member an input, without ending its turn.
     pub(crate) fn tell(&mut self, id: u64, input: Input, effects: &mut Effects) {
         let now = self.now;
         if let Some(member) = &mut self.node(id).member {
@@ -256,7 +256,7 @@ impl World {
         self.settle(id, effects)
     }
 
-    /// Makes everything a member has ordered durable and tells it; true if there was anything.
+    /// Makes all of a member's pending writes durable and notifies it. Returns true if there were any.
     pub(crate) fn sync(&mut self, id: u64) -> bool {
         if self.stalled.contains(&id) {
             return false;
@@ -367,7 +367,7 @@ impl World {
             .collect()
     }
 
-    /// Lets time pass until somebody leads and serves.
+    /// Lets time pass until a member leads and serves.
     pub(crate) fn elect(&mut self) -> u64 {
         self.pass_until(20_000, |world| {
             let leaders = world.leaders();
@@ -414,7 +414,7 @@ impl World {
         matches!(self.outcome(token), Some(Ok(_)))
     }
 
-    /// What a member's state holds for a key, whoever leads.
+    /// A key's value in a member's local state, regardless of the leader.
     pub(crate) fn value(&self, id: u64, key: &str) -> Option<String> {
         let reply = self.member(id).machine().range(&range(key)).ok()?;
         let pair = reply.kvs.into_iter().next()?;

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_rests_twice_as_long_each_time() {
+    fn a_failed_endpoint_s_backoff_doubles_each_time() {
         let mut all = endpoints(&[("a", 0, 1), ("b", 5, 1)]);
         let mut now = Duration::ZERO;
         let mut rests = Vec::new();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_rest_the_next_to_wake_is_tried_and_none_twice() {
+    fn with_all_in_backoff_endpoints_are_tried_once_each_earliest_first() {
         let mut all = endpoints(&[("a", 0, 1), ("b", 0, 1)]);
         all.record_failure("a", Duration::ZERO);
         all.record_failure("b", Duration::from_millis(1));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_list_keeps_what_is_known_of_those_that_stay() {
+    fn a_new_list_keeps_the_state_of_remaining_endpoints() {
         let mut all = endpoints(&[("a", 0, 1), ("b", 0, 1)]);
         all.record_failure("b", Duration::ZERO);
         let list = ["b", "c", "c"].map(|url| candidate(url, 0, 1));

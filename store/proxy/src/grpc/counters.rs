@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_rise_and_fall() {
+    fn gauges_follow_their_deltas() {
         let counters = Counters::default();
         counters.apply_delta((0, 0, 0, 0), (3, 1, 2, 100));
         counters.apply_delta((3, 1, 2, 100), (3, 1, 1, 99));

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_too_large_or_compressed_is_refused() {
+    async fn oversized_and_compressed_messages_are_refused() {
         let frame = framed(b"hello");
         let (message, _) = collect(cut(&frame, 3), 10).await.unwrap();
         assert_eq!(message.unwrap().as_ref(), b"hello");

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_what_etcd_writes_and_is_read_back() {
+    fn entries_have_etcd_s_format_and_round_trip() {
         let value = encode_entry("10.0.0.5:23790", "h");
         assert_eq!(
             value,

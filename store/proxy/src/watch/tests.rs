@@ -1,5 +1,4 @@
-//! The coalescer against a store of a few lines: what each watcher is shown is what it would be shown on a stream of its
-//! own, whatever comes in between.
+//! The coalescer against a minimal store. Each watcher receives the same responses as on a stream of its own, for any interleaving.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -23,7 +22,7 @@ struct World {
     upstream: BTreeMap<i64, (WatchCreateRequest, i64)>,
     created_upstream: usize,
     compacted: i64,
-    /// What each client was sent.
+    /// The responses sent to each client.
     shown: BTreeMap<Client, Vec<WatchResponse>>,
 }
 
@@ -167,7 +166,7 @@ impl World {
         }
     }
 
-    /// The store tells a quiet watcher how far it is.
+    /// The store sends a progress notification to an idle watcher.
     fn tell_progress(&mut self) {
         self.feed(usize::MAX);
         let header = self.header();
@@ -266,7 +265,7 @@ fn a_hundred_watchers_are_one_upstream() {
 }
 
 #[test]
-fn one_that_begins_in_the_past_catches_up_and_joins() {
+fn a_watcher_from_a_past_revision_catches_up_and_joins_the_main_feed() {
     let mut world = World::default();
     world.watch(1, wish(b'k', 0));
     world.rest();
@@ -291,7 +290,7 @@ fn one_that_begins_in_the_past_catches_up_and_joins() {
 }
 
 #[test]
-fn a_new_watcher_is_not_shown_what_was_before_it() {
+fn a_new_watcher_receives_no_earlier_events() {
     let mut world = World::default();
     world.watch(1, wish(b'k', 0));
     world.rest();
@@ -338,7 +337,7 @@ fn ids_are_the_client_s_own() {
 }
 
 #[test]
-fn a_refusal_and_a_compaction_reach_those_they_concern() {
+fn refusals_and_compactions_reach_only_the_affected_watchers() {
     let mut world = World::default();
     world.watch(1, wish(b'k', 0));
     world.rest();
@@ -376,7 +375,7 @@ fn a_refusal_and_a_compaction_reach_those_they_concern() {
 }
 
 #[test]
-fn progress_goes_to_those_who_want_it() {
+fn progress_goes_only_to_watchers_that_requested_it() {
     let mut world = World::default();
     world.watch(
         1,
@@ -450,7 +449,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(600))]
 
     #[test]
-    fn each_watcher_is_shown_what_it_would_be_shown_alone(steps in prop::collection::vec(step(), 1..120)) {
+    fn coalesced_watchers_receive_the_same_events_as_separate_ones(steps in prop::collection::vec(step(), 1..120)) {
         let mut world = World::default();
         let mut twins: BTreeMap<(Client, i64), Alone> = BTreeMap::new();
         let mut generation = 0;

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn an_invalid_url_is_refused_with_a_reason_and_a_hint() {
         for (url, part) in [
             ("", "no scheme"),
             ("localhost:2379", "no scheme"),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn simple_tokens_live_as_long_as_is_said() {
+    fn simple_tokens_use_the_configured_ttl_or_the_default() {
         for (seconds, wanted) in [(0, 300), (7, 7)] {
             let checked = AuthConfig::validate("simple", seconds, 10).unwrap();
             let TokenConfig::Simple(ttl) = checked.tokens else {

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_said() {
+    fn inconsistent_cluster_flags_are_refused_with_a_hint() {
         for (name, ours, cluster, said, hint) in [
             (
                 "d",

@@ -241,7 +241,7 @@ peer-transport-security:
     }
 
     #[test]
-    fn what_cannot_be_read_is_said() {
+    fn an_invalid_config_file_is_an_error() {
         for text in [
             "- a",
             "name: [",

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_flag_stands_in_it_once() {
+    fn help_lists_every_flag_once() {
         let text = as_etcd();
         let command = Args::command();
         let flags = command.get_arguments().filter_map(Arg::get_long);

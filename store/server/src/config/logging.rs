@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_logging_flags_are_refused_with_a_hint() {
         let file = "--log-outputs=f";
         let rotate = "--enable-log-rotation";
         for flags in [

@@ -494,7 +494,7 @@ mod tests {
     const KEY: &str = "--key-file=k.pem";
 
     #[test]
-    fn what_is_given_is_used() {
+    fn tls_flags_are_applied() {
         let tls = config(&[
             HTTPS,
             CERT,
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_our_own_is_for_where_we_listen() {
+    fn a_self_signed_certificate_covers_the_listen_and_advertised_hosts() {
         let config = config(&[
             "--data-dir=d",
             "--auto-tls",
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_used_is_said() {
+    fn unused_tls_flags_produce_a_warning() {
         for (flags, said) in [
             (&[CERT, KEY][..], "does not use TLS: --cert-file"),
             (&["--auto-tls"], "no URL of --listen-client-urls"),
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_less_safe_than_asked_is_refused() {
+    fn incomplete_or_unsafe_tls_flags_are_refused() {
         for (flags, said, hint) in [
             (&[HTTPS][..], "no certificate is given", "--auto-tls"),
             (

@@ -1,4 +1,4 @@
-//! What goes together and what does not.
+//! Valid and invalid combinations of flags.
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn by_default_a_member_is_alone() {
 }
 
 #[test]
-fn an_embedded_store_listens_where_it_is_told() {
+fn an_embedded_store_listens_on_the_given_address() {
     let address = Address::parse("test", "http://127.0.0.1:0").unwrap();
     let config = Config::embedded("data".into(), &address).unwrap();
     assert_eq!(config.listen_client, [address]);

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn by_age_the_oldest_sample_decides() {
+    fn compaction_by_age_uses_the_oldest_sample() {
         let mut policy = Policy::Age(VecDeque::new());
         let mut target = |revision| {
             let target = policy.target(Revision(0), Revision(revision), History::Small);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn by_count_the_newest_are_kept() {
+    fn compaction_by_count_keeps_the_newest_revisions() {
         for (kept, revision, wanted) in [
             (10, 1, None),
             (10, 10, None),

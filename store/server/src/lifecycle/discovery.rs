@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_way_to_find_the_members_is_enough() {
+    fn only_one_bootstrap_method_may_be_configured() {
         let ask = |change: fn(&mut Args)| {
             let mut args = Args::defaults();
             change(&mut args);

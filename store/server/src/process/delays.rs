@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_told_what_fell_into_its_time() {
+    fn delays_are_attributed_to_the_interval_they_overlap() {
         let zero = Instant::now();
         let ms = Duration::from_millis;
         let at = |moment| zero + ms(moment);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_kept_than_may_be() {
+    fn recorded_delays_are_bounded() {
         let delays = Delays::default();
         for _ in 0..2 * KEPT {
             delays.record(Cause::Disk, Instant::now(), DELAY_MIN);

@@ -1,4 +1,4 @@
-//! Members, status, alarms, checksums, health, and what is not served yet.
+//! Members, status, alarms, checksums, health, and unimplemented methods.
 
 use store_proto::authpb;
 use store_proto::etcdserverpb as pb;
@@ -184,7 +184,7 @@ async fn a_store_without_a_peer_port_takes_no_member() {
 }
 
 #[tokio::test]
-async fn status_says_who_and_how_much() {
+async fn status_reports_version_leader_and_size() {
     let store = start_with(|config| config.quota_bytes = 1 << 20).await;
     store.put("a", "1").await;
     let status = store.maintenance().status(pb::StatusRequest {}).await;
@@ -265,7 +265,7 @@ async fn defragmentation_is_done_at_once() {
 }
 
 #[tokio::test]
-async fn health_is_told_by_service() {
+async fn grpc_health_is_reported_per_service() {
     let store = start().await;
     let mut health = HealthClient::new(store.channel.clone());
     let ask = |service: &str| HealthCheckRequest {

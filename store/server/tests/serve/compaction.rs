@@ -1,4 +1,4 @@
-//! History that is forgotten by itself, and history that is not.
+//! History that is compacted automatically, and history that is kept.
 
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ async fn versions_older_than_the_retention_go() {
     assert_eq!(store.get("k").await.kvs[0].value, "2");
 }
 
-/// A service does not change for hours while others do; then the store restarts. Whoever followed it resumes at the last
-/// revision it saw and hears of the next change. In this test an hour, sixty looks of the compactor, takes 300 ms.
+/// A service does not change for hours while others do; then the store restarts. Its watcher resumes at the last revision it saw
+/// and receives the next change. In this test an hour, sixty runs of the compactor, takes 300 ms.
 ///
 /// Each follower is etcd's Go client with the options of a known program. CoreDNS does not watch: it reads again over a
 /// connection that it keeps.
@@ -105,7 +105,7 @@ async fn watchers_resume_after_hours_of_silence_and_a_restart() {
     for other in 0..100 {
         put("other", &other.to_string()).await;
     }
-    // Hours pass, which is what this is about; nothing is waited for.
+    // The passing of time is the subject of this test; no state is waited for.
     tokio::time::sleep(hours).await;
     put("other", "last").await;
     tokio::time::sleep(hours).await;

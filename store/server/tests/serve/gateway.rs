@@ -22,7 +22,7 @@ use super::strangers::{post, said_to};
 
 type Said = Result<Frame<Bytes>, std::convert::Infallible>;
 
-/// The body of a request; dropped = all has been said.
+/// The body of a request; dropping it ends the body.
 struct Mouth(UnboundedSender<Said>);
 
 impl Mouth {
@@ -62,7 +62,7 @@ async fn ask(store: &Running, path: &str, body: UnboundedReceiver<Said>) -> Ear 
     }
 }
 
-/// Says all at once.
+/// Sends the whole body at once.
 async fn ask_all(store: &Running, path: &str, text: &str) -> Ear {
     let (mouth, body) = body();
     mouth.say(text);
@@ -71,7 +71,7 @@ async fn ask_all(store: &Running, path: &str, text: &str) -> Ear {
 }
 
 impl Ear {
-    /// The next line as it stands.
+    /// The next line, unparsed.
     async fn line(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.read.iter().position(|byte| *byte == b'\n') {
@@ -144,7 +144,7 @@ async fn a_watch_answers_a_line_for_each_message() {
     assert_eq!(ear.result().await["watch_id"], "1");
     mouth.say(r#"{"cancel_request":{"watch_id":"0"}}"#);
     assert_eq!(ear.result().await, json!({"canceled": true}));
-    // All has been said, and the other watcher goes on.
+    // The request body has ended, and the other watcher continues.
     drop(mouth);
     store.put("foo", "baz").await;
     let event = &ear.result().await["events"][0];
@@ -177,7 +177,7 @@ async fn leases_are_kept_alive_one_by_one() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_ends_a_stream_with_an_error() {
+async fn an_invalid_request_ends_a_stream_with_an_error() {
     let store = start().await;
     for path in ["/v3/watch", "/v3/lease/keepalive"] {
         for bad in [
@@ -265,7 +265,7 @@ async fn streams_are_counted_as_calls() {
     while snapshot.line().await.is_some() {
         pieces += 1;
     }
-    // What is no request is none.
+    // An invalid request is refused.
     let none = ask_all(&store, "/v3/maintenance/snapshot", "x").await;
     assert_eq!(none.status, 400);
     drop((watch, mouth));
@@ -305,7 +305,7 @@ async fn streams_are_counted_as_calls() {
 
 /// In the head of the request, as etcd's gateway takes it.
 #[tokio::test]
-async fn a_client_may_say_how_long_it_waits() {
+async fn the_grpc_timeout_header_is_honoured() {
     let store = start().await;
     let ask = async |path: &str, body: &str, patience: &str| {
         let request = String::from_utf8(post(path, body.as_bytes())).unwrap();
@@ -318,7 +318,7 @@ async fn a_client_may_say_how_long_it_waits() {
     assert!(late.contains(" 504 "), "{late}");
     let text = r#""code":4,"message":"context deadline exceeded""#;
     assert!(late.contains(text), "{late}");
-    // What has begun ends with a line.
+    // A stream that has begun ends with an error line.
     let create = r#"{"create_request":{"key":"aw=="}}"#;
     let mut watch = ask("/v3/watch", create, "200m").await;
     if watch.contains(text) && !watch.contains("created") {

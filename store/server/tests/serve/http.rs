@@ -77,7 +77,7 @@ async fn alarm(store: &Running) {
 }
 
 #[tokio::test]
-async fn health_and_what_speaks_against_it() {
+async fn health_fails_under_alarms_unless_they_are_excluded() {
     let store = start().await;
     let well = (200, r#"{"health":"true","reason":""}"#.to_owned());
     for path in ["/health", "/health?serializable=true"] {
@@ -108,7 +108,7 @@ async fn probes() {
     }
     for (path, told) in [
         ("/livez?verbose&exclude=serializable_read", "ok\n"),
-        // What is asked for by name is looked at.
+        // A check that is requested by name is run.
         (
             "/livez/serializable_read?verbose&exclude=serializable_read",
             "[+]serializable_read ok\nok\n",
@@ -180,7 +180,7 @@ async fn over_http2_an_early_answer_does_not_interrupt_the_request() {
 }
 
 #[tokio::test]
-async fn metrics_have_the_values_of_what_happened() {
+async fn metrics_reflect_the_requests_served() {
     let store = start().await;
     store.put("a", "1").await;
     store.put("a", "2").await;
@@ -224,7 +224,7 @@ async fn metrics_have_the_values_of_what_happened() {
 }
 
 #[tokio::test]
-async fn variables_for_whoever_looks_for_a_fault() {
+async fn debug_vars_report_raft_status_and_process_details() {
     let store = start().await;
     let (status, vars) = get(&store, "/debug/vars").await;
     assert_eq!(status, 200);
@@ -252,7 +252,7 @@ async fn extensive_metrics_have_the_times_of_calls() {
 }
 
 #[tokio::test]
-async fn the_gateway_speaks_json() {
+async fn the_gateway_serves_json() {
     let store = start().await;
     let ids = format!(
         r#""cluster_id":"{}","member_id":"{}""#,
@@ -360,7 +360,7 @@ async fn plain_requests_may_come_over_http_2() {
 }
 
 #[tokio::test]
-async fn grpc_over_http_1_is_told_what_is_wrong() {
+async fn grpc_over_http_1_is_refused_with_a_reason() {
     let store = start().await;
     let stream = TcpStream::connect(store.address()).await.unwrap();
     let io = TokioIo::new(stream);

@@ -67,8 +67,8 @@ async fn get(
     KvClient::new(channel(server).await).range(request).await
 }
 
-/// Puts another value in the place of the last put in a member's log, under the same index and term and
-/// with checksums that are right: what a fault of memory leaves behind that came before the log.
+/// Puts another value in the place of the last put in a member's log, under the same index and term and with checksums that are
+/// right: as after a memory fault before the log was written.
 fn alter_log(data: &Path) {
     let identity = Wal::identity(&RealDisk, data).unwrap().unwrap();
     let mut config = WalConfig::new(data);
@@ -95,7 +95,7 @@ fn alter_log(data: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_differs_is_named_and_answers_nobody() {
+async fn a_diverged_member_is_reported_and_refuses_requests() {
     let folder = tempfile::tempdir().unwrap();
     let configs = configs(folder.path());
     let starts = configs.iter().map(|config| Server::start(config.clone()));
@@ -137,7 +137,7 @@ async fn a_member_that_differs_is_named_and_answers_nobody() {
     alter_log(&configs[faulty].data_dir);
     let again = Server::start(configs[faulty].clone()).await.unwrap();
 
-    // All know of it, and of nobody else.
+    // All members report this member, and no other.
     for server in servers.iter().chain([&again]) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         loop {

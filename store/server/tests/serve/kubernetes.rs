@@ -1,5 +1,5 @@
-//! What the API server of Kubernetes asks of its store, call by call, as its etcd3 storage does. Played to an official etcd
-//! as well, so that nothing is expected here that is not so there.
+//! The requests of the Kubernetes API server to its store, call by call, as its etcd3 storage does. Played to an official etcd as
+//! well, so that nothing is expected here that is not so there.
 
 use end_to_end::store::{Maker, Store};
 use store_proto::etcdserverpb as pb;
@@ -22,14 +22,14 @@ use crate::running::{bytes, refusal, start};
 const PODS: &str = "/registry/pods/";
 /// Behind all of them.
 const PODS_END: &str = "/registry/pods0";
-/// The key over which API servers agree who compacts.
+/// The key over which API servers agree which of them compacts.
 const COMPACT_KEY: &str = "compact_rev_key";
 
 /// An API server's connection.
 struct Storage(Channel);
 
 impl Storage {
-    /// It wants an error rather than a wait where nobody leads.
+    /// It wants an error rather than a wait when there is no leader.
     fn asks<M>(message: M) -> Request<M> {
         let mut request = Request::new(message);
         let yes = MetadataValue::from_static("true");
@@ -52,7 +52,8 @@ impl Storage {
         kv.txn(Self::asks(txn)).await.unwrap().into_inner()
     }
 
-    /// Writes a key that must be as it was seen; what is there instead is given back. Nobody has seen it at 0.
+    /// Writes a key only if it is unchanged since it was read; otherwise returns the current pair. Revision 0 means that the key
+    /// must not exist.
     async fn write(
         &self,
         name: &str,
@@ -92,7 +93,7 @@ impl Storage {
         }
     }
 
-    /// One round of the loop that compacts: whoever moves the key on does it, with the revision of a round before.
+    /// One round of the loop that compacts: the server that advances the key compacts, with the revision of a round before.
     async fn compact(&self, round: i64, revision: i64) -> (i64, i64) {
         let compare = pb::Compare {
             key: bytes(COMPACT_KEY),
@@ -166,7 +167,7 @@ fn get(key: &str) -> Op {
     })
 }
 
-/// What the only operation of a transaction read.
+/// The result of the only operation of a transaction, a range.
 fn range(answer: pb::TxnResponse) -> Option<pb::RangeResponse> {
     match answer.responses.into_iter().next()?.response? {
         Done::ResponseRange(range) => Some(range),
@@ -196,7 +197,7 @@ async fn play(channel: Channel) {
     lets_events_go_together(&storage).await;
 }
 
-/// Created once, changed by who has seen it last, deleted as seen.
+/// A key is created once, then updated and deleted only at the revision last read.
 async fn writes_as_seen(storage: &Storage) {
     let first = storage.write("a", "1", 0).await.unwrap();
     let there = storage.write("a", "2", 0).await.unwrap_err().unwrap();
@@ -217,7 +218,7 @@ async fn writes_as_seen(storage: &Storage) {
     }
 }
 
-/// A list in pages of one revision, whatever is written meanwhile; returns that revision.
+/// A list in pages of one revision, despite concurrent writes; returns that revision.
 async fn lists_in_pages(storage: &Storage) -> i64 {
     let page = storage.list(PODS, 2, 0).await.unwrap();
     let seen = page.header.unwrap().revision;
@@ -242,7 +243,7 @@ async fn lists_in_pages(storage: &Storage) -> i64 {
     seen
 }
 
-/// A watch from where the list ended: what was there before each change, and progress on demand; returns the last revision.
+/// A watch from where the list ended: the previous pair of each change, and progress on demand; returns the last revision.
 async fn watches_on(storage: &Storage, seen: i64) -> i64 {
     let (requests, mut answers) = storage.watch(seen).await;
     let key = format!("{PODS}c");
@@ -332,14 +333,14 @@ async fn version(channel: Channel) -> String {
 }
 
 #[tokio::test]
-async fn its_storage_finds_what_it_needs() {
+async fn kubernetes_storage_requests_work_on_muster() {
     let ours = start().await;
     assert!(tells_progress(&version(ours.channel.clone()).await));
     play(ours.channel.clone()).await;
 }
 
 #[tokio::test]
-async fn its_storage_finds_the_same_in_etcd() {
+async fn kubernetes_storage_requests_work_on_etcd() {
     let theirs = Store::start(Maker::Etcd);
     let channel = Channel::from_shared(theirs.endpoint()).unwrap();
     let channel = channel.connect().await.unwrap();

@@ -291,7 +291,7 @@ async fn pieces(store: &Running, request: pb::RangeRequest) -> Vec<pb::RangeResp
 }
 
 #[tokio::test]
-async fn a_range_in_pieces_is_the_range() {
+async fn a_streamed_range_equals_the_unary_range() {
     let store = start().await;
     for at in 0..300 {
         store.put(&format!("key{at:05}"), &at.to_string()).await;
@@ -360,9 +360,9 @@ async fn a_range_in_pieces_is_the_range() {
     );
 }
 
-/// What is written meanwhile is not in it, and what is compacted meanwhile ends it.
+/// Concurrent writes are not included, and a concurrent compaction ends the range.
 #[tokio::test]
-async fn a_range_in_pieces_is_of_one_revision() {
+async fn a_streamed_range_is_of_one_revision() {
     let store = start().await;
     let filled = fill(&store, 1_200).await;
     for compacted in [false, true] {

@@ -1,4 +1,4 @@
-//! Ranges of many pairs: complete, of one revision, and bounded over all who ask.
+//! Ranges of many pairs: complete, of one revision, and bounded across all clients.
 
 use std::time::{Duration, Instant};
 
@@ -91,7 +91,7 @@ pub(crate) async fn unread(
 }
 
 #[tokio::test]
-async fn many_pairs_come_whole_and_of_one_revision() {
+async fn a_large_range_is_complete_and_of_one_revision() {
     let store = start().await;
     let revision = fill(&store, 300).await;
     store.put("k00000", "new").await;
@@ -135,8 +135,7 @@ async fn unread_json(store: &Running) -> TcpStream {
     stream
 }
 
-/// While somebody has an answer and does not read it, there is no memory for another, in whatever form it is asked for;
-/// afterwards there is.
+/// While a client leaves a response unread, there is no memory for another one in any form. Afterwards there is.
 async fn holds_up_large_ranges_alone<H>(hold: impl AsyncFnOnce(&Running) -> H) {
     // Room for one, which takes some 15 MB, not for two.
     let store = start_with(|config| config.range_bytes_max = 16 << 20).await;
@@ -178,28 +177,28 @@ async fn holds_up_large_ranges_alone<H>(hold: impl AsyncFnOnce(&Running) -> H) {
 }
 
 #[tokio::test]
-async fn who_does_not_read_holds_up_large_ranges_alone() {
+async fn a_stalled_reader_blocks_only_large_ranges() {
     holds_up_large_ranges_alone(async |store| unread(store, "Range", &all()).await).await;
 }
 
 #[tokio::test]
-async fn who_does_not_read_in_order_holds_up_large_ranges_alone() {
+async fn a_stalled_reader_of_a_sorted_range_blocks_only_large_ranges() {
     holds_up_large_ranges_alone(async |store| unread(store, "Range", &by_value()).await).await;
 }
 
 #[tokio::test]
-async fn who_does_not_read_json_holds_up_large_ranges_alone() {
+async fn a_stalled_json_reader_blocks_only_large_ranges() {
     holds_up_large_ranges_alone(unread_json).await;
 }
 
-/// What a request makes of all pairs, as etcd's documentation of `RangeRequest` has it.
+/// The expected result of a request over all pairs, according to etcd's documentation of `RangeRequest`.
 fn chosen(all: &[KeyValue], request: &pb::RangeRequest) -> (Vec<KeyValue>, bool) {
     let filters = request.min_mod_revision > 0;
     let limit = usize::try_from(request.limit).unwrap();
     let mut kvs = all.to_vec();
     kvs.retain(|kv| kv.mod_revision >= request.min_mod_revision);
     if !filters && limit > 0 && request.sort_order() == SortOrder::None {
-        // Nobody asks for an order: the limit counts first.
+        // Without a requested order, the limit applies first.
         kvs.truncate(limit + 1);
     }
     let by = |a: &KeyValue, b: &KeyValue| match request.sort_target() {
@@ -209,7 +208,7 @@ fn chosen(all: &[KeyValue], request: &pb::RangeRequest) -> (Vec<KeyValue>, bool)
         SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
         SortTarget::Value => a.value.cmp(&b.value),
     };
-    // Those that are equal stay in the order of their keys.
+    // Equal pairs stay in the order of their keys.
     match request.sort_order() {
         SortOrder::None | SortOrder::Ascend => kvs.sort_by(by),
         SortOrder::Descend => kvs.sort_by(|a, b| by(b, a)),
@@ -288,7 +287,7 @@ async fn orders_and_filters_hold_over_all_pieces() {
 }
 
 #[tokio::test]
-async fn many_pairs_come_as_json_as_well() {
+async fn a_large_range_is_complete_over_json() {
     let store = start().await;
     fill(&store, 300).await;
     let mut client = store.kv().max_decoding_message_size(usize::MAX);

@@ -71,7 +71,7 @@ async fn renewals_are_answered_one_by_one_in_order() {
         let grant = pb::LeaseGrantRequest { ttl: ttl(id), id };
         lease.lease_grant(grant).await.unwrap();
     }
-    // Which ends next stands first.
+    // The lease that expires next is listed first.
     let all = lease.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap();
     let ids = all.into_inner().leases.into_iter().map(|lease| lease.id);
     assert_eq!(ids.collect::<Vec<_>>(), [3, 2, 1]);

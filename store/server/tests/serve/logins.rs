@@ -1,4 +1,4 @@
-//! What a login is good for, and until when.
+//! The scope and lifetime of a login.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ use crate::running::{bytes, refusal, start};
 
 const ROOT: &str = "root";
 
-/// Lets nobody in any more but root, with that password.
+/// Enables authentication with root as the only user, with that password.
 async fn shut(auth: &mut AuthClient<Channel>, password: &str) {
     let user = pb::AuthUserAddRequest {
         name: ROOT.into(),
@@ -53,9 +53,9 @@ fn range() -> pb::RangeRequest {
     }
 }
 
-/// The first request comes before the log has been applied, and with it who the users are.
+/// The first request comes before the log, which contains the users, has been applied.
 #[tokio::test]
-async fn one_is_good_from_the_first_moment_after_a_start() {
+async fn a_token_is_valid_immediately_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let server = Server::start(config(folder.path(), 0)).await.unwrap();
     server.ready().await.unwrap();
@@ -77,9 +77,9 @@ async fn one_is_good_from_the_first_moment_after_a_start() {
     server.stop().await;
 }
 
-/// Nor by any that is not theirs, and what is no password never becomes one.
+/// No password works for them, and an invalid password never becomes valid.
 #[tokio::test]
-async fn users_without_a_password_are_let_in_by_none() {
+async fn users_without_a_password_cannot_log_in() {
     let store = start().await;
     let mut auth = AuthClient::new(store.channel.clone());
     let add = |name: &str, password: &str| pb::AuthUserAddRequest {
@@ -121,9 +121,9 @@ async fn users_without_a_password_are_let_in_by_none() {
     }
 }
 
-/// Who watches was asked who he is when he began, as in etcd.
+/// A watcher is authenticated only when it is created, as in etcd.
 #[tokio::test]
-async fn a_watcher_outlives_the_one_it_began_with() {
+async fn a_watcher_outlives_its_token() {
     let store = start().await;
     let mut auth = AuthClient::new(store.channel.clone());
     shut(&mut auth, "old").await;

@@ -1,4 +1,4 @@
-//! What an operator asks of one member.
+//! An operator's maintenance requests to one member.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ async fn a_put_that_is_refused_for_space_raises_the_alarm() {
         alarm: pb::AlarmType::Nospace.into(),
     };
     assert_eq!(raised.expect("an alarm"), alarm);
-    // It stays, whatever else is done.
+    // It stays, regardless of other requests.
     for _ in 0..20 {
         let small = pb::PutRequest {
             key: bytes("small"),
@@ -123,7 +123,7 @@ async fn a_put_that_is_refused_for_space_raises_the_alarm() {
 }
 
 #[tokio::test]
-async fn the_lead_goes_to_nobody_unknown() {
+async fn move_leader_to_an_unknown_member_is_refused() {
     let store = start().await;
     let request = pb::MoveLeaderRequest { target_id: 7 };
     assert_eq!(

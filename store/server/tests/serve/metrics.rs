@@ -10,10 +10,10 @@ use super::http::get_at;
 use super::running::{bytes, start, start_with};
 use super::strangers::{post, said_to};
 
-/// What is told here and what is not.
+/// The document that lists the exported and the omitted metrics.
 const DOCUMENT: &str = include_str!("../../../../docs/metrics.md");
 
-/// What etcd's own test of its metrics asks for, and its mixin and dashboard.
+/// The metrics that etcd's own metrics test, mixin and dashboard use.
 const KNOWN: &[(&str, &str)] = &[
     ("etcd_cluster_", "version"),
     (
@@ -120,14 +120,14 @@ async fn every_known_name_has_a_value_or_a_reason() {
     };
     for name in absent {
         if !name.ends_with('*') && !known(name) {
-            wrong.push(format!("{name}: absent, but nobody asks for it"));
+            wrong.push(format!("{name}: listed as absent, but not a known name"));
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[tokio::test]
-async fn what_was_done_is_counted() {
+async fn operations_are_counted() {
     let store = start_with(|_| ()).await;
     let put = |key: &str| pb::PutRequest {
         key: bytes(key),
@@ -209,7 +209,7 @@ async fn requests_of_the_gateway_are_counted_as_calls() {
     }
 }
 
-/// What a page says about a method, its calls that ended with a code or all of them.
+/// A method's call count on a metrics page: the calls that ended with one code, or all calls.
 pub(crate) fn call_sample(
     page: &str,
     name: &str,
@@ -228,7 +228,7 @@ pub(crate) fn call_sample(
     value.map_or(0, |value| value.parse().unwrap())
 }
 
-/// As etcd counts them: what it encodes and decodes, without the five bytes that go before each on the wire.
+/// As etcd counts them: the messages it encodes and decodes, without the five bytes that go before each on the wire.
 #[tokio::test]
 async fn bytes_are_those_of_messages() {
     let store = start().await;

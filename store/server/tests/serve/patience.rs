@@ -1,4 +1,4 @@
-//! Clients that begin something and stand still: they are left alone for a while, then closed, and nobody else waits.
+//! Clients that stall in the middle of a request. They are disconnected after a timeout and block no other client.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ const HALF: &[u8] = b"\0\0\0\x01\0\x0a\x01a";
 /// DEADLINE_EXCEEDED, a digit in the code of HTTP/2's headers.
 const STATUS_4: &[u8] = b"\x88\x9a\xca\xc8\xb2\x12\x34\xda\x8f\x81\x6b";
 
-/// Says so much and no more; what comes until the server closes, or until `enough` of it has come.
+/// Sends only these bytes. Returns the response, up to the server's close or until `enough` of it has arrived.
 async fn heard(address: std::net::SocketAddr, said: &[u8], enough: Option<&[u8]>) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(said).await.unwrap();
@@ -82,7 +82,7 @@ async fn heard(address: std::net::SocketAddr, said: &[u8], enough: Option<&[u8]>
     heard
 }
 
-/// A call ends with a status that says why.
+/// A call ends with a status that gives the reason.
 async fn ended_in_time(address: std::net::SocketAddr, said: Vec<u8>) {
     let heard = heard(address, &said, Some(STATUS_4)).await;
     let told = heard.windows(STATUS_4.len()).any(|part| part == STATUS_4);
@@ -90,13 +90,13 @@ async fn ended_in_time(address: std::net::SocketAddr, said: Vec<u8>) {
 }
 
 #[tokio::test]
-async fn who_stands_still_is_closed_and_nobody_waits() {
+async fn stalled_clients_are_disconnected_and_block_no_others() {
     let store = start_with(|config| config.client_timeout = PATIENCE).await;
     let address = store.address();
     let json = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{\"key\":";
     let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\
                  Content-Type: application/x-www-form-urlencoded\r\n\r\n6\r\nvalue=\r\n";
-    // What is said, and how the answer begins; empty where nobody is known to listen yet.
+    // The bytes sent, and the start of the response; empty where the server does not know the protocol yet.
     let kinds: &[(&[u8], &str)] = &[
         (b"", ""),
         (b"P", ""),
@@ -117,7 +117,7 @@ async fn who_stands_still_is_closed_and_nobody_waits() {
     }
     // A call is refused; its connection may have others.
     crowd.spawn(ended_in_time(address, call("/etcdserverpb.KV/Put", HALF)));
-    // Those who do not are served meanwhile.
+    // Clients that do not stall are served meanwhile.
     let mut puts = 0;
     while crowd.try_join_next().is_none() || puts < 10 {
         store.put("k", &puts.to_string()).await;
@@ -131,12 +131,12 @@ async fn who_stands_still_is_closed_and_nobody_waits() {
 
 /// Streams are idle for ever between messages, and end when one is half there.
 #[tokio::test]
-async fn streams_stand_still_between_messages_alone() {
+async fn streams_may_idle_only_between_messages() {
     let store = start_with(|config| config.client_timeout = PATIENCE).await;
     let address = store.address();
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 7 };
     store.lease().lease_grant(grant).await.unwrap();
-    // Two that are idle and whole, and one that has not said anything.
+    // Two that are idle and whole, and one that has not sent anything.
     let (watches, taken) = mpsc::channel(1);
     watches.send(creation("k")).await.unwrap();
     let events = store.watch().watch(ReceiverStream::new(taken)).await;
@@ -155,7 +155,7 @@ async fn streams_stand_still_between_messages_alone() {
         async move { watch.watch(ReceiverStream::new(taken)).await }
     });
 
-    // What the others wait for.
+    // Stalled streams, whose timeout the idle ones must outlast.
     let mut crowd = tokio::task::JoinSet::new();
     let whole = framed(&creation("a").encode_to_vec());
     for (path, messages) in [
@@ -190,7 +190,7 @@ async fn streams_stand_still_between_messages_alone() {
         ended.unwrap();
     }
 
-    // Their patience was at its end; those that are whole go on.
+    // The stalled streams have timed out; the complete ones continue.
     store.put("k", "v").await;
     assert_eq!(events.message().await.unwrap().unwrap().events.len(), 1);
     renewals.send(renew).await.unwrap();
@@ -217,7 +217,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn handshakes_that_do_not_go_on_are_closed() {
+async fn stalled_handshakes_are_closed() {
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "authority");
     let shown = authority.issue("server", Holder::default());
@@ -249,7 +249,7 @@ async fn handshakes_that_do_not_go_on_are_closed() {
     {
         crowd.spawn(async move { heard(secure, said, None).await });
     }
-    // Records that are none are answered at once, with an alert or an end.
+    // Invalid TLS records are answered at once, with an alert or a close.
     for said in [
         &b"\x16\xff\xff\xff\xff\xff\xff"[..],
         b"\x16\x03\x01\0\0\x16\x03\x01\0\0",

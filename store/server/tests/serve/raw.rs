@@ -74,7 +74,7 @@ async fn malformed_messages_are_refused_and_the_connection_goes_on() {
         let (actual, text) = call(&mut sender, range, &[], body).await;
         assert_eq!(actual, status, "{body:?}: {text}");
     }
-    // A name that is no UTF-8.
+    // A name that is not UTF-8.
     let add = "/etcdserverpb.Auth/UserAdd";
     let (status, text) = call(&mut sender, add, &[], b"\0\0\0\0\x04\x0a\x02\xff\xfe").await;
     assert_eq!(status, "13", "{text}");
@@ -105,7 +105,7 @@ async fn requests_may_come_compressed() {
             packed(b"\x08\x07"),
             "0",
         ),
-        // Fifty kilobytes that say fifty megabytes.
+        // Fifty kilobytes that decompress to fifty megabytes.
         (range, packed(&vec![0; 50 << 20]), "8"),
         (range, damaged, "13"),
     ] {
@@ -129,7 +129,7 @@ async fn metadata_is_checked() {
 }
 
 #[tokio::test]
-async fn garbage_on_the_port_harms_nobody() {
+async fn garbage_on_the_port_does_not_affect_other_clients() {
     let store = start().await;
     for garbage in [
         &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..],
@@ -141,7 +141,7 @@ async fn garbage_on_the_port_harms_nobody() {
         stream.write_all(garbage).await.unwrap();
         stream.shutdown().await.unwrap();
         let mut answer = Vec::new();
-        // Closed, with or without a word.
+        // Closed, with or without a response.
         let _ = stream.read_to_end(&mut answer).await;
     }
     store.put("a", "1").await;

@@ -24,7 +24,7 @@ async fn services(store: &Running) -> ListServiceResponse {
 }
 
 #[tokio::test]
-async fn services_are_told_where_that_is_wanted() {
+async fn reflection_lists_services_when_enabled() {
     let store = start_with(|config: &mut Config| config.reflection = true).await;
     let services = services(&store).await;
     let names: Vec<&str> = services.service.iter().map(|it| &*it.name).collect();
@@ -34,7 +34,7 @@ async fn services_are_told_where_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn and_nowhere_else() {
+async fn reflection_is_off_by_default() {
     let store = start().await;
     let mut client = ServerReflectionClient::new(store.channel.clone());
     let request = ServerReflectionRequest::default();

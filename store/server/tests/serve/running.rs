@@ -28,7 +28,7 @@ pub(crate) async fn start_with(change: impl FnOnce(&mut Config)) -> Running {
     let folder = tempfile::tempdir().unwrap();
     let anywhere = Address::http(SocketAddr::from(([127, 0, 0, 1], 0)));
     let mut config = Config::embedded(folder.path().join("data"), &anywhere).unwrap();
-    // What these tests are about does not depend on it, and they are many.
+    // These tests do not depend on syncing, and there are many of them.
     config.sync = false;
     config.segment_bytes = 8 << 20;
     change(&mut config);

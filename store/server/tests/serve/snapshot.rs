@@ -18,7 +18,7 @@ async fn ask(store: &Running) -> tonic::Streaming<pb::SnapshotResponse> {
     asked.unwrap().into_inner()
 }
 
-/// Takes all messages, and checks all that they say of each other.
+/// Reads all messages and checks that they are consistent with each other.
 async fn whole(mut stream: tonic::Streaming<pb::SnapshotResponse>) -> Vec<u8> {
     let mut file = Vec::new();
     let mut left = None;
@@ -77,7 +77,7 @@ async fn a_snapshot_is_a_file_of_etcd() {
 }
 
 #[tokio::test]
-async fn what_is_written_later_is_not_in_it() {
+async fn a_snapshot_excludes_later_writes() {
     let store = start().await;
     for number in 0..100 {
         store
@@ -103,7 +103,7 @@ async fn what_is_written_later_is_not_in_it() {
 }
 
 #[tokio::test]
-async fn there_are_only_so_many_at_a_time() {
+async fn concurrent_snapshots_are_bounded() {
     let store = start().await;
     // More than fits between server and client unread.
     for number in 0..20 {
@@ -113,7 +113,7 @@ async fn there_are_only_so_many_at_a_time() {
     }
     let mut streams = Vec::new();
     for _ in 0..4 {
-        // Left unread: they share a connection, and one alone fills what that takes.
+        // Left unread: they share a connection, and one alone fills its window.
         streams.push(ask(&store).await);
     }
     let refused = store.maintenance().snapshot(pb::SnapshotRequest {}).await;

@@ -1,5 +1,4 @@
-//! Spans of requests, as a collector is told of them: a stand-in written from the published protocol (OTLP 1, traces over
-//! gRPC).
+//! Spans of requests, as a collector receives them. The collector is a mock written from the published protocol (OTLP 1, traces over gRPC).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -110,7 +109,7 @@ fn attributes(all: &[KeyValue]) -> BTreeMap<&str, String> {
     texts.collect()
 }
 
-/// What it has been told.
+/// The spans that the collector has received.
 type Told = Arc<Mutex<Vec<ResourceSpans>>>;
 
 /// A collector on a free port.
@@ -153,7 +152,7 @@ fn traces(collector: &str, per_million: u32) -> Option<Traces> {
     })
 }
 
-/// The spans a collector was told of by the time the server has stopped.
+/// The spans a collector has received by the time the server has stopped.
 fn spans(told: &Told) -> Vec<Span> {
     let told = told.lock().unwrap();
     for of_resource in told.iter() {
@@ -187,7 +186,7 @@ async fn every_request_is_a_span_from_its_head_to_its_end() {
     let lease = json!({ "ID": "404" }).to_string();
     let revoked = post_at(store.address(), "/v3/lease/revoke", &lease).await;
     assert_eq!(revoked.0, 404);
-    // Streams over JSON end with a line that says why: the first one of all, or one behind others.
+    // Streams over JSON end with a line that gives the reason: the first one of all, or one behind others.
     for (body, status) in [("7", 400), (r#"{"ID":"404"}7"#, 200)] {
         let (answered, said) = post_at(store.address(), "/v3/lease/keepalive", body).await;
         assert_eq!(answered, status, "{said}");
@@ -226,7 +225,7 @@ async fn every_request_is_a_span_from_its_head_to_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_traced_finds_the_store_in_the_trace() {
+async fn a_sampled_request_gets_a_span_in_the_caller_s_trace() {
     let (address, told) = collector().await;
     let store = start_with(|config| config.traces = traces(&address, 0)).await;
     let (trace, caller) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
@@ -256,7 +255,7 @@ async fn whoever_is_traced_finds_the_store_in_the_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_that_is_away_holds_nobody_up() {
+async fn an_unreachable_collector_blocks_neither_requests_nor_shutdown() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let nobody = listener.local_addr().unwrap().to_string();
     drop(listener);

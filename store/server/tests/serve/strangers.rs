@@ -1,5 +1,5 @@
-//! What nobody should send, on a raw socket: each gets an error of its protocol or is cut off, the memory
-//! it takes is bounded, and the others are served as before.
+//! Invalid input on a raw socket. Each sender gets a protocol error or is disconnected, memory use is bounded, and other clients
+//! are served as before.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub(crate) fn post(path: &str, body: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn json_that_is_none_is_refused_with_a_code() {
+async fn invalid_json_is_refused_with_a_status_code() {
     let store = start().await;
     for (body, status) in [
         (&b"{"[..], "400"),
@@ -74,8 +74,8 @@ async fn json_that_is_none_is_refused_with_a_code() {
     store.put("a", "1").await;
 }
 
-/// The least and the most, and what is not there, wherever a number is asked for: an answer or a refusal that says what
-/// is wrong, never an inner error, and never nothing.
+/// Minimum, maximum and nonexistent values in every numeric field. Each gets a response or a refusal with a reason, never an
+/// internal error or silence.
 #[tokio::test]
 async fn absurd_numbers_are_answered_or_refused() {
     const LEAST: &str = "-9223372036854775808";
@@ -180,7 +180,7 @@ async fn absurd_numbers_are_answered_or_refused() {
 }
 
 #[tokio::test]
-async fn deeply_nested_json_harms_nobody() {
+async fn deeply_nested_json_is_refused_and_the_store_keeps_serving() {
     let store = start().await;
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
     let answer = said_to(&store, &post("/v3/kv/txn", &deep)).await;
@@ -189,7 +189,7 @@ async fn deeply_nested_json_harms_nobody() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_before_it_is_read() {
+async fn an_oversized_request_is_refused_before_it_is_read() {
     let store = start().await;
     // A body announced as a gigabyte: refused or cut off, never waited for.
     let head = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 1073741824\r\n\r\n{";
@@ -212,7 +212,7 @@ async fn what_is_too_large_is_refused_before_it_is_read() {
 }
 
 #[tokio::test]
-async fn http2_out_of_line_ends_the_connection() {
+async fn an_http2_protocol_violation_ends_the_connection() {
     let store = start().await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
     let frame = |length: [u8; 3], kind: u8, flags: u8, stream: u8, payload: &[u8]| {
@@ -226,7 +226,7 @@ async fn http2_out_of_line_ends_the_connection() {
         frame([0xff, 0xff, 0xff], 0, 0, 1, &[0; 64]),
         // Data for a stream that was never opened.
         frame([0, 0, 4], 0, 0, 9, &[0; 4]),
-        // A header block that is no HPACK.
+        // A header block that is not valid HPACK.
         frame([0, 0, 4], 1, 4, 1, &[0xff; 4]),
         // Settings of the wrong size, a window that overflows.
         frame([0, 0, 5], 4, 0, 0, &[0; 5]),
@@ -241,13 +241,13 @@ async fn http2_out_of_line_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn whoever_says_nothing_holds_nobody_up() {
+async fn silent_connections_do_not_block_connected_clients() {
     // As many as there may be.
     let store = start_with(|config| config.connections_max = 3).await;
     let silent = TcpStream::connect(store.address()).await.unwrap();
     let mut slow = TcpStream::connect(store.address()).await.unwrap();
     slow.write_all(b"GET /hea").await.unwrap();
-    // Those who are in are served on.
+    // Clients that are already connected are still served.
     store.put("a", "1").await;
     // One more waits, and is served when there is a place.
     let mut waiting = TcpStream::connect(store.address()).await.unwrap();
@@ -263,7 +263,7 @@ async fn whoever_says_nothing_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn doors_serve_what_they_are_for_and_hosts_are_asked_for() {
+async fn listeners_serve_only_their_protocols_and_allowed_hosts() {
     use store_server::config::Protocols;
     use store_server::config::address::Address;
     let store = start_with(|config| {

@@ -31,7 +31,7 @@ async fn watch(store: &Running) -> (mpsc::Sender<pb::WatchRequest>, Streaming<pb
 }
 
 #[tokio::test]
-async fn a_call_more_than_a_connection_may_have_waits_for_one_to_end() {
+async fn a_call_beyond_the_stream_limit_waits_for_one_to_end() {
     let store = start_with(|config| config.concurrent_streams_max = 2).await;
     let first = watch(&store).await;
     let _second = watch(&store).await;

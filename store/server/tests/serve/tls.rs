@@ -1,5 +1,4 @@
-//! TLS and socket files at the port: who is let in, with which words others are sent away, and files that
-//! change while the server runs.
+//! TLS and socket files at the port: which clients are accepted, the errors that others get, and files that change while the server runs.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -57,7 +56,7 @@ async fn start(urls: &[&str], folder: &Path, tls: Option<Tls>) -> Server {
     server
 }
 
-/// A server on a TLS port; `change` may ask more of those who connect.
+/// A server on a TLS port; `change` may add requirements for clients.
 async fn secured(change: impl FnOnce(&mut Settings, &mut Authority)) -> Secured {
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "authority");
@@ -107,7 +106,7 @@ impl Secured {
         dial::secure(&place, None, client, None).await
     }
 
-    /// What comes of asking for the health.
+    /// The result of a health request.
     async fn ask(&self, shown: Option<&Pair>) -> Result<String, String> {
         let mut stream = self.connect(shown).await.map_err(|e| e.to_string())?;
         ask(&mut stream, HEALTH).await
@@ -139,7 +138,7 @@ async fn ask(
 
 async fn read_all(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> Vec<u8> {
     let mut answer = Vec::new();
-    // Reset or closed: what came before counts.
+    // After a reset or a close, the bytes received earlier count.
     let _ = stream.read_to_end(&mut answer).await;
     answer
 }
@@ -176,7 +175,7 @@ async fn one_port_serves_in_the_clear_and_over_tls() {
 }
 
 #[tokio::test]
-async fn http_is_served_over_tls_without_a_word_on_protocols() {
+async fn http_is_served_over_tls_without_alpn() {
     let secured = secured(|_, _| {}).await;
     let answer = secured.ask(None).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
@@ -190,7 +189,7 @@ async fn http_is_served_over_tls_without_a_word_on_protocols() {
 }
 
 #[tokio::test]
-async fn who_must_show_a_certificate_is_let_in_with_one_only() {
+async fn client_cert_auth_accepts_only_a_valid_certificate() {
     let mut secured = secured(demanding).await;
     let good = secured.authority.issue("good", Holder::default());
     let expired = Holder {
@@ -208,12 +207,12 @@ async fn who_must_show_a_certificate_is_let_in_with_one_only() {
         let error = secured.ask(shown).await.unwrap_err();
         assert!(error.contains(said), "{said}: {error}");
     }
-    // Nobody was disturbed.
+    // Valid clients are not affected.
     assert!(secured.ask(Some(&good)).await.is_ok());
 }
 
 #[tokio::test]
-async fn versions_below_the_lowest_are_not_spoken() {
+async fn tls_versions_below_the_minimum_are_refused() {
     let newest = Policy::new("TLS1.3", "", &[]).unwrap();
     let secured = secured(|settings, _| settings.policy = newest).await;
     assert!(secured.ask(None).await.is_ok());
@@ -280,7 +279,7 @@ async fn files_that_change_are_used_at_once_and_streams_stay_open() {
     until(async || secured.ask(Some(&client)).await.is_ok()).await;
     let mut newer = Authority::new(secured.folder.path(), "newer");
     let newcomer = newer.issue("newcomer", Holder::default());
-    // The trusted file is also what our own client trusts: it holds both, as while authorities change.
+    // The test's client trusts the same file: it holds both, as while authorities change.
     let both = [secured.file("authority.pem"), secured.file("newer.pem")]
         .map(|file| std::fs::read_to_string(file).unwrap())
         .concat();
@@ -313,7 +312,7 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn who_speaks_in_the_clear_is_told_so() {
+async fn plaintext_on_a_tls_port_is_refused_with_a_reason() {
     let secured = secured(|_, _| {}).await;
     let mut http1 = TcpStream::connect(secured.address()).await.unwrap();
     http1.write_all(HEALTH).await.unwrap();
@@ -338,7 +337,7 @@ async fn who_speaks_in_the_clear_is_told_so() {
 }
 
 #[tokio::test]
-async fn who_speaks_tls_to_a_plain_port_is_told_so() {
+async fn tls_on_a_plaintext_port_is_refused_with_a_reason() {
     let plain = super::running::start().await;
     let place = Destination::Host("127.0.0.1".to_owned(), plain.address().port());
     let error = dial::secure(&place, None, client(None, None), None).await;
@@ -356,7 +355,7 @@ async fn who_speaks_tls_to_a_plain_port_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_our_own_is_kept() {
+async fn a_self_signed_certificate_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let own = SelfSigned {
         folder: folder.path().join("fixtures/client"),
@@ -378,7 +377,7 @@ async fn a_certificate_of_our_own_is_kept() {
         .await
         .unwrap();
     assert!(ask(&mut stream, HEALTH).await.unwrap().contains("200 OK"));
-    // Who wants to be sure can trust exactly this one.
+    // A client can pin exactly this certificate.
     let pinned = client(Some(own.files().certificate), None);
     assert!(dial::secure(&place, None, pinned, None).await.is_ok());
     let before = std::fs::read(own.files().certificate).unwrap();

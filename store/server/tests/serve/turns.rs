@@ -47,7 +47,7 @@ async fn until_keys(store: &Running, prefix: &str, count: i64) {
 }
 
 #[tokio::test]
-async fn a_lock_is_held_by_one_after_the_other() {
+async fn a_lock_is_granted_to_one_client_at_a_time() {
     let store = start().await;
     let mut client = LockClient::new(store.channel.clone());
     let (first, second, third) = (
@@ -57,7 +57,7 @@ async fn a_lock_is_held_by_one_after_the_other() {
     );
     let held = client.lock(claim(first)).await.unwrap().into_inner();
     assert_eq!(held.key, bytes("l/a"));
-    // Who has it gets it again.
+    // The holder gets the lock again.
     let again = client.lock(claim(first)).await.unwrap().into_inner();
     assert_eq!(again.key, held.key);
     let channel = store.channel.clone();
@@ -69,7 +69,7 @@ async fn a_lock_is_held_by_one_after_the_other() {
     until_keys(&store, "l/", 2).await;
     let leaving = wait(third);
     until_keys(&store, "l/", 3).await;
-    // Who leaves the queue leaves no key.
+    // A waiter that leaves the queue leaves no key.
     leaving.abort();
     until_keys(&store, "l/", 2).await;
     assert!(!waiting.is_finished());
@@ -115,7 +115,7 @@ async fn a_lock_is_held_by_one_after_the_other() {
 }
 
 #[tokio::test]
-async fn one_leads_announces_and_resigns() {
+async fn an_election_leader_proclaims_and_resigns() {
     let store = start().await;
     let mut client = ElectionClient::new(store.channel.clone());
     let who = LeaderRequest { name: bytes("e") };

@@ -81,7 +81,7 @@ async fn delete(store: &Running, key: &str) {
 }
 
 #[tokio::test]
-async fn the_present_and_the_past_are_told_in_order() {
+async fn live_and_past_events_arrive_in_order() {
     let store = start().await;
     store.put("a", "1").await;
     let mut client = Client::open(&store).await;
@@ -183,7 +183,7 @@ async fn watchers_end_when_asked_or_refused() {
 }
 
 #[tokio::test]
-async fn filters_drop_what_they_name() {
+async fn filters_drop_their_event_types() {
     let store = start().await;
     let mut client = Client::open(&store).await;
     client.create(pb::WatchCreateRequest {
@@ -197,7 +197,7 @@ async fn filters_drop_what_they_name() {
 }
 
 #[tokio::test]
-async fn progress_is_told_on_request_and_by_itself() {
+async fn progress_is_sent_on_request_and_periodically() {
     let period = std::time::Duration::from_millis(100);
     let store = start_with(|config| config.watch_progress_interval = period).await;
     let revision = store.put("a", "1").await;
@@ -261,7 +261,7 @@ async fn a_large_revision_is_split_only_when_allowed() {
 
 /// As etcd does: only a client that leaves ends its watchers.
 #[tokio::test]
-async fn a_client_that_has_said_all_goes_on_hearing() {
+async fn a_client_that_closes_its_request_stream_still_receives_events() {
     let store = start().await;
     let mut client = Client::open(&store).await;
     client.create(watch("k", "", 0));

@@ -41,7 +41,7 @@ async fn hear(socket: &mut Socket) -> Value {
 }
 
 #[tokio::test]
-async fn a_watch_can_be_told_more_while_it_speaks() {
+async fn an_open_watch_accepts_further_requests() {
     let store = start().await;
     let mut socket = open(&store, "/v3/watch", None).await.unwrap();
     // YQ== = a, Yg== = b.
@@ -54,7 +54,7 @@ async fn a_watch_can_be_told_more_while_it_speaks() {
     assert_eq!(hear(&mut socket).await["result"]["watch_id"], "1");
     store.put("b", "2").await;
     assert_eq!(hear(&mut socket).await["result"]["watch_id"], "1");
-    // The server's end is told, and waits for nobody.
+    // The server's shutdown is reported to the client and does not wait for it.
     store.server.stop().await;
     let told = hear(&mut socket).await;
     assert_eq!(told["error"]["grpc_code"], 14, "{told}");
@@ -64,7 +64,7 @@ async fn a_watch_can_be_told_more_while_it_speaks() {
 }
 
 #[tokio::test]
-async fn one_request_is_one_answer_and_an_end() {
+async fn a_unary_call_gets_one_response_and_a_close() {
     let store = start().await;
     store.put("a", &"long".repeat(300_000)).await;
     let mut socket = open(&store, "/v3/kv/range", None).await.unwrap();
@@ -101,7 +101,7 @@ async fn a_page_shows_its_token_among_the_protocols() {
 }
 
 #[tokio::test]
-async fn it_keeps_the_place_of_its_connection() {
+async fn a_websocket_counts_toward_the_connection_limit() {
     // One is the test's own.
     let store = start_with(|config| config.connections_max = 2).await;
     let mut socket = open(&store, "/v3/watch", None).await.unwrap();

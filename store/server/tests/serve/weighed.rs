@@ -1,5 +1,5 @@
-//! Large answers of transactions, of deletes and over version 2: they take of the same memory as large ranges, and who
-//! gets none has changed nothing.
+//! Large answers of transactions, of deletes and over version 2: they share the memory budget of large ranges, and a request that
+//! is refused memory changes nothing.
 
 use http::Method;
 use store_proto::etcdserverpb as pb;
@@ -46,7 +46,7 @@ async fn filled() -> Running {
 }
 
 #[tokio::test]
-async fn who_has_no_room_for_the_answer_has_changed_nothing() {
+async fn a_request_refused_for_response_memory_changes_nothing() {
     let store = filled().await;
     let mut client = store.kv().max_decoding_message_size(usize::MAX);
     let held = unread(&store, "Range", &all()).await;
@@ -72,7 +72,7 @@ async fn who_has_no_room_for_the_answer_has_changed_nothing() {
     assert_eq!(refusal(deleted), REFUSED);
     let listed = listed.into_body();
     assert!(listed.contains("etcdserver: too many requests"), "{listed}");
-    // What is small goes on, and nothing has been written until then.
+    // Small requests are still served, and nothing has been written so far.
     let small = [Op::RequestRange(pb::RangeRequest {
         key: bytes("k00007"),
         ..Default::default()
@@ -100,9 +100,9 @@ async fn an_answer_holds_its_memory_until_it_is_read() {
     assert_eq!(read.responses.len(), 1);
 }
 
-/// One answer that is larger than all there is has all of it; but an answer may say the same again and again.
+/// A response larger than the budget gets the whole budget. But a response could repeat the same pairs many times.
 #[tokio::test]
-async fn no_answer_is_many_times_what_is_stored() {
+async fn a_response_many_times_the_store_s_size_is_refused() {
     let store = start_with(|config| config.range_bytes_max = 4 << 20).await;
     fill(&store, 1_200).await;
     let mut client = store.kv().max_decoding_message_size(usize::MAX);
@@ -114,9 +114,9 @@ async fn no_answer_is_many_times_what_is_stored() {
     assert_eq!(now, revision);
 }
 
-/// Who asks for the latest pairs gets them, however often they are compacted while they are read.
+/// A read of the latest pairs succeeds, however many compactions happen during it.
 #[tokio::test]
-async fn compactions_do_not_keep_ranges_from_their_end() {
+async fn large_ranges_complete_despite_concurrent_compactions() {
     let store = filled().await;
     let (mut writes, mut compacts) = (store.kv(), store.kv());
     let compacting = tokio::spawn(async move {

@@ -112,7 +112,7 @@ fn value(found: &V2Data, path: &str) -> Option<String> {
 }
 
 #[test]
-fn a_log_is_done_again_behind_its_snapshot() {
+fn the_log_is_replayed_after_its_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), &log(10, &requests()), Some(&snapshot(9)));
     let found = read(folder.path(), None).unwrap();
@@ -137,7 +137,7 @@ fn a_log_is_done_again_behind_its_snapshot() {
 }
 
 #[test]
-fn no_byte_that_is_another_goes_unseen() {
+fn a_flipped_bit_is_detected_or_harmless() {
     let (whole, snapshot) = (log(10, &requests()), snapshot(9));
     let folder = tempfile::tempdir().unwrap();
     for at in 0..whole.len() {

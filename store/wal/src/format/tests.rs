@@ -77,7 +77,7 @@ const GOLDEN: &str = "\
 03000000 00000000 07000000 00000000 06000000 00000000 01090000 05000000
 07000000 00000000 03000000 00000000 68656c6c 6f000000";
 
-/// What protects a file that is used again.
+/// This check protects a recycled file.
 #[test]
 fn a_frame_is_valid_only_at_its_offset_of_its_segment_of_its_member() {
     let seed = Seed::new(IDENTITY, 2);
@@ -140,7 +140,7 @@ fn record() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(records in prop::collection::vec(record(), 0..10)) {
+    fn frames_round_trip(records in prop::collection::vec(record(), 0..10)) {
         let seed = Seed::new(IDENTITY, 1);
         let mut out = Vec::new();
         encode_frame(&mut out, seed, 0, FramePosition { sequence: 9, durable: 3 }, records.iter().map(Item::from));

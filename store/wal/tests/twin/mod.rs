@@ -1,4 +1,4 @@
-//! What a log should say, kept the dumb way, and what the tests of the log share.
+//! A naive reference model of the log, and helpers that the log's tests share.
 #![allow(dead_code, reason = "each test uses its part")]
 
 use std::cell::Cell;
@@ -53,7 +53,7 @@ pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> Record {
     })
 }
 
-/// What a log should say, kept the dumb way.
+/// A naive reference model of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Twin {
     pub(crate) entries: BTreeMap<u64, Entry>,

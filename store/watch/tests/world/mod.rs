@@ -16,7 +16,7 @@ use store_watch::watcher::WatchSpec;
 pub(crate) enum Op {
     /// A revision with these (key, put) events.
     Publish(Vec<(u8, bool)>),
-    /// As `Publish`, but the hub is not told: it finds the store further on.
+    /// As `Publish`, but the hub is not notified: it finds the store further on.
     Jump(Vec<(u8, bool)>),
     Create {
         stream: u8,
@@ -81,7 +81,7 @@ impl History for Past {
     }
 }
 
-/// What a client knows of one of its watchers.
+/// A client's view of one of its watchers.
 struct Seen {
     spec: WatchSpec,
     /// First revision not yet seen.
@@ -95,7 +95,7 @@ struct Client {
     /// Asked for and not answered.
     creates: Vec<WatchSpec>,
     watchers: BTreeMap<WatchId, Seen>,
-    /// Ids that must not be heard of again until created anew.
+    /// Ids that must get no further responses until they are created again.
     cancels: BTreeSet<WatchId>,
     /// Highest revision of a progress answer.
     progress: Option<Revision>,
@@ -108,7 +108,7 @@ pub(crate) struct World {
     past: Past,
     clients: Vec<Client>,
     streams: u64,
-    /// Last revision the hub was told of.
+    /// Last revision published to the hub.
     published: Revision,
 }
 
@@ -217,7 +217,7 @@ impl World {
             }
             Op::Progress { stream } => {
                 let client = &mut self.clients[*stream as usize];
-                // What the client knows is at most what the hub knows.
+                // The client never knows a later revision than the hub.
                 client.asked = (!client.watchers.is_empty()).then_some(self.published);
                 self.hub.progress(client.id);
             }
@@ -276,7 +276,7 @@ impl World {
         }
     }
 
-    /// Everybody listens until nothing comes any more: then everybody has everything.
+    /// All clients read until no more responses come. Then every watcher must have all its events.
     pub(crate) fn finish(&mut self) {
         for client in &mut self.clients {
             client.credit += 10_000;
@@ -353,7 +353,7 @@ impl Client {
     fn take(&mut self, batch: &Batch, past: &Past) {
         self.check(batch, past);
         if self.watchers.is_empty() {
-            // Nobody to answer for.
+            // There is no watcher to report progress for.
             self.asked = None;
         }
     }
@@ -402,7 +402,7 @@ impl Client {
                     .get_mut(id)
                     .unwrap_or_else(|| panic!("{id:?} is unknown"));
                 let last = events.last().expect("an empty batch").event.kv.mod_revision;
-                // Ordered, unique, reliable, atomic: just what is left up to the last one's revision.
+                // Ordered, unique, reliable, atomic: exactly the outstanding events up to the last one's revision.
                 let expected: Vec<_> = seen.until(last, past).collect();
                 let found: Vec<_> = events.iter().map(|shared| &shared.event).collect();
                 assert_eq!(found, expected, "for {id:?} from {}", seen.next);
@@ -418,7 +418,7 @@ impl Client {
                     }
                     id => self.watchers.get_mut(&id).into_iter().collect(),
                 };
-                assert!(!of.is_empty(), "progress for nobody");
+                assert!(!of.is_empty(), "progress without a watcher");
                 for seen in of {
                     assert!(seen.spec.start <= *revision, "progress below the start");
                     // Bookmarkable: nothing up to there is still to come...

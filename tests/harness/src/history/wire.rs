@@ -79,7 +79,7 @@ pub(crate) fn event(event: &etcd_client::Event) -> Event {
     }
 }
 
-/// What a watcher of its own stream is shown.
+/// The batch that a watcher on its own stream receives.
 pub(crate) fn batch(response: &WatchResponse, prev_kv: bool) -> Batch {
     let id = WatchId(response.watch_id());
     let revision = header(response.header()).revision;
@@ -106,7 +106,7 @@ pub(crate) fn batch(response: &WatchResponse, prev_kv: bool) -> Batch {
     }
 }
 
-/// What a failure says for certain. `None`: it leaves open what has happened.
+/// The definite failure that an error implies. `None`: the outcome is unknown.
 pub(crate) fn failure(error: &etcd_client::Error) -> Option<Failure> {
     let etcd_client::Error::GRpcStatus(status) = error else {
         return None;

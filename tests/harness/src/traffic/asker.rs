@@ -1,4 +1,4 @@
-//! Asks a member and writes down what was asked and told.
+//! Sends requests to a member and records them with their responses.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ pub(super) const KEY_COUNT: u32 = 8;
 /// Milliseconds between an answer and the next request: 300 requests in a second from six clients.
 pub(super) const PACE_MS: std::ops::Range<u64> = 10..30;
 
-/// What came of a request, as far as its client knows.
+/// The outcome of a request, as far as its client knows.
 pub(super) type Told = Option<Result<Body, Failure>>;
 
-/// Asks and writes down what is asked.
+/// Sends requests and records them.
 pub(super) struct Asker {
     pub(super) clients: Clients,
     pub(super) history: History,
 }
 
 impl Asker {
-    /// Asks a member. `None`: nobody knows what has happened.
+    /// Sends a request to a member. `None`: the outcome is unknown.
     pub(super) async fn ask<F>(
         &mut self,
         member: usize,

@@ -25,7 +25,7 @@ const PATIENCE_MS: std::ops::Range<u64> = 400..8_000;
 /// A client that asks.
 pub(super) struct Worker {
     number: usize,
-    /// It goes on with its member, whatever happens to it.
+    /// It stays with its member through all faults.
     stays: bool,
     member: usize,
     asker: Asker,
@@ -42,7 +42,7 @@ impl Worker {
             stays,
             member: number % clients.members(),
             asker: Asker { clients, history },
-            // What differs from run to run is the machine's doing.
+            // Only the machine's timing differs between runs.
             chance: SmallRng::seed_from_u64(number as u64),
             count: 0,
             lease: None,
@@ -73,7 +73,7 @@ impl Worker {
         Bytes::from(format!("{KEYS}{}", self.chance.random_range(0..KEY_COUNT)))
     }
 
-    /// A value nobody else writes.
+    /// A unique value.
     fn value(&self) -> Bytes {
         Bytes::from(format!("{}/{}", self.number, self.count))
     }
@@ -228,7 +228,7 @@ impl Worker {
         };
         let told = match self.chance.random_range(0..12) {
             0 => {
-                // Left to end by itself.
+                // Left to expire.
                 self.lease = None;
                 return Some(Ok(Body::KeepAlive(0)));
             }
@@ -295,7 +295,7 @@ impl Worker {
     async fn keep_alive(&mut self, id: i64, patience: Duration) -> Told {
         let call = |mut client: Client| async move {
             let gone = (Header::default(), Body::KeepAlive(0));
-            // The client looks at the first answer itself and says only whether there is such a lease.
+            // The client looks at the first answer itself and reports only whether there is such a lease.
             let (mut keeper, mut answers) = match client.lease_keep_alive(id).await {
                 Err(Error::LeaseKeepAliveError(_)) => return Ok(gone),
                 opened => opened?,

@@ -16,11 +16,11 @@ use crate::history::{History, wire};
 /// Milliseconds a reader waits: shorter than an election takes.
 const READER_PATIENCE_MS: std::ops::Range<u64> = 50..300;
 
-/// 5 s: what is asked at the end is asked of members that serve.
+/// 5 s: the final requests go to members that are serving.
 const LAST_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A client that only reads, always at one member, and never waits for long: whatever a member that is cut off or wakes
-/// up answers first was asked a moment ago.
+/// A client that only reads, always at one member, and never waits for long: the first response of a member that is cut off or
+/// resumes is to a recent request.
 pub(super) struct Reader {
     member: usize,
     asker: Asker,
@@ -50,7 +50,7 @@ impl Reader {
     }
 }
 
-/// Looks at what is left when all is over.
+/// Inspects the final state.
 pub(super) struct Look {
     asker: Asker,
 }
@@ -83,7 +83,7 @@ impl Look {
         }
     }
 
-    /// Every lease that nobody keeps alive ends.
+    /// Every lease without keep-alives expires.
     pub(super) async fn until_leases_are_gone(&mut self, start: &str) {
         while self
             .read(0, prefix(start), Consistency::Linearizable)
@@ -107,7 +107,7 @@ impl Look {
         last
     }
 
-    /// What each member shows of all that has happened, and what it holds; the events of the first.
+    /// Records each member's events and current keys. Returns the events of the first member.
     pub(super) async fn everything(&mut self, last: i64) -> Result<Vec<Event>, String> {
         let mut log = None;
         for member in 0..self.asker.clients.members() {

@@ -27,7 +27,7 @@ pub(super) struct Watcher {
     clients: Clients,
     history: History,
     member: usize,
-    /// Everything below has been shown. `None` until the first stream says from where on.
+    /// Everything below has been shown. `None` until the first stream sets the start revision.
     next: Option<i64>,
 }
 

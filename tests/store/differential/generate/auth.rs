@@ -118,7 +118,7 @@ impl Generator {
             45..48 => Act::UserDelete(pb::AuthUserDeleteRequest { name: self.user() }),
             48..53 => {
                 let name = self.user();
-                // Root's is known, or nobody could clear up.
+                // Root's password is fixed; otherwise the cleanup could not log in.
                 let password = if name == "root" {
                     ROOT_PASSWORD
                 } else {

@@ -13,7 +13,7 @@ const TXN_OPS_MAX: usize = 128;
 const LARGE: usize = 600_000;
 /// One more than a request may have: 1.5 MiB, the servers' default.
 const TOO_LARGE: usize = 1_572_864;
-/// How deep transactions stand in one another.
+/// The maximum nesting depth of transactions.
 const DEPTH_MAX: usize = 3;
 
 const KEYS: [&[u8]; 14] = [
@@ -36,7 +36,7 @@ const KEYS: [&[u8]; 14] = [
 impl Generator {
     pub(super) fn key(&mut self) -> Vec<u8> {
         let key = self.pick(&KEYS);
-        // Once in a while is enough for the one that is no key.
+        // The invalid empty key is needed only occasionally.
         if key.is_empty() && self.odds(70) {
             return b"a".to_vec();
         }
@@ -76,7 +76,7 @@ impl Generator {
             28..56 => Act::Put(self.put()),
             56..68 => Act::Delete(self.delete()),
             68..94 => Act::Txn(self.sound_txn()),
-            // Anybody may compact in 3.4 and 3.5.1.
+            // Any user may compact in 3.4 and 3.5.1.
             _ if matches!(self.theme, Theme::Auth) => Act::Range(self.range()),
             _ => Act::Compact(pb::CompactionRequest {
                 revision: self.pick(&[
@@ -194,7 +194,7 @@ impl Generator {
             1..35 => Some(Request::RequestPut(self.put())),
             35..65 => Some(Request::RequestRange(self.range())),
             65..82 => Some(Request::RequestDeleteRange(self.delete())),
-            // Nobody asks there who may, in 3.4 and 3.5.1.
+            // 3.4 and 3.5.1 do not check permissions in nested transactions.
             _ if depth < DEPTH_MAX && !matches!(self.theme, Theme::Auth) => {
                 Some(Request::RequestTxn(self.txn(depth + 1)))
             }
@@ -211,7 +211,7 @@ impl Generator {
             self.range_of_keys()
         };
         let target = self.chance.random_range(0..5);
-        // Now and then what is given is for another target than the named one, or nothing.
+        // Sometimes the value is for another target than the named one, or is missing.
         let given = if self.odds(95) {
             target
         } else {

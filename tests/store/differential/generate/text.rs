@@ -1,5 +1,5 @@
-//! Requests to the JSON gateway as people write them: numbers as such and in quotes, names in both spellings, choices by
-//! name and by number, `null`; and what is no request at all.
+//! Requests to the JSON gateway as people write them: numbers as such and in quotes, names in both spellings, choices by name and
+//! by number, `null`; and invalid requests.
 
 use super::Generator;
 use crate::store::differential::operation::Act;

@@ -1,5 +1,5 @@
-//! Steps on locks and elections. Each lease has a lock and an election of its own: who has to wait for another would wait for
-//! as long as the sequence, or as it takes one of the servers. Those who compete do so in a contest, which is one step.
+//! Steps on locks and elections. Each lease has a lock and an election of its own: a caller that had to wait for another would wait
+//! for as long as the sequence, or as it takes one of the servers. Callers compete only in a contest, which is one step.
 
 use rand::Rng as _;
 use store_proto::{v3electionpb as election, v3lockpb as lock};
@@ -14,7 +14,7 @@ const CONTESTS_PERCENT: u32 = 12;
 const MOVES: std::ops::Range<usize> = 4..14;
 
 impl Generator {
-    /// Several who want the same turn.
+    /// Several callers that compete for the same lock or election.
     fn contest(&mut self) -> Act {
         let elects = self.odds(60);
         let mut moves = Vec::new();

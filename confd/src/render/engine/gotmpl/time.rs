@@ -388,7 +388,7 @@ mod tests {
 
     /// The expected values come from Go 1.26.
     #[test]
-    fn layouts_are_gos() {
+    fn time_layouts_format_as_in_go() {
         let layouts = [
             "2006-01-02T15:04:05Z07:00",
             "Jan 2, 2006 at 3:04pm (MST)",

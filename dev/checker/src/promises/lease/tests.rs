@@ -1,4 +1,4 @@
-//! Histories of one lease of ten seconds: who is told what, and when it ends.
+//! Histories of one lease of ten seconds: which responses its holder gets, and when it ends.
 
 use super::*;
 use crate::example::{Expected, expect, grant, model};
@@ -91,7 +91,7 @@ fn a_lease_lives_its_time_from_the_last_renewal_on() {
 }
 
 #[test]
-fn a_holder_is_not_told_that_a_living_lease_is_gone() {
+fn reporting_a_live_lease_as_gone_is_a_violation() {
     let living = model(&[grant(1, 10)]);
     let gone = model(&[]);
     for (row, model, granted_at, floor, expected) in [
@@ -112,7 +112,7 @@ fn a_holder_is_not_told_that_a_living_lease_is_gone() {
 }
 
 #[test]
-fn what_nobody_keeps_alive_ends() {
+fn a_lease_without_keep_alives_must_expire() {
     let late = "a lease ends late by at most a bound";
     let nobody = |_| false;
     expect("none is left", finished(&model(&[]), nobody), None);

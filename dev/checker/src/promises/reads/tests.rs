@@ -42,7 +42,7 @@ fn answer_to(
     )
 }
 
-/// What the store holds at a revision.
+/// The store's content at a revision.
 fn shown(at: i64) -> Result<Body, Failure> {
     let kvs = store().everything(at);
     Ok(Body::Range(RangeReply {

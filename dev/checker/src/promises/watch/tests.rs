@@ -39,7 +39,7 @@ fn watcher(keys: KeyRange) -> Shown {
     Shown::new(WatchSpec::plain(keys, Revision(0)))
 }
 
-/// What arrives.
+/// A response that the watcher receives.
 #[derive(Clone, Copy)]
 enum Step {
     Created(i64),
@@ -128,7 +128,7 @@ fn a_watcher_is_shown_everything_once_in_order_and_whole() {
             None,
         ),
         (
-            "created anew where it was",
+            "created again at the same revision",
             vec![
                 Created(1),
                 Events(&[(2, 0)]),
@@ -212,7 +212,7 @@ fn a_watcher_is_shown_everything_once_in_order_and_whole() {
 }
 
 #[test]
-fn who_is_told_that_history_is_gone_had_to_be() {
+fn a_compacted_response_requires_an_actual_compaction() {
     use Step::{Compacted, Created, Events, Finished};
     let resumable = "watch is resumable";
     let rows: Vec<(&str, i64, Vec<Step>, Expected)> = vec![
@@ -258,7 +258,7 @@ fn who_is_told_that_history_is_gone_had_to_be() {
 }
 
 #[test]
-fn a_watcher_is_shown_what_it_asked_for_and_nothing_else() {
+fn a_watcher_must_receive_exactly_the_requested_events() {
     use Step::{Created, Events, Finished};
     let model = store(0);
     let only_b = || KeyRange {
@@ -284,7 +284,7 @@ fn a_watcher_is_shown_what_it_asked_for_and_nothing_else() {
     shown.spec.no_delete = true;
     let check = run(&mut shown, &[Created(3), Events(&[(4, 0)])]);
     expect(
-        "a delete for who wants none",
+        "a delete for a watcher that filters deletes",
         check,
         Some(("watch is atomic", "revision 4")),
     );

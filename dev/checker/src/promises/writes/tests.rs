@@ -1,4 +1,4 @@
-//! Histories of one write: where it stands in the log, and what its client is told.
+//! Histories of one write: its position in the log, and the response to its client.
 
 use store_machine::command::Command;
 use store_machine::reply::PutReply;
@@ -12,7 +12,7 @@ const UNKNOWN: &str = "unknown is not absent";
 const KEPT: &str = "acknowledged writes are kept";
 const FOLLOW: &str = "answers follow the log";
 
-/// What happens to it.
+/// An event in the history of the write.
 enum Step {
     /// It comes to this index, where it is done, or refused.
     Placed(u64, Result<Reply, Refusal>),
@@ -29,7 +29,7 @@ fn told() -> Result<Body, Failure> {
 }
 
 #[test]
-fn a_write_is_where_its_client_was_told() {
+fn a_write_must_match_the_response_to_its_client() {
     use Step::{Answered, Placed};
     let refused = Err(Failure::Refused(Refusal::LeaseNotFound));
     let rows: Vec<(&str, Vec<Step>, Expected)> = vec![
@@ -131,7 +131,7 @@ fn a_write_is_where_its_client_was_told() {
 }
 
 #[test]
-fn each_write_is_told_from_all_others_by_its_body() {
+fn each_write_is_identified_by_its_body() {
     let mut history = History::default();
     let commands: [Command; 2] = [put("a", "1"), put("a", "2")];
     let ids = commands

@@ -1,5 +1,5 @@
-//! A session with the store: the lease is taken, the node spoken for, and what hangs on the lease read; then
-//! transactions run and the lease is kept alive, until something breaks and the next one begins.
+//! A session with the store: the lease is taken, the node is claimed, and the lease's keys are read; then transactions run and the
+//! lease is kept alive, until something breaks and the next one begins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,24 +29,24 @@ const CALL_TIMEOUT: Time = 5 * SECOND;
 const RETRY_FLOOR: Duration = Duration::from_millis(100);
 const RETRY_CEILING: Duration = Duration::from_secs(2);
 
-/// What a request under way is for.
+/// The purpose of a pending request.
 #[derive(Debug)]
 enum Call {
-    /// How the lease lives and what hangs on it: at first, or once the node is spoken for and at a reload.
+    /// Reads the lease's TTL and keys: at first, or once the node is claimed and at a reload.
     Look { settled: bool },
-    /// The lease anew.
+    /// Grants the lease again.
     Grant { settled: bool },
-    /// Who speaks for the node.
+    /// Reads which agent is active for the node.
     Who,
     /// To speak for it.
     Claim,
     /// Values of the lease's keys.
     Values { adopted: bool },
-    /// The lease lives on.
+    /// A keep-alive.
     Beat,
     /// A transaction of the machine, with its keys.
     Commit { token: Token, keys: Vec<String> },
-    /// Which keys hang on the lease.
+    /// Lists the lease's keys.
     Check,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Session {
     with: Option<(usize, u64)>,
     /// Revision of the presence's key.
     present: i64,
-    /// The machine has been told of the lease.
+    /// The machine has been notified of the lease.
     told: bool,
     /// The lease has been kept alive.
     pub(super) kept: bool,
@@ -163,12 +163,12 @@ impl Registrar {
         self.call(desk, call, CALL_TIMEOUT, Wish::Read(read));
     }
 
-    /// The machine wants to know what hangs on the lease, with values.
+    /// The machine requests the lease's keys, with values.
     pub(super) fn reload(&mut self, desk: &mut Desk<'_>) {
         self.look(desk, true);
     }
 
-    /// The machine wants to know which keys hang on the lease.
+    /// The machine requests the lease's keys.
     pub(super) fn check_lease(&mut self, desk: &mut Desk<'_>) {
         let read = Read::LeaseTtl {
             id: LeaseId(self.lease),
@@ -228,13 +228,13 @@ impl Registrar {
             },
         );
         if first {
-            // A lease that was found alive may have little of its life left.
+            // A lease that was found alive may have little of its TTL left.
             let patience = CALL_TIMEOUT.min(self.ttl_seconds.unsigned_abs() * SECOND);
             self.keep_alive(desk, session, patience);
         }
     }
 
-    /// Three beats fit into one life, by the process's own clock.
+    /// Three keep-alives fit into one TTL, by the process's own clock.
     fn period(&self) -> Time {
         let third = self.ttl_seconds.unsigned_abs() * 1_000 / 3;
         let clock = self.up.as_ref().map(|life| life.clock);
@@ -264,8 +264,7 @@ impl Registrar {
         KeyRange::single(Bytes::from(self.presence.clone()))
     }
 
-    /// The node is to be spoken for, unless somebody else has written there since `guard`. An earlier process of this
-    /// node is known to have ended.
+    /// Claims the node, unless another client has written its key since `guard`. An earlier process of this node is known to have ended.
     fn claim(&mut self, desk: &mut Desk<'_>, guard: i64) {
         let put = PutRequest {
             key: Bytes::from(self.presence.clone()),
@@ -324,7 +323,7 @@ impl Registrar {
         self.call(desk, Call::Commit { token, keys }, CALL_TIMEOUT, wish);
     }
 
-    // ---- what members answer ----------------------------------------------------------------
+    // ---- member responses -------------------------------------------------------------------
 
     pub(super) fn answered(
         &mut self,
@@ -361,7 +360,7 @@ impl Registrar {
                 }
                 self.look(desk, true);
             }
-            // Somebody wrote in between.
+            // Another client wrote in between.
             (Call::Claim, Body::Applied(Reply::Txn(_))) => {
                 self.leased(desk, false, true, Vec::new());
             }
@@ -421,7 +420,7 @@ impl Registrar {
         self.step(desk, Input::Conflicted { token, actual });
     }
 
-    /// What a failure means to this call, as `store/client/src/failure.rs` sorts what members say.
+    /// Handles a failure of this call, classified as in `store/client/src/failure.rs`.
     fn failed(&mut self, desk: &mut Desk<'_>, call: &Call, failure: Failure) {
         let busy = matches!(
             failure,
@@ -449,7 +448,7 @@ impl Registrar {
     }
 }
 
-/// What a read inside a transaction found.
+/// The result of a read inside a transaction.
 fn found(reply: &TxnOpReply) -> Option<&store_machine::reply::KeyValue> {
     match reply {
         TxnOpReply::Range(range) => range.kvs.first(),
@@ -457,7 +456,7 @@ fn found(reply: &TxnOpReply) -> Option<&store_machine::reply::KeyValue> {
     }
 }
 
-/// Holds while nobody has written there since a revision.
+/// A comparison that holds if the keys are unchanged since a revision.
 fn unchanged(keys: KeyRange, revision: i64) -> Compare {
     Compare {
         keys,

@@ -17,7 +17,7 @@ struct State {
     dead: bool,
 }
 
-/// See the module. What the operations of a real disk do in one go they do in one go here.
+/// See the module. Operations that are atomic on a real disk are atomic here.
 #[derive(Debug, Default)]
 pub(super) struct MemoryDisk(Mutex<State>);
 

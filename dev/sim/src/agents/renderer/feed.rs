@@ -1,5 +1,5 @@
-//! What `store/client/src/mirror/feed.rs` does, over the members: the mirror's reads and its watch stream, from
-//! one member at a time.
+//! The equivalent of `store/client/src/mirror/feed.rs` for simulated members: the mirror's reads and its watch stream, from one
+//! member at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub(super) struct Feed {
     reading: Option<usize>,
     wait: Backoff,
     wake_at: Time,
-    /// The mirror shows what it could not know to be whole: no fence came in time, which it counts.
+    /// The mirror publishes a snapshot that may be incomplete: no fence came in time, which it counts.
     doubtful: bool,
     /// Revisions it has shown so.
     pub(super) doubted: BTreeSet<i64>,
@@ -82,7 +82,7 @@ impl Feed {
         self.reading = None;
     }
 
-    /// Something is said on the stream.
+    /// Sends an event on the stream.
     fn say(&mut self, desk: &mut Desk<'_>, event: StreamEvent) {
         let delay = desk.delay();
         let Some(link) = &mut self.link else { return };
@@ -160,7 +160,7 @@ impl Renderer {
         }
     }
 
-    /// Tells the mirror a fact and performs what it orders.
+    /// Gives the mirror an input and performs its effects.
     fn feed(&mut self, desk: &mut Desk<'_>, input: Input) {
         let Some(life) = &mut self.up else { return };
         let now = Duration::from_millis(life.clock.moment(desk.now).0);
@@ -344,7 +344,7 @@ impl Renderer {
         }
     }
 
-    /// Gives a starved stream what it is owed, and leaves who is no member any more.
+    /// Gives a starved stream its credit, and disconnects from a removed member.
     pub(super) fn look(&mut self, desk: &mut Desk<'_>) {
         let again = desk.chance.between(50_000, 2_000_000);
         self.later(desk, again, Fact::Look);

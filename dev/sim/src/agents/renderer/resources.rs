@@ -1,4 +1,4 @@
-//! What the simulated confd keeps: three files from three templates, in two editions.
+//! The resources of the simulated confd: three files from three templates, in two editions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

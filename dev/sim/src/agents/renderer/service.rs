@@ -1,4 +1,4 @@
-//! A program that reads a configuration file: it runs on what it was told to read last, and refuses some.
+//! A program that reads a configuration file: it runs on the content that it loaded last, and rejects some contents.
 
 /// Every configuration with this in it is refused while things go wrong.
 const POISON: &[u8] = b"3;";
@@ -10,17 +10,17 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// What it runs on.
+    /// The content that it has loaded.
     pub(super) fn runs(&self) -> Option<&[u8]> {
         self.runs.as_deref()
     }
 
-    /// It starts, on whatever is there.
+    /// Starts the service on the current file.
     pub(super) fn start(&mut self, content: Option<Vec<u8>>) {
         self.runs = content;
     }
 
-    /// It is told to read its file; what it refuses leaves it on what it runs on.
+    /// Reloads the file. If the service rejects it, the previous content stays loaded.
     pub(super) fn reload(&mut self, content: Option<Vec<u8>>, well: bool) -> Result<(), String> {
         let poisoned = |content: &Vec<u8>| content.windows(POISON.len()).any(|it| it == POISON);
         if !well && content.as_ref().is_some_and(poisoned) {

@@ -54,7 +54,7 @@ fn answers_come_once_and_do_not_go_back() {
 }
 
 #[test]
-fn nobody_is_left_waiting() {
+fn every_request_to_a_live_member_must_be_answered() {
     let waits = Some((ONCE, "operation 0, asked at 0 µs, was never answered"));
     for (row, asked_of, answered, expected) in [
         ("answered", Some((0, 1)), true, None),

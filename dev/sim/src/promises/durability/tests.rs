@@ -1,4 +1,4 @@
-//! Histories of disks: who must have an entry before it counts, and what a restart must find again.
+//! Histories of disks: which members must have an entry before it counts, and which state must survive a restart.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,7 @@ fn an_entry_counts_when_a_majority_of_the_voters_has_it_on_disk() {
 }
 
 #[test]
-fn a_snapshot_holds_what_it_covers() {
+fn entries_covered_by_a_snapshot_count_as_durable() {
     let mut with = disk(&[1]);
     with.snapshot(5, 3);
     let check = committed(2, &slot(2, "x"), &[vec![1]], [(1, &with)].into_iter());
@@ -97,10 +97,10 @@ fn a_snapshot_holds_what_it_covers() {
 }
 
 #[test]
-fn what_was_synced_is_there_after_a_restart() {
+fn synced_state_must_survive_a_restart() {
     struct Row {
         history: &'static str,
-        /// Entries (index, term), vote (term, for whom), snapshot.
+        /// Entries (index, term), vote (term, candidate), snapshot.
         before: (&'static [(u64, u64)], (u64, u64), u64),
         now: (&'static [(u64, u64)], (u64, u64), u64),
         expected: Expected,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::promises::example::{Expected, canon, expect, log, put};
 
-/// Who leads with which log, one after the other; entries 2 and 3 were committed in term 1.
+/// Successive leaders with their logs; entries 2 and 3 were committed in term 1.
 struct Row {
     history: &'static str,
     /// Term, member and life, terms of its log.
@@ -12,7 +12,7 @@ struct Row {
 }
 
 #[test]
-fn one_leader_in_a_term_who_has_what_is_committed() {
+fn a_term_has_one_leader_with_all_committed_entries() {
     let rows = [
         Row {
             history: "one after the other",
@@ -69,7 +69,7 @@ fn one_leader_in_a_term_who_has_what_is_committed() {
 }
 
 #[test]
-fn a_snapshot_stands_for_what_it_covers() {
+fn a_leader_s_snapshot_counts_as_the_entries_it_covers() {
     let canon = canon(&[put("a", "1"), put("b", "2")]);
     let mut log = Shadow::default();
     log.restart(9, 1);
@@ -78,7 +78,7 @@ fn a_snapshot_stands_for_what_it_covers() {
 }
 
 #[test]
-fn nothing_is_said_in_a_term_that_is_not_on_disk() {
+fn a_member_must_not_send_in_a_term_that_is_not_on_disk() {
     let promise = "nothing is said before it is on disk";
     for (term, durable, expected) in [
         (3, 3, None),

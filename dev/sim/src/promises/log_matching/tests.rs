@@ -1,4 +1,4 @@
-//! Histories of logs: what stands at the same index and term is the same, down to the beginning.
+//! Histories of logs: logs with an entry of the same index and term are equal up to that entry.
 
 use bytes::Bytes;
 use store_member::record::EntryKind;
@@ -15,7 +15,7 @@ fn entry(index: u64, term: u64, word: &'static str) -> Entry {
     }
 }
 
-/// Who takes which entry (index, term, body), behind one of which term.
+/// A member, the entry that it appends (index, term, body), and the term of the previous entry.
 type Taken = (u64, (u64, u64, &'static str), Option<u64>);
 
 #[test]
@@ -71,7 +71,7 @@ fn logs_that_share_an_entry_share_all_before_it() {
 }
 
 #[test]
-fn what_nobody_heard_of_may_be_made_anew() {
+fn an_unsent_entry_lost_in_a_power_cut_may_be_replaced() {
     let again = |forgotten: bool| {
         let mut logs = Logs::default();
         logs.appended(0, 1, &entry(2, 3, "a"), Some(1))

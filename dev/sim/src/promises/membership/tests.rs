@@ -1,4 +1,4 @@
-//! Histories of changes: one at a time, as they were told, and only who was removed ends.
+//! Histories of changes: one at a time, consistent with their responses, and only removed members exit.
 
 use store_machine::MemberRecord;
 use store_member::record::Voters;
@@ -55,11 +55,11 @@ fn members_change_one_at_a_time() {
 }
 
 #[test]
-fn who_was_told_that_nothing_was_proposed_can_rely_on_it() {
+fn a_change_answered_as_not_proposed_must_not_be_applied() {
     let mut memberships = Memberships::new(members(3));
     let order = memberships.ask(Wish::Change(added(4)));
     let told = memberships.answered(order, &Err(Failure::Forbidden(Forbidden::UnhealthyCluster)));
-    expect("told so", told, None);
+    expect("answered as not proposed", told, None);
     let check = memberships.changed(7, &after(&[added(4)]), Some(&added(4)));
     let expected = Some((
         "unknown is not absent",
@@ -69,7 +69,7 @@ fn who_was_told_that_nothing_was_proposed_can_rely_on_it() {
 }
 
 #[test]
-fn a_change_is_answered_with_what_became_of_it() {
+fn the_response_to_a_change_must_match_its_outcome() {
     let list = |members: &Members| Ok(Body::Applied(Reply::Members(members.list())));
     let with_four = || after(&[added(4)]);
     let infos = |members: &Members| {
@@ -77,7 +77,7 @@ fn a_change_is_answered_with_what_became_of_it() {
         Ok(Body::Members(infos.collect()))
     };
     let refused = |refusal| Err(Failure::Refused(refusal));
-    // What is asked for while the members become 1 to 4.
+    // The requests made while the members become 1 to 4.
     let rows: Vec<(&str, Wish, Result<Body, Failure>, Expected)> = vec![
         ("done", Wish::Change(added(4)), list(&with_four()), None),
         (
@@ -125,7 +125,7 @@ fn a_change_is_answered_with_what_became_of_it() {
             Some((FOLLOW, "Members")),
         ),
         (
-            "handed over to nobody",
+            "handed over without a target",
             Wish::HandOver(None),
             Ok(Body::Transferred(9)),
             Some((FOLLOW, "Transferred(9)")),
@@ -142,7 +142,7 @@ fn a_change_is_answered_with_what_became_of_it() {
 }
 
 #[test]
-fn each_wish_is_answered_once() {
+fn each_membership_request_is_answered_once() {
     let once = "every request is answered once";
     let infos: Vec<_> = members(3).list().into_iter().map(Into::into).collect();
     let mut memberships = Memberships::new(members(3));
@@ -242,7 +242,7 @@ fn a_snapshot_carries_the_members_of_its_index() {
 }
 
 #[test]
-fn only_who_was_removed_ends_as_removed() {
+fn only_a_removed_member_may_exit_as_removed() {
     let mut memberships = Memberships::new(members(3));
     let promise = "only who was removed ends as removed";
     let check = memberships.ended_as_removed(3);
@@ -259,7 +259,7 @@ fn one_change_may_be_decided_by_the_voters_before_it() {
         peer_urls: vec![url.to_owned()],
     };
     let promoted = MemberChange::Promote { id: 5 };
-    // Changes from entry 7 on, and who may decide on the entry after them.
+    // Changes from entry 7 on, and the voters that may decide on the entry after them.
     type Row<'a> = (&'static str, Vec<MemberChange>, [&'a [u64]; 2]);
     let rows: [Row; 7] = [
         ("none", vec![], [&[1, 2, 3], &[1, 2, 3]]),

@@ -2,7 +2,7 @@ use super::*;
 use crate::promises::example::{expect, member};
 
 #[test]
-fn peace_is_told_apart_from_what_is_none() {
+fn a_fault_free_cluster_must_serve_and_keep_its_leader() {
     let service = "peace brings service";
     let rows = [
         (
@@ -45,17 +45,17 @@ fn peace_is_told_apart_from_what_is_none() {
 }
 
 #[test]
-fn who_was_removed_and_can_know_it_ends() {
+fn a_removed_voter_must_stop_once_its_removal_is_known() {
     let known = [member(1, false), member(2, true)];
     let promise = "a removed member stops";
     for (row, id, removed, expected) in [
         (
-            "a voter somebody knows to be removed",
+            "a voter whose removal is known",
             1,
             true,
             Some((promise, "member 1")),
         ),
-        ("one that nobody knows to be", 1, false, None),
+        ("a voter whose removal is not known", 1, false, None),
         ("a learner", 2, true, None),
         ("who never was one", 3, true, None),
     ] {

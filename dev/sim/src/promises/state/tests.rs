@@ -156,7 +156,7 @@ fn revision_and_compaction_fit_the_index() {
 }
 
 #[test]
-fn nobody_applies_another_entry() {
+fn all_members_must_apply_the_same_entry_at_an_index() {
     let canon = canon(&[put("a", "1")]);
     for (history, found, expected) in [
         ("the same", Some(slot(1, "x")), None),

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stage_is_told() {
+    fn each_stage_has_a_description() {
         let refused = Status::unavailable("etcdserver: unhealthy cluster");
         for (stage, said) in [
             (Stage::Unstarted, "not been started"),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_and_what_to_do() {
+    fn the_hint_names_the_shortfall_and_the_remedy() {
         let three = [
             member(0xa, "n1", false, true),
             member(0xb, "n2", false, true),

@@ -44,12 +44,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_one_stands() {
+    fn admission_depends_on_position_and_readiness() {
         for (participants, mine, ready, wanted, stands) in [
             (&[5][..], 5, false, 2, Admission::Wait { present: 1 }),
             (&[5, 6], 5, false, 2, Admission::Complete),
             (&[5, 6], 6, true, 2, Admission::Open),
-            // One has left already, or died: those that began go on.
+            // One has left already, or died: the participants that began continue.
             (&[6], 6, true, 2, Admission::Open),
             (&[5, 6, 7], 7, true, 2, Admission::Full),
             (&[5, 6, 7], 7, false, 2, Admission::Full),
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_as_wanted_begin_whatever_the_number() {
+    fn participants_beyond_the_wanted_count_are_turned_away() {
         for wanted in 1..5 {
             for present in 1..8_i64 {
                 let all: Vec<i64> = (1..=present).collect();

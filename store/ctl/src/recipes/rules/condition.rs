@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fulfils_a_condition() {
+    fn conditions_are_parsed_and_evaluated() {
         let items = [None, Some("go"), None];
         for (text, items, wanted) in [
             ("count=3", &items[..], true),

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_life_is_a_death_first() {
+    fn a_recreated_member_is_reported_as_left_then_joined() {
         for (before, after, wanted) in [
             (None, None, &[][..]),
             (None, Some(3), &[Joined]),

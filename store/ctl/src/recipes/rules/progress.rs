@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn how_a_task_stands() {
+    fn a_task_s_stage_follows_from_its_report_and_worker() {
         let report = |state| Report {
             state,
             progress: "half".into(),
@@ -104,7 +104,7 @@ mod tests {
             (Some(ReportedState::Done), None, Stage::Done),
             (Some(ReportedState::Done), Some(7), Stage::Done),
             (Some(ReportedState::Failed), None, Stage::Failed),
-            // The next worker has not said anything yet.
+            // The next worker has not reported anything yet.
             (Some(ReportedState::Running), Some(9), Stage::Running),
             (Some(ReportedState::Done), Some(9), Stage::Running),
         ] {

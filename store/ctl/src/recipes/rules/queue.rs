@@ -136,10 +136,9 @@ mod tests {
     }
 
     proptest! {
-        /// Several take one after the other, some give back: at no time do two hold one, and what is taken is the least
-        /// of what is free.
+        /// Several consumers take items in turn, and some give them back. No item is held twice, and each take gets the smallest free item.
         #[test]
-        fn nobody_takes_what_is_claimed(steps in proptest::collection::vec((any::<bool>(), 0_usize..8), 0..60)) {
+        fn a_claimed_item_is_not_taken_again(steps in proptest::collection::vec((any::<bool>(), 0_usize..8), 0..60)) {
             let items: Vec<String> = (1..=20).map(|number| id(number, None)).collect();
             let mut claims: BTreeSet<&str> = BTreeSet::new();
             for (take, which) in steps {

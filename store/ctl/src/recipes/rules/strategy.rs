@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_to_choose_from() {
+    fn an_empty_list_yields_no_choice() {
         assert_eq!(round_robin(3, 0), None);
         for weights in [&[][..], &[0, 0]] {
             assert_eq!(weighted_round_robin(3, weights), None);
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_are_spread() {
+    fn weighted_round_robin_interleaves_its_picks() {
         let turns = |weights: &[u32]| {
             (0..7)
                 .map(|number| weighted_round_robin(number, weights).unwrap())
@@ -84,7 +84,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_has_its_share_of_turns(weights in proptest::collection::vec(0_u32..20, 1..6), from in 0_u64..1_000) {
+        fn weighted_round_robin_picks_in_proportion_to_weight(weights in proptest::collection::vec(0_u32..20, 1..6), from in 0_u64..1_000) {
             let sum: u32 = weights.iter().sum();
             prop_assume!(sum > 0);
             let mut turns = vec![0_u32; weights.len()];
@@ -96,7 +96,7 @@ mod tests {
         }
 
         #[test]
-        fn in_turn(count in 1_usize..9, from in 0_u64..1_000) {
+        fn round_robin_picks_each_instance_once_per_cycle(count in 1_usize..9, from in 0_u64..1_000) {
             let mut turns = vec![0; count];
             for number in from..from + count as u64 {
                 turns[round_robin(number, count).unwrap()] += 1;
@@ -105,7 +105,7 @@ mod tests {
         }
 
         #[test]
-        fn each_has_its_share_of_points(weights in proptest::collection::vec(0_u32..1_000, 1..6)) {
+        fn weighted_choice_assigns_points_in_proportion_to_weight(weights in proptest::collection::vec(0_u32..1_000, 1..6)) {
             let sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
             prop_assume!(sum > 0);
             let mut shares = vec![0_u64; weights.len()];
@@ -119,7 +119,7 @@ mod tests {
         }
 
         #[test]
-        fn every_point_falls_on_somebody_with_a_weight(point: u64, weights in proptest::collection::vec(any::<u32>(), 1..6)) {
+        fn weighted_choice_never_picks_a_zero_weight(point: u64, weights in proptest::collection::vec(any::<u32>(), 1..6)) {
             prop_assume!(weights.iter().any(|weight| *weight > 0));
             prop_assert!(weights[weighted(point, &weights).unwrap()] > 0);
         }

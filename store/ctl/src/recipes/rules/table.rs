@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_takes_traffic() {
+    fn only_up_instances_with_weight_and_the_best_priority_are_eligible() {
         let of = |records: Vec<Record>| {
             let eligible = eligible(records).into_iter();
             eligible.map(|record| record.instance).collect::<Vec<_>>()

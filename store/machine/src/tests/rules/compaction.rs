@@ -46,8 +46,8 @@ fn makes_no_revision_and_no_event() {
     assert_eq!((applied.revision, applied.events.len()), (Revision(2), 0));
 }
 
-/// k put at 2, 3, deleted at 4, put at 5; gone put at 6, deleted at 7; kept put at 8. Whatever is
-/// compacted, and however far the scrub has come, the same is read and told.
+/// k put at 2, 3, deleted at 4, put at 5; gone put at 6, deleted at 7; kept put at 8. Reads and events are the same for every
+/// compaction and at any stage of the scrub.
 #[test]
 fn reads_and_events_at_every_compaction() {
     let table: [(i64, &[&str]); 8] = [
@@ -67,7 +67,7 @@ fn reads_and_events_at_every_compaction() {
             3,
             &["+k@3", "-k@4<", "+k@5", "+gone@6", "-gone@7<", "+kept@8"],
         ),
-        // A delete exactly at the compaction is told; its former pair is compacted.
+        // A delete exactly at the compaction is reported; its former pair is compacted.
         (4, &["-k@4", "+k@5", "+gone@6", "-gone@7<", "+kept@8"]),
         (5, &["+k@5", "+gone@6", "-gone@7<", "+kept@8"]),
         (6, &["+gone@6", "-gone@7<", "+kept@8"]),
@@ -108,7 +108,7 @@ fn reads_and_events_at_every_compaction() {
 }
 
 #[test]
-fn what_is_scrubbed_is_given_back() {
+fn the_scrub_frees_compacted_versions() {
     let mut store = Store::new();
     for round in 0..50 {
         for key in 0..50 {
@@ -194,8 +194,7 @@ fn a_key_of_many_versions_takes_many_turns() {
     assert_eq!(store.machine.keyspace.versions(), 2);
 }
 
-/// Stable keys among much that comes and goes neither pin what was written around them nor get
-/// lost when it is given back.
+/// Stable keys among heavy churn do not pin the memory around them, and are not lost when it is freed.
 #[test]
 fn churn_does_not_grow() {
     let mut store = Store::new();
@@ -240,7 +239,10 @@ fn the_hash_depends_neither_on_compactions_nor_on_the_scrub() {
     // The last revision is a deletion.
     store.compact(17).unwrap();
     let hash = store.machine.hash_kv(Revision(0)).unwrap();
-    assert_eq!(hash.0, uncompacted.0, "it counts what a compaction keeps");
+    assert_eq!(
+        hash.0, uncompacted.0,
+        "it counts the data that a compaction keeps"
+    );
     while !store.machine.scrub(1) {
         assert_eq!(store.machine.hash_kv(Revision(0)), Ok(hash));
     }

@@ -1,5 +1,5 @@
-//! What members compare: the running checksum, the rest, and the audit of what lies in memory; and
-//! what a CORRUPT alarm stops.
+//! The values that members compare: the running checksum, the metadata checksum and the audit of memory. Also the requests that a
+//! CORRUPT alarm stops.
 
 use super::*;
 use crate::alarm::AlarmKind;
@@ -22,7 +22,7 @@ fn busy() -> Store {
     store
 }
 
-/// The same state, with one byte of one value changed: what a fault of memory or disk leaves.
+/// The same state, with one byte of one value changed: as after a memory or disk fault.
 fn altered(store: &Store, old: &str, new: &str) -> Store {
     let mut cursor = store.machine.snapshot_begin();
     let mut bytes = cursor.chunk(usize::MAX).unwrap();
@@ -30,7 +30,7 @@ fn altered(store: &Store, old: &str, new: &str) -> Store {
         .filter(|&at| &bytes[at..at + old.len()] == old.as_bytes())
         .collect();
     let [place] = places[..] else {
-        panic!("{old} stands at {places:?}");
+        panic!("{old} occurs at {places:?}");
     };
     bytes[place..place + new.len()].copy_from_slice(new.as_bytes());
     let end = bytes.len() - 4;
@@ -69,7 +69,7 @@ fn the_same_changes_give_the_same_checksums_and_others_do_not() {
 }
 
 #[test]
-fn once_different_always_different() {
+fn diverged_checksums_stay_different() {
     let (mut one, mut other) = (busy(), busy());
     one.put("a", "x");
     other.put("a", "y");
@@ -127,7 +127,7 @@ fn a_changed_byte_in_memory_is_found_and_its_revision_named() {
 }
 
 #[test]
-fn what_happens_during_an_audit_does_not_matter_but_for_a_compaction() {
+fn only_a_compaction_affects_a_running_audit() {
     let mut store = busy();
     let whole = audit(&store.machine);
     let mut audit = store
@@ -214,8 +214,8 @@ fn four() -> Store {
 }
 
 #[test]
-fn a_majority_that_agrees_goes_on() {
-    // Who is named, and whether that stops all.
+fn corruption_alarms_stop_writes_unless_a_majority_is_intact() {
+    // The members with an alarm, and whether that stops the whole cluster.
     let table: [(&[u64], bool); 7] = [
         (&[], false),
         (&[3], false),
@@ -223,7 +223,7 @@ fn a_majority_that_agrees_goes_on() {
         (&[3, 4], false),
         (&[2, 3], true),
         (&[1, 2, 3], true),
-        // Nobody there: an operator's hand.
+        // Not a member: an operator raised the alarm manually.
         (&[9], true),
     ];
     for (named, stops) in table {

@@ -116,7 +116,7 @@ fn checkpoints() {
     assert_eq!(store.machine.leases(), [record(1, 0), record(2, 0)]);
 }
 
-/// A leader that slept must not revoke what its successor keeps alive (etcd issue 15247).
+/// A leader that slept must not revoke a lease that its successor keeps alive (etcd issue 15247).
 #[test]
 fn a_former_leader_decides_nothing() {
     let mut store = Store::new();
@@ -136,7 +136,7 @@ fn a_former_leader_decides_nothing() {
     assert_eq!(store.reply(checkpoint(4)), Err(Refusal::StaleTerm));
     assert_eq!(store.reply(checkpoint(6)), Ok(Reply::LeaseCheckpoint));
     assert_eq!(store.reply(revoke(2, 5)), Err(Refusal::StaleTerm));
-    // A client's wish is bound to no term.
+    // A client's revoke is not bound to a term.
     assert_eq!(store.reply(revoke(2, 0)), Ok(Reply::LeaseRevoke));
     assert_eq!(store.reply(revoke(3, 6)), Ok(Reply::LeaseRevoke));
     assert_eq!(store.machine.leases().len(), 1);

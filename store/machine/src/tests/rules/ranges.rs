@@ -82,7 +82,7 @@ fn revisions() {
             "{revision}"
         );
     }
-    // The limit cuts what comes last in the asked order.
+    // The limit cuts the last pairs in the requested order.
     let request = RangeRequest {
         revision: Revision(7),
         limit: 2,
@@ -299,7 +299,7 @@ fn keys_only_blanks_the_value_and_nothing_else() {
             ..whole
         }
     );
-    // The lease is filled: a superset of what etcd 3.7 says.
+    // The lease is filled: a superset of etcd 3.7's response.
     assert_eq!(blanked.lease, LeaseId(7));
 }
 

@@ -106,7 +106,7 @@ fn passes() -> Vec<(&'static str, Command, bool, bool)> {
 }
 
 #[test]
-fn what_an_alarm_refuses() {
+fn each_alarm_refuses_its_set_of_commands() {
     for (name, command, no_space, corrupt) in passes() {
         for (kind, passes, refusal) in [
             (AlarmKind::NoSpace, no_space, Refusal::NoSpace),
@@ -242,9 +242,9 @@ fn deleting_and_compacting_make_room() {
     assert!(store.reply(Command::Put(put("9", &value))).is_ok());
 }
 
-/// The alarm the store raises by itself goes by itself; a person's is a person's to take back.
+/// An automatic alarm clears automatically; a manual alarm must be cleared manually.
 #[test]
-fn whose_alarm_it_is() {
+fn freed_space_clears_automatic_alarms_but_not_manual_ones() {
     use SpaceChange::{Free, Full};
     let full = AlarmKind::NoSpace;
     let by_itself = Command::Space(Full { member: 1 });
@@ -274,7 +274,7 @@ fn whose_alarm_it_is() {
     }
 }
 
-/// All members refuse by the quota the leader has put into the log, whatever their own flag says.
+/// All members enforce the quota that the leader put into the log, regardless of their own flag.
 #[test]
 fn the_quota_is_replicated() {
     let mut stores = [Store::with_quota(300), Store::with_quota(u64::MAX)];

@@ -219,7 +219,7 @@ fn without_effect_no_revision() {
     }
 }
 
-/// Refused before anything is applied, whatever comes first (etcd issues 18667, 21432).
+/// Refused before anything is applied, in any order of operations (etcd issues 18667, 21432).
 #[test]
 fn all_or_nothing() {
     let mut store = Store::new();
@@ -249,7 +249,7 @@ fn all_or_nothing() {
     let table: Vec<(Vec<TxnOp>, Result<(), Refusal>)> = vec![
         (vec![range_at(one("k"), 3)], Ok(())),
         (vec![range_at(one("k"), 2)], Err(Refusal::Compacted)),
-        // Outside a transaction, what is negative means the latest.
+        // Outside a transaction, a negative revision means the latest.
         (vec![range_at(one("k"), -1)], Err(Refusal::Compacted)),
         (vec![range_at(one("k"), 4)], Ok(())),
         // The revision the transaction itself makes is a future one.
@@ -268,7 +268,7 @@ fn all_or_nothing() {
         (vec![keep_value("k")], Ok(())),
         (vec![keep_value("x")], Err(Refusal::KeyNotFound)),
         (vec![keep_lease("x")], Err(Refusal::KeyNotFound)),
-        // What an earlier operation does counts.
+        // An operation sees the effects of earlier ones.
         (vec![put_op("x", "v"), keep_value("x")], Ok(())),
         (
             vec![delete_op(from("j")), keep_value("k")],
@@ -314,7 +314,7 @@ fn all_or_nothing() {
 }
 
 #[test]
-fn a_read_is_told_from_a_write() {
+fn read_only_transactions_are_distinguished_from_writes() {
     let nested = |op: TxnOp| TxnOp::Txn(ops(vec![TxnOp::Txn(ops(vec![op]))]));
     let table = [
         (TxnRequest::default(), false),

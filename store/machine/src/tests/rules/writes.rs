@@ -1,4 +1,4 @@
-//! Reference A.3, and what watchers are told of it.
+//! Reference A.3, and the resulting watch events.
 
 use super::*;
 
@@ -44,7 +44,7 @@ fn put_answers_with_the_former_pair_if_asked() {
             prev: former.clone()
         }))
     );
-    // Watchers are told whether or not the writer asked.
+    // Watchers get the previous pair whether or not the writer requested it.
     let applied = store.apply(Command::Put(put("k", "3")));
     assert_eq!(applied.reply, Ok(Reply::Put(PutReply { prev: None })));
     assert_eq!(told(&applied.events[0]), "+k@4<");
@@ -236,7 +236,7 @@ fn members_change() {
     };
     assert_eq!(store.apply(publish).reply, Err(Refusal::MemberNotFound));
 
-    // A snapshot keeps them, and who is not among them any more.
+    // A snapshot keeps the members and the removed members.
     let mut cursor = store.machine.snapshot_begin();
     let mut restore = crate::snapshot::Restore::new(Limits {
         quota_bytes: u64::MAX,

@@ -104,7 +104,7 @@ mod tests {
     const COST: u32 = 4;
 
     #[tokio::test]
-    async fn a_password_fits_its_hash_only() {
+    async fn a_password_matches_only_its_own_hash() {
         let passwords = Passwords::new(COST);
         let hash = passwords.hash("secret".into()).await.unwrap();
         assert!(hash.starts_with("$2b$04$"), "{hash}");
@@ -136,13 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn comparing_with_nobody_does_the_same_work() {
+    fn the_dummy_hash_for_unknown_users_is_valid_and_does_not_match() {
         assert!(bcrypt::verify("x", &dummy_hash(COST)).is_ok_and(|fits| !fits));
     }
 
     /// Otherwise a client could exceed the concurrency limit by cancelling and retrying.
     #[tokio::test]
-    async fn work_that_nobody_waits_for_keeps_its_place() {
+    async fn cancelled_hashing_holds_its_permit_until_it_finishes() {
         let passwords = Passwords::new(COST);
         let places = passwords.running.available_permits();
         let (end, ended) = std::sync::mpsc::channel::<()>();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_than_may_wait_are_sent_away() {
+    async fn requests_beyond_the_queue_limit_are_refused_as_busy() {
         let passwords = Passwords::new(COST);
         let all = u32::try_from(passwords.admitted.available_permits()).unwrap();
         let _held = passwords.admitted.acquire_many(all).await.unwrap();

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_could_go_back_one_minor_version() {
+    fn only_the_previous_minor_version_is_a_valid_downgrade_target() {
         use ApiError::{InvalidDowngradeTarget as Invalid, WrongDowngradeVersionFormat as Form};
         for (target, wanted) in [
             ("3.6.0", Ok(())),

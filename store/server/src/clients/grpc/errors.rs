@@ -289,7 +289,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_row_stands_at_its_place() {
+    fn every_table_row_is_at_the_index_of_its_error() {
         for (at, (error, code, text)) in TABLE.iter().enumerate() {
             assert_eq!(*error as usize, at, "{text}");
             assert_eq!((error.code(), error.text()), (*code, *text));

@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_follow_the_size_of_what_was_read() {
+    fn chunk_length_adapts_to_the_size_of_the_previous_chunk() {
         let pair = |bytes: usize| KeyValue {
             key: Bytes::from_static(b"k"),
             value: vec![0; bytes - 1].into(),

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_prefix_tells_how_much_is_to_come() {
+    fn frame_length_is_read_from_the_prefix() {
         for (sofar, wanted) in [
             (&[][..], Ok(5)),
             (&[0, 0, 0, 0][..], Ok(5)),

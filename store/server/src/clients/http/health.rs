@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_speaks_against_health() {
+    fn alarms_and_a_missing_leader_make_a_member_unhealthy() {
         let alarm = |kind| Alarm { member: 1, kind };
         let led = StatusReport {
             leader: 1,

@@ -44,7 +44,7 @@ fn switches_are_read_as_go_reads_them() {
     ] {
         let said = read(&[flag, "--name", "n"], &[]).unwrap();
         assert_eq!(said.args.unsafe_no_fsync, wanted, "{flag}");
-        assert_eq!(said.args.name, "n", "{flag} swallowed what follows");
+        assert_eq!(said.args.name, "n", "{flag} swallowed the next argument");
     }
     assert!(read(&["--unsafe-no-fsync=maybe"], &[]).is_err());
 }
@@ -94,7 +94,7 @@ fn experimental_spellings_are_taken_with_a_warning() {
 }
 
 #[test]
-fn flags_not_acted_on_pass_when_they_ask_for_nothing() {
+fn unsupported_flags_are_accepted_with_neutral_values() {
     let said = read(
         &[
             "--cert-file=",
@@ -118,7 +118,7 @@ fn flags_not_acted_on_pass_when_they_ask_for_nothing() {
 }
 
 #[test]
-fn flags_not_acted_on_are_refused_when_they_ask_for_something() {
+fn unsupported_flags_are_refused_with_other_values() {
     for (flags, environment, setting) in [
         (&["--proxy", "on"][..], &[][..], "--proxy=on"),
         (&["--proxy=on"], &[], "--proxy=on"),
@@ -146,7 +146,7 @@ fn flags_not_acted_on_are_refused_when_they_ask_for_something() {
 }
 
 #[test]
-fn flags_of_etcd_3_4_say_what_others_say_today() {
+fn flags_of_etcd_3_4_map_to_their_current_equivalents() {
     let folder = tempfile::tempdir().unwrap();
     let file = |text: &str| {
         let path = folder.path().join(text.len().to_string());
@@ -212,7 +212,7 @@ fn no_flag_is_in_both_lists() {
 }
 
 #[test]
-fn a_file_stands_below_the_environment_and_that_below_flags() {
+fn flags_override_the_environment_which_overrides_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("etcd.yaml");
     let text = "name: of-file\nmax-txn-ops: 7\nsnapshot-count: 8\nexperimental-watch-progress-notify-interval: \
@@ -251,7 +251,7 @@ fn a_file_stands_below_the_environment_and_that_below_flags() {
                 "{line}: {lines:#?}"
             );
         }
-        // What is printed can be read back.
+        // The printed configuration can be read back.
         let printed = folder.path().join("printed.yaml");
         std::fs::write(&printed, lines.join("\n")).unwrap();
         let again = read(&["--config-file", printed.to_str().unwrap()], &[]).unwrap();

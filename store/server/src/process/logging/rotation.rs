@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grown_file_is_put_aside_and_only_so_many_stay() {
+    fn a_full_file_is_rotated_and_backups_are_bounded() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("etcd.log");
         fs::write(folder.path().join("etcd-notes.log"), "somebody's").unwrap();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_a_second_and_the_rest_counted() {
+    fn one_line_per_second_is_logged_and_the_rest_are_counted() {
         let throttle = LogThrottle::default();
         assert_eq!(throttle.admit(), Some(0));
         // A timestamp in the future keeps the test stable on a slow machine.

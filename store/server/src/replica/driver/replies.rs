@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_arrive_with_a_carrier_without_one_and_after_it() {
+    fn replies_arrive_with_without_and_after_a_dispatcher() {
         let runtime = Runtime::new().unwrap();
         let (alone, served) = (Replies::new(), {
             let _inside = runtime.enter();

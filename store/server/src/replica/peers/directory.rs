@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stays_keeps_its_lanes_and_who_moves_its_numbers() {
+    fn an_unchanged_peer_keeps_its_lanes_and_a_moved_one_its_counters() {
         let counters = Arc::new(Counters::default());
         let directory = Directory::new(1, Arc::clone(&counters));
         directory.set(

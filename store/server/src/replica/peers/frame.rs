@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_refused() {
+    fn an_invalid_frame_is_refused() {
         let head = |length: u32, body: &[u8]| {
             let mut bytes = length.to_be_bytes().to_vec();
             bytes.extend_from_slice(&crc32c::crc32c(body).to_be_bytes());

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_say_the_same() {
+    fn both_sides_of_a_handshake_reach_the_same_result() {
         for (asked, here, there) in [
             (hello(1, 3, 2), Ok(()), Ok(())),
             (
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn former_members_are_told_and_inquiries_answered() {
+    fn removed_members_are_notified_and_inquiries_answered() {
         let asked = hello(1, 3, 2);
         let removed = HandshakeError::Removed(3);
         let answer = HelloReply::from_check(Err(removed), HERE).encode();
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_strangers_are_noticed() {
+    fn a_damaged_hello_and_other_protocols_are_refused() {
         let good = hello(1, 3, 2).encode();
         for position in 0..good.len() {
             let mut bad = good;

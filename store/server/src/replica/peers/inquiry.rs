@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_list_comes_back_and_a_damaged_one_does_not() {
+    async fn a_member_list_round_trips_and_a_damaged_one_is_refused() {
         let members = vec![MemberInfo {
             id: 3,
             name: "c".into(),

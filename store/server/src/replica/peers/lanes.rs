@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded_in_number_and_bytes() {
+    fn queued_messages_are_bounded_in_number_and_bytes() {
         let lanes = Lanes::default();
         lanes.set_connected(true);
         for _ in 0..BULK_MAX {

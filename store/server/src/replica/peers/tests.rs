@@ -17,7 +17,7 @@ use crate::replica::driver::inbox::DriverMessage;
 use crate::replica::driver::outbox::Outbox;
 use crate::replica::peers::message::samples::{append, heartbeat};
 
-/// Many times what anything here takes.
+/// Many times the duration of any step here.
 const LONG: Duration = Duration::from_secs(20);
 
 /// One end of a pair of members.
@@ -92,7 +92,7 @@ const fn id(cluster: u64, member: u64) -> Identity {
     Identity { cluster, member }
 }
 
-/// Member 1 of cluster 7 and the other, who knows it as member 1.
+/// Member 1 of cluster 7 and the other, which knows it as member 1.
 fn pair(other: Identity) -> (End, End) {
     let (one, two) = (listener(), listener());
     let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
@@ -107,12 +107,12 @@ impl End {
         self.outbox.send([Envelope { to, message }]);
     }
 
-    /// The next facts about peers: what they said, `None` for "unreachable".
+    /// The next peer events: a received message, or `None` for "unreachable".
     fn heard(&self, until: impl Fn(&[Option<PeerMessage>]) -> bool) -> Vec<Option<PeerMessage>> {
         let deadline = Instant::now() + LONG;
         let mut heard = Vec::new();
         while !until(&heard) {
-            assert!(Instant::now() < deadline, "heard only {heard:?}");
+            assert!(Instant::now() < deadline, "received only {heard:?}");
             let mut messages = Vec::new();
             self.inbox.wait(Some(deadline));
             self.inbox.drain_into(&mut messages);
@@ -155,7 +155,7 @@ fn entries_arrive_in_order_and_pings_are_answered() {
 }
 
 #[test]
-fn what_is_urgent_waits_for_the_first_stream() {
+fn urgent_messages_are_queued_until_the_first_stream() {
     let (one, two) = pair(id(7, 2));
     one.send(2, heartbeat(2, 1));
     let heard = two.heard(|heard| !heard.is_empty());
@@ -172,7 +172,7 @@ fn a_peer_that_comes_back_is_connected_again() {
     there.peers.take().unwrap().stop();
     here.wait("disconnected", |counters| counters.connected.get() == 0);
     let heard = here.heard(|heard| !heard.is_empty());
-    assert_eq!(heard, [None], "raft is told");
+    assert_eq!(heard, [None], "raft is notified");
     here.send(2, append(2, 1, 1));
     assert_eq!(here.heard(|heard| !heard.is_empty()), [None], "no stream");
 
@@ -184,7 +184,7 @@ fn a_peer_that_comes_back_is_connected_again() {
 }
 
 #[test]
-fn a_peer_that_moves_is_followed_and_one_that_leaves_is_let_go() {
+fn a_moved_peer_is_reconnected_and_a_removed_one_is_dropped() {
     let (one, two, elsewhere) = (listener(), listener(), listener());
     let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
     let there = elsewhere.try_clone().unwrap();
@@ -206,7 +206,7 @@ fn a_peer_that_moves_is_followed_and_one_that_leaves_is_let_go() {
 }
 
 #[test]
-fn members_of_other_clusters_and_other_members_are_not_let_in() {
+fn peers_with_a_wrong_cluster_or_member_id_are_refused() {
     for stranger in [id(8, 2), id(7, 3)] {
         let (one, two) = pair(stranger);
         one.wait("refused", |counters| counters.sent_failures.get() > 0);
@@ -219,7 +219,7 @@ fn members_of_other_clusters_and_other_members_are_not_let_in() {
 }
 
 #[test]
-fn a_former_member_is_told_and_its_stream_ended() {
+fn a_removed_member_is_notified_and_its_stream_ended() {
     let (one, two) = pair(id(7, 2));
     one.wait("connected", |counters| counters.connected.get() == 1);
     two.wait("connected", |counters| counters.connected.get() == 1);
@@ -229,7 +229,7 @@ fn a_former_member_is_told_and_its_stream_ended() {
     assert_eq!(heard.into_iter().filter(member_list).count(), 1);
 }
 
-/// Says so much to the one who listens there, and waits until that one has closed.
+/// Sends these bytes to the listener and waits until it closes the connection.
 fn closed(there: SocketAddr, said: &[u8]) {
     let mut stream = TcpStream::connect(there).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
@@ -242,7 +242,7 @@ fn closed(there: SocketAddr, said: &[u8]) {
     }
 }
 
-/// Strangers who speak something else, and such as know the greeting.
+/// Clients that use another protocol, and clients that send a valid hello.
 #[test]
 fn garbage_is_closed_and_harms_no_member() {
     let (one, two) = (listener(), listener());
@@ -294,7 +294,7 @@ fn garbage_is_closed_and_harms_no_member() {
     ] {
         closed(there, &said);
     }
-    // Frames that are never whole, of members that are not known: one is waited for, there is no memory for a second.
+    // Incomplete frames from unknown members: the server waits for one, and has no memory for a second.
     let half = |member: u64| {
         let large = [&[0][..], &random].concat();
         [greeting(7, member, 1), frame(40 << 20, &large)].concat()
@@ -310,7 +310,7 @@ fn garbage_is_closed_and_harms_no_member() {
         std::thread::sleep(Duration::from_millis(5));
     }
 
-    // More who are silent than may be at their greeting.
+    // More silent connections than the limit of concurrent handshakes.
     let silent: Vec<_> = (0..100)
         .map(|_| TcpStream::connect(there).unwrap())
         .collect();
@@ -325,7 +325,7 @@ fn garbage_is_closed_and_harms_no_member() {
 }
 
 #[tokio::test]
-async fn who_is_to_join_is_told_who_is_there() {
+async fn a_joining_member_can_fetch_the_member_list() {
     let (here, there) = (listener(), listener());
     let url = Address::http(here.local_addr().unwrap());
     let end = end(id(7, 1), here, 2, &there);
@@ -380,7 +380,7 @@ fn pair_over_tls(
 }
 
 #[test]
-fn peers_speak_over_tls_both_ways() {
+fn peers_exchange_messages_over_tls_in_both_directions() {
     let folder = tempfile::tempdir().unwrap();
     let second = |authority: &mut Authority| authority.issue("second", Holder::default());
     let (one, two) = pair_over_tls(folder.path(), second, &Allowed::All);
@@ -399,7 +399,7 @@ fn peers_speak_over_tls_both_ways() {
 }
 
 #[test]
-fn a_peer_with_a_wrong_certificate_is_not_let_in() {
+fn a_peer_with_a_wrong_certificate_is_refused() {
     let names = || Allowed::CommonNames(vec!["somebody".to_owned()]);
     let stranger: fn(&mut Authority) -> Pair = |authority| {
         authority.issue(

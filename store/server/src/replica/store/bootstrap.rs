@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_settle_on_the_same() {
+    fn all_members_derive_the_same_cluster_id() {
         let settled = ["a", "b", "c"].map(|name| {
             let bootstrap = resolve(&config(name, "t", ClusterState::New), None);
             bootstrap.ok().unwrap()
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_one_who_joined_later_is_told_by_its_place() {
+    fn the_folder_of_a_member_that_joined_later_is_matched_by_peer_url() {
         use ClusterState::Existing;
         let record = |id, name: &str, url: &str| MemberRecord {
             id,

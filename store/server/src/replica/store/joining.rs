@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_said() {
+    fn inconsistent_join_settings_are_refused_with_a_hint() {
         let whole = [("a", A), ("c", C)];
         let id = |cluster, member| Some(Identity { cluster, member });
         for (name, list, found, members, said, hint) in [
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn who_names_nobody_asks_nobody() {
+    fn joining_without_other_members_is_an_error() {
         let error = join(&config("a", &[("a", A)]), None).err().unwrap();
         assert!(matches!(error, JoinError::NoOtherMembers), "{error}");
         assert!(error.hint().contains("--initial-cluster-state=new"));

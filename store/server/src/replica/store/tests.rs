@@ -55,7 +55,7 @@ async fn get(handle: &Handle, key: &str) -> Option<(Bytes, Revision)> {
 }
 
 #[test]
-fn a_dropped_store_has_let_go_of_its_folder() {
+fn a_dropped_store_releases_its_folder() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..3 {
         drop(Store::start(&config(&dir), vec![]).unwrap());
@@ -63,7 +63,7 @@ fn a_dropped_store_has_let_go_of_its_folder() {
 }
 
 #[tokio::test]
-async fn what_is_acknowledged_is_there_after_a_restart() {
+async fn acknowledged_writes_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::start(&config(&dir), vec![]).unwrap();
     let handle = store.handle();
@@ -95,7 +95,7 @@ async fn many_clients_share_syncs() {
     let store = Store::start(&config(&dir), vec![]).unwrap();
     let handle = store.handle();
     handle.ready().await.unwrap();
-    // One client alone before them: whoever finds the driver asleep then takes his turn himself.
+    // One client writes alone first: a client that then finds the driver asleep runs the turn itself.
     for i in 0..20 {
         handle.propose(put("alone", &i.to_string())).await.unwrap();
     }

@@ -116,7 +116,7 @@ fn every_method_signs_and_checks() {
         for _again in 0..2 {
             assert_eq!(tokens.check(&token), Ok(user("u", 1)), "{method}");
         }
-        // Who has the public key alone checks and signs nothing.
+        // With only the public key, tokens can be verified but not signed.
         if public.is_some() && !method.starts_with("HS") {
             let checks = JwtTokens::load(&config(method, public, None)).unwrap();
             assert_eq!(checks.check(&token), Ok(user("u", 1)), "{method}");
@@ -143,7 +143,7 @@ fn foreign_expired_and_odd_tokens_are_refused() {
         };
         let good = claims("u", 3.0, soon);
         assert_eq!(tokens.check(&good), Ok(user("u", 3)));
-        // Of others, who may give it no end.
+        // A token from another issuer, which may omit the expiry.
         let endless = encode(serde_json::json!({ "username": "u", "revision": 3 }));
         assert_eq!(tokens.check(&endless), Ok(user("u", 3)));
         let payload = good.split('.').nth(1).unwrap();
@@ -162,7 +162,7 @@ fn foreign_expired_and_odd_tokens_are_refused() {
             encode(serde_json::json!({ "username": "u", "revision": 3, "nbf": soon })),
             issued(method, foreign),
             issued("HS256", "secret"),
-            // The head of one that says it needs no signature.
+            // The header of a token that claims to need no signature.
             format!("eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0.{payload}."),
         ] {
             assert_eq!(

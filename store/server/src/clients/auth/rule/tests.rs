@@ -1,5 +1,5 @@
-//! Every method of the protocol × everybody: nobody asks, nobody calls, a token of nobody's, a user
-//! without roles, one who may read, one who may write, root.
+//! Every method of the protocol for every kind of caller: authentication off, no token, an invalid token, a user without roles, a
+//! reader, a writer, root.
 
 use std::net::SocketAddr;
 
@@ -27,7 +27,7 @@ const LEASE: i64 = 7;
 
 const PASSWORD: &str = "secret";
 
-/// What a caller hears from the judge; `None` = was let pass, whatever came then.
+/// The authorization error that a caller gets; `None` = authorized, regardless of the later result.
 type Heard = Option<String>;
 
 /// A request of the method, about keys below `k/` where it is about keys.
@@ -179,8 +179,7 @@ fn leader() -> election::LeaderKey {
     }
 }
 
-/// Who of: a user without roles, a reader, a writer. Root may everything; the rest nothing, but for
-/// what is open.
+/// Allowed or not, for: a user without roles, a reader, a writer. Root may call everything; the other callers only the open methods.
 fn may(method: Method) -> [bool; 3] {
     use Method as M;
     let (none, all) = ([false; 3], [true; 3]);
@@ -191,7 +190,7 @@ fn may(method: Method) -> [bool; 3] {
         M::Range | M::RangeStream | M::Txn | M::Watch => reader,
         M::LeaseTimeToLive | M::LeaseLeases | M::Leader | M::Observe => reader,
         M::Put | M::DeleteRange | M::LeaseRevoke | M::LeaseKeepAlive | M::Unlock => writer,
-        // They look at who else is there, and write.
+        // These methods read the keys of other contenders, and write.
         M::Lock | M::Campaign | M::Proclaim | M::Resign => none,
         // Oneself, and a role of one's own.
         M::UserGet => reader,
@@ -225,7 +224,7 @@ fn may(method: Method) -> [bool; 3] {
 }
 
 #[tokio::test]
-async fn every_method_for_everybody() {
+async fn every_method_is_authorized_for_each_kind_of_user() {
     let folder = tempfile::tempdir().unwrap();
     let anywhere = Address::http(SocketAddr::from(([127, 0, 0, 1], 0)));
     let mut config = Config::embedded(folder.path().join("data"), &anywhere).unwrap();
@@ -281,7 +280,7 @@ async fn every_method_for_everybody() {
     server.stop().await;
 }
 
-/// Sends a request; what the judge has to say to it.
+/// Sends a request and returns the result of its authorization.
 async fn call(sender: &mut SendRequest<Full<Bytes>>, method: Method, token: Option<&str>) -> Heard {
     let (messages, headers) = exchange(sender, method, token, request(method)).await;
     if method == Method::Watch
@@ -304,7 +303,7 @@ async fn call(sender: &mut SendRequest<Full<Bytes>>, method: Method, token: Opti
     judged.iter().any(|it| text.ends_with(it)).then_some(text)
 }
 
-/// Sends a message and reads on to the first answer, or to the end if there is none.
+/// Sends a message and reads on to the first answer, or to the end without an answer.
 async fn exchange(
     sender: &mut SendRequest<Full<Bytes>>,
     method: Method,
@@ -359,7 +358,7 @@ async fn fill(own: &Handle) {
     .unwrap();
 }
 
-/// Puts back what a call may have taken.
+/// Restores the state that a call may have removed.
 async fn renew(own: &Handle) {
     // It may be there still.
     let _ = own.lease_grant(LeaseId(LEASE), 60).await;
@@ -392,7 +391,7 @@ async fn users(own: &Handle) {
         ("writer", Some("w")),
         ("root", Some("root")),
     ] {
-        // What was done while nobody asked may have made one of them.
+        // Requests made while authentication was off may have created one of them.
         changes.push(AuthChange::UserDelete { name: name.into() });
         changes.push(AuthChange::UserAdd {
             name: name.into(),
@@ -419,7 +418,7 @@ async fn users(own: &Handle) {
         });
     }
     for change in changes {
-        // Deleting what is not there is refused.
+        // Deleting a missing entry is refused.
         let _ = own.propose(Command::Auth(change)).await;
     }
 }

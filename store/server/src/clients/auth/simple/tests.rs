@@ -59,7 +59,7 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_token_says_whose_it_is_on_every_member() {
+fn a_token_identifies_its_user_on_every_member() {
     let users = Users::new([1; 32]);
     let token = users.token("u");
     for _member in 0..2 {
@@ -77,7 +77,7 @@ fn a_token_says_whose_it_is_on_every_member() {
 }
 
 #[test]
-fn it_lives_for_a_time_after_its_last_use() {
+fn a_token_expires_one_ttl_after_its_last_use() {
     let users = Users::new([1; 32]);
     let tokens = SimpleTokens::new(TTL);
     let start = tokens.started;
@@ -95,7 +95,7 @@ fn it_lives_for_a_time_after_its_last_use() {
 }
 
 #[test]
-fn after_a_start_it_gets_its_time_again() {
+fn a_token_gets_a_full_ttl_after_a_restart() {
     let users = Users::new([1; 32]);
     let token = users.token("u");
     let tokens = SimpleTokens::new(TTL);
@@ -113,7 +113,7 @@ fn after_a_start_it_gets_its_time_again() {
 }
 
 #[test]
-fn a_new_password_and_the_end_of_the_user_end_it() {
+fn a_password_change_or_user_deletion_invalidates_a_token() {
     let mut users = Users::new([1; 32]);
     let tokens = SimpleTokens::new(TTL);
     let token = users.token("u");
@@ -140,7 +140,7 @@ fn a_new_password_and_the_end_of_the_user_end_it() {
 }
 
 #[test]
-fn only_this_cluster_makes_them() {
+fn tokens_not_issued_by_this_cluster_are_invalid() {
     let users = Users::new([1; 32]);
     let others = Users::new([2; 32]);
     let tokens = SimpleTokens::new(TTL);

@@ -173,7 +173,7 @@ mod tests {
     const ONE: KeyRange = KeyRange::single(Bytes::from_static(b"a"));
 
     #[test]
-    fn only_what_may_be_large_is_weighed() {
+    fn only_potentially_large_requests_reserve_memory() {
         let latest = RangeRequest::latest;
         let range = TxnOp::Range;
         let delete = |keys, prev_kv| TxnOp::Delete(DeleteRequest { keys, prev_kv });

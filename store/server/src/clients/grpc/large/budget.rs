@@ -102,7 +102,7 @@ mod tests {
     const AT_ONCE: Duration = Duration::ZERO;
 
     #[tokio::test]
-    async fn who_waits_too_long_for_memory_is_refused() {
+    async fn a_reservation_that_waits_too_long_is_refused() {
         let budget = Budget::new(1 << 20);
         let all = budget.reserve(u64::MAX, AT_ONCE).await.ok().unwrap();
         let refused = budget.reserve(PERMIT_BYTES, AT_ONCE).await.err();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_part_becomes_what_is_needed() {
+    async fn a_reservation_is_resized_to_the_needed_amount() {
         let budget = Budget::new(100 * PERMIT_BYTES);
         let free = || budget.permits.available_permits();
         let mut reservation = budget

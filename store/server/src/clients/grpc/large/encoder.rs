@@ -86,7 +86,7 @@ mod tests {
     use crate::clients::grpc::unary::PREFIX_BYTES;
 
     #[test]
-    fn pieces_are_the_message() {
+    fn chunks_concatenate_to_the_whole_message() {
         for (pairs, bytes) in [(1, 2 << 20), (5_000, 300), (20_000, 60)] {
             let kvs = (0..pairs).map(|at| mvccpb::KeyValue {
                 key: Bytes::from(format!("k{at}")),

@@ -152,12 +152,12 @@ mod tests {
             all.push(message);
             frame = behind;
         }
-        assert!(frame.is_empty(), "{frame:?} is no message");
+        assert!(frame.is_empty(), "{frame:?} is not a message");
         all
     }
 
     #[test]
-    fn what_is_ready_goes_out_together_and_the_status_behind_it() {
+    fn ready_responses_are_batched_and_followed_by_the_status() {
         let call_stats = Arc::new(CallStats::new(false));
         let stats = StreamStats::new(&call_stats, Method::LeaseKeepAlive);
         let failed = Err(Status::unavailable("gone"));

@@ -1,4 +1,4 @@
-//! Tables: what the wire says and what the machine is asked.
+//! Tables of wire messages and the machine requests that they translate to.
 
 use super::*;
 

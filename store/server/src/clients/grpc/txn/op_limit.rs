@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn large_ones_are_refused_by_their_number_only() {
+    fn large_transactions_are_refused_only_for_their_operation_count() {
         let many = TxnRequest {
             success: vec![RequestOp::default(); UNCHECKED_BYTES_MAX],
             ..TxnRequest::default()
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_left_to_the_decoder() {
+    fn malformed_requests_are_left_to_the_decoder() {
         let garbage = [
             vec![0x12, 0xff, 0xff, 0xff, 0x7f],
             vec![0xff; UNCHECKED_BYTES_MAX],

@@ -1,4 +1,4 @@
-//! Tables for the limits and checks, and a dumb twin for the search for duplicate keys.
+//! Tables for the limits and checks, and a reference model for the search for duplicate keys.
 
 use store_machine::reply::DeleteReply;
 use store_machine::request::{DeleteRequest, PutRequest};
@@ -280,7 +280,7 @@ fn inner_headers_carry_the_revision_their_operation_saw() {
             ..Default::default()
         })
     };
-    // The store's revision is 7 after each; what the headers carry, an inner transaction's first.
+    // The store's revision is 7 after each; the revisions in the headers, an inner transaction's first.
     let table = [
         (vec![range(), delete(0)], vec![7, 7]),
         (vec![range(), put(), range()], vec![6, 7, 7]),
@@ -440,7 +440,7 @@ fn small_ops() -> Vec<TxnOp> {
 }
 
 #[test]
-fn duplicates_are_found_as_by_the_twin() {
+fn duplicate_detection_matches_the_reference_model() {
     let ops = small_ops();
     for first in &ops {
         for second in &ops {

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_gets_no_further_ahead_of_its_answers_than_a_bound() {
+    async fn unanswered_requests_of_a_client_are_bounded() {
         let (_dir, store) = store().await;
         let create = RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
         let mut exchange = Exchange::new(&store.handle(), without_end(create));

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_the_message() {
+    fn chunks_concatenate_to_the_whole_message() {
         for (pairs, bytes, more, count, revision) in [
             (1, 2 << 20, true, 9, 7),
             (5_000, 300, false, 5_000, 7),

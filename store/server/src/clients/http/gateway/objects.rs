@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_seen_to_be_none() {
+    fn the_splitter_ends_invalid_input_at_its_first_byte() {
         for text in ["7", "]", "\"", "x{}"] {
             assert_eq!(Splitter::default().end(text.as_bytes()), Some(1), "{text}");
         }

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_is_a_field_that_is_not_there() {
+    fn null_is_treated_as_an_absent_field() {
         let put: PutRequest = message(br#"{"key":"YQ==","value":null,"lease":null}"#).unwrap();
         assert_eq!((&put.key[..], put.lease), (&b"a"[..], 0));
         let range: RangeRequest = message(br#"{"key":"YQ==","sort_order":null}"#).unwrap();
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_none_with_null_in_it_either() {
+    fn an_invalid_message_containing_null_is_still_refused() {
         for text in [
             r#"{"key":7,"value":null}"#,
             r#"{"key":null"#,

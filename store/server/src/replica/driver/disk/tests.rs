@@ -1,4 +1,4 @@
-//! Who writes: decided without a disk.
+//! Which thread writes an append; tested without a disk.
 
 use std::sync::Mutex;
 
@@ -51,7 +51,7 @@ fn driver_disk(log: Fake) -> (DriverDisk, Arc<Fake>) {
 }
 
 #[test]
-fn a_lone_small_append_is_written_here() {
+fn a_single_small_append_is_written_inline() {
     let (mut disk, log) = driver_disk(Fake::default());
     for number in 1..5 {
         assert!(disk.append_now(append(number, 1, 100)).is_ok());
@@ -79,7 +79,7 @@ fn raft_message() -> store_member::effects::Envelope {
 }
 
 #[test]
-fn nothing_overtakes_what_the_thread_has() {
+fn an_inline_append_never_overtakes_the_disk_thread() {
     let (mut disk, log) = driver_disk(Fake::default());
     disk.submit([DiskTask::Append(append(1, 1, 1))]);
     assert!(disk.append_now(append(2, 1, 1)).is_err());
@@ -92,7 +92,7 @@ fn nothing_overtakes_what_the_thread_has() {
 }
 
 #[test]
-fn a_busy_log_gives_the_append_back() {
+fn a_busy_log_refuses_an_inline_append() {
     let (mut disk, _) = driver_disk(Fake {
         busy: true,
         ..Fake::default()

@@ -24,7 +24,7 @@ fn take_now(inbox: &Inbox) -> Vec<DriverMessage> {
 }
 
 #[test]
-fn gives_all_there_is_in_order() {
+fn the_inbox_returns_all_messages_in_order() {
     let inbox = Inbox::default();
     for number in 0..10 {
         inbox.push(DriverMessage::Synced(number));
@@ -41,7 +41,7 @@ fn gives_all_there_is_in_order() {
 }
 
 #[test]
-fn requests_are_bounded_and_facts_are_not() {
+fn requests_are_bounded_and_internal_messages_are_not() {
     let inbox = Inbox::default();
     assert_eq!(ask(&inbox, REQUEST_BYTES_MAX), Ok(()));
     assert_eq!(ask(&inbox, 0), Err(Failure::TooManyRequests));
