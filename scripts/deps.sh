@@ -27,7 +27,7 @@ readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
 readonly CLIENTS="$CACHE/clients"
 SOURCE=$(dirname "$0")/..
-readonly SOURCE CLIENT_PINS="$SOURCE/tests/clients"
+readonly SOURCE CLIENT_PINS="$SOURCE/tests/store/clients"
 # The linter for the web page.
 readonly LINT="$CACHE/lint" LINT_PINS="$SOURCE/cli/lint"
 # 60 s: a cold start of dockerd with containerd takes 2 to 10 s on a small machine.

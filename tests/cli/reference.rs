@@ -1,4 +1,4 @@
-//! Whatever an earlier version took is taken by this one. `tests/cli/reference/` has a list for each version that is kept, in the
+//! This version accepts everything that earlier ones did. `tests/cli/reference/` has a list for each version that is kept, in the
 //! form of `muster reference`; the program is shown every entry: commands with their flags here, files, labels and templates
 //! in `reference/files.rs`, routes and metrics in `reference/servers.rs`. A later version may take more.
 //!

@@ -1,5 +1,5 @@
 //! Clients of other languages, as their users have them: the packages of PyPI and npm, pinned, driven through their API
-//! against a store of ours by the scripts in `tests/store/clients/`.
+//! against a muster store by the scripts in `tests/store/clients/`.
 
 mod rust;
 

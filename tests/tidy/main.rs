@@ -43,6 +43,13 @@ fn the_map_matches_the_manifests() {
 }
 
 #[test]
+fn no_top_level_folder_imports_one_above_it() {
+    let tree = Tree::read();
+    let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    expect_none(&map.upward_imports(&manifests(&tree)));
+}
+
+#[test]
 fn modules_marked_pure_use_no_impure_api() {
     let tree = Tree::read();
     let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();

@@ -1,20 +1,17 @@
 //! The map in `ARCHITECTURE.md`: which crate may use which, and which code is pure.
 //!
-//! Two Markdown tables, found by the first cell of their heads. The map and the manifests must agree in both directions: an arrow
-//! that is not drawn, and one drawn that does not exist.
+//! Three Markdown tables, found by the first cell of their heads. The map and the manifests must agree in both directions: an
+//! arrow that is not drawn is a fault, and so is a drawn one that does not exist.
 
 use std::collections::BTreeSet;
 
 use crate::manifest::Manifest;
 use crate::tree::Tree;
 
-/// First cell in the head of the table of crates, and of the table of pure files.
+/// First cells in the heads of the tables.
 const CRATES: &str = "crate";
-/// See [`CRATES`].
 const PURE_FILES: &str = "pure in";
-
-/// The cell value for a crate that may use any external dependency.
-const ANY: &str = "any";
+const FOLDERS: &str = "folders";
 
 /// The whole map.
 #[derive(Debug)]
@@ -22,15 +19,16 @@ pub(crate) struct Map {
     rooms: Vec<Room>,
     /// Files and folders (with a slash at the end) that are pure, from the root.
     pure_files: Vec<String>,
+    /// Top-level folders, with a slash at the end. The first row is the highest.
+    rows: Vec<BTreeSet<String>>,
 }
 
 #[derive(Debug)]
 struct Room {
     name: String,
     folder: String,
-    pure: bool,
     ours: BTreeSet<String>,
-    /// `None` = any.
+    /// The external dependencies of a pure crate; `None` for a shell, which may use any.
     others: Option<BTreeSet<String>>,
 }
 
@@ -39,23 +37,17 @@ impl Map {
     pub(crate) fn parse(document: &str) -> Result<Map, String> {
         let mut rooms = Vec::new();
         for row in table(document, CRATES)? {
-            let [name, folder, kind, ours, others] = &row[..] else {
+            let [name, folder, _job, ours, kind] = &row[..] else {
                 return Err(format!(
                     "a row of crates has {} cells, not 5: {row:?}",
                     row.len()
                 ));
             };
-            let pure = match kind.as_str() {
-                "pure" => true,
-                "shell" => false,
-                other => return Err(format!("{name} is {other}: pure or shell?")),
+            let others = match kind.split_once(':').unwrap_or((kind, "")) {
+                ("pure", others) => Some(names(others)),
+                ("shell", "") => None,
+                _ => return Err(format!("{name} is {kind}: pure or shell?")),
             };
-            let others = (others != ANY).then(|| names(others));
-            if pure && others.is_none() {
-                return Err(format!(
-                    "{name} is pure: what it may use from outside must be listed"
-                ));
-            }
             if rooms.iter().any(|room: &Room| room.name == *name) {
                 return Err(format!("{name} stands on the map twice"));
             }
@@ -63,7 +55,6 @@ impl Map {
             rooms.push(Room {
                 name: name.clone(),
                 folder,
-                pure,
                 ours: names(ours),
                 others,
             });
@@ -82,7 +73,42 @@ impl Map {
                     .map(|file| format!("{}/{file}", folder.trim_matches('/'))),
             );
         }
-        Ok(Map { rooms, pure_files })
+        let rows = table(document, FOLDERS)?;
+        let rows = rows.iter().map(|row| names(&row[0])).collect();
+        Ok(Map {
+            rooms,
+            pure_files,
+            rows,
+        })
+    }
+
+    /// Dependencies on a crate in a higher top-level folder, and crates in a folder that has no row.
+    pub(crate) fn upward_imports(&self, manifests: &[Manifest]) -> Vec<String> {
+        let row = |manifest: &Manifest| {
+            let top = match manifest.folder.split('/').next() {
+                Some("") | None => "src/".to_owned(),
+                Some(top) => format!("{top}/"),
+            };
+            self.rows.iter().position(|row| row.contains(&top))
+        };
+        let mut faults = Vec::new();
+        for manifest in manifests {
+            let name = &manifest.name;
+            let Some(own) = row(manifest) else {
+                faults.push(format!("{name} is in no folder of the layout: add a row"));
+                continue;
+            };
+            let above = manifests.iter().filter(|used| {
+                manifest.uses.contains(&used.name) && row(used).is_some_and(|row| row < own)
+            });
+            faults.extend(above.map(|used| {
+                format!(
+                    "{name} imports {} from a folder above its own: move what both need down",
+                    used.name
+                )
+            }));
+        }
+        faults
     }
 
     /// Differences between the map and `manifests`.
@@ -121,7 +147,7 @@ impl Map {
         let is_file = |file: &String| {
             path == file || (file.ends_with('/') && path.starts_with(file.as_str()))
         };
-        self.rooms.iter().any(|room| room.pure && in_room(room))
+        self.rooms.iter().any(|room| room.others.is_some() && in_room(room))
             || self.pure_files.iter().any(is_file)
     }
 
@@ -226,10 +252,15 @@ fn names(cell: &str) -> BTreeSet<String> {
 const EXAMPLE: &str = "
 Text.
 
-| crate | folder | kind | ours | others |
+| folders | content |
+|---|---|
+| `src/`, `high/` | Text |
+| `a/` | Text |
+
+| crate | folder | job | uses | kind |
 |---|---|---|---|---|
-| `low` | `a/low/` | pure | — | bytes |
-| `high` | `high/` | shell | `low` | any |
+| `low` | `a/low/` | Text | — | pure: bytes |
+| `high` | `high/` | Text | `low` | shell |
 
 | pure in | files |
 |---|---|
@@ -271,6 +302,20 @@ fn every_difference_is_a_fault() {
 }
 
 #[test]
+fn an_import_from_a_higher_folder_is_a_fault() {
+    let map = Map::parse(EXAMPLE).unwrap();
+    let faults = map.upward_imports(&[
+        manifest("Cargo.toml", "root", &["high", "low"]),
+        manifest("high/Cargo.toml", "high", &["low"]),
+        manifest("a/low/Cargo.toml", "low", &["bytes", "root"]),
+        manifest("new/Cargo.toml", "new", &[]),
+    ]);
+    assert_eq!(faults.len(), 2, "{faults:?}");
+    assert!(faults[0].starts_with("low imports root"), "{faults:?}");
+    assert!(faults[1].starts_with("new is in no folder"), "{faults:?}");
+}
+
+#[test]
 fn purity_follows_the_map() {
     let map = Map::parse(EXAMPLE).unwrap();
     for (path, pure) in [
@@ -300,9 +345,10 @@ fn a_map_that_cannot_be_read_is_an_error() {
     for (from, to) in [
         ("| crate |", "| room |"),
         ("| pure in |", "| clean |"),
-        ("| pure | — |", "| maybe | — |"),
-        ("| pure | — | bytes |", "| pure | — | any |"),
-        ("| pure | — | bytes |", "| pure | — |"),
+        ("| folders |", "| rows |"),
+        ("| pure: bytes |", "| maybe |"),
+        ("| shell |", "| shell: bytes |"),
+        ("| — | pure: bytes |", "| pure: bytes |"),
         ("| `plan.rs`, `agent/` |", "| a | b |"),
         ("| `high` |", "| `low` |"),
     ] {

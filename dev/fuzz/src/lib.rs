@@ -1,7 +1,6 @@
 //! The fuzz targets: one function for each place where untrusted bytes come in.
 //!
-//! Each panics when a promise breaks. Without a fuzzer, `tests/corpus.rs` runs them over what is kept in
-//! `dev/fuzz/corpus/`.
+//! Each panics when a promise breaks. Without a fuzzer, `tests/corpus.rs` runs them over the inputs in `dev/fuzz/corpus/`.
 
 pub mod command;
 pub mod etcd_file;

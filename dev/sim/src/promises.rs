@@ -1,4 +1,4 @@
-//! What the store promises, a file each, and the truth they share: the log as it was committed, and
+//! The store's promises, one per file, and their shared reference: the log as it was committed, and
 //! the model that has applied it. The promises to clients are in `checker::promises`, because the histories
 //! of real clients are checked against them as well.
 //!

@@ -1,4 +1,4 @@
-//! What real clients asked and were told, written down as it happens, and held against the store's promises at the end
+//! The requests and responses of real clients, recorded as they happen and checked against the store's promises at the end
 //! (`checker::recorded`, the checker of the simulated world).
 
 pub(crate) mod wire;

@@ -1,6 +1,6 @@
 //! Real parts as values: a store process, a Docker engine, a container, an nginx, an etcdctl. The suites (the
 //! folders beside this crate, tests of the root package, which is how they get the binary under test) and the demo put
-//! them together. Each part owns what it starts and takes it away when dropped: processes by pid, containers by id.
+//! them together. Each part owns its resources and removes them when dropped: processes by pid, containers by id.
 //!
 //! Two habits: a test waits for a state with a deadline and reports the last state when the deadline passes ([`wait`]), and a
 //! missing tool is a failure with its reason, never a skip ([`programs`]).

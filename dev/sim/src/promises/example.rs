@@ -1,4 +1,4 @@
-//! Histories in a few lines, for the tables of the promises: what `checker::example` has, and the log.
+//! Histories in a few lines, for the tables of the promises: the helpers of `checker::example`, and the log.
 
 use bytes::Bytes;
 pub(crate) use checker::example::{Expected, compact, delete, expect, grant, header, leased, put};
