@@ -147,7 +147,9 @@ impl Map {
         let is_file = |file: &String| {
             path == file || (file.ends_with('/') && path.starts_with(file.as_str()))
         };
-        self.rooms.iter().any(|room| room.others.is_some() && in_room(room))
+        self.rooms
+            .iter()
+            .any(|room| room.others.is_some() && in_room(room))
             || self.pure_files.iter().any(is_file)
     }
 

@@ -209,12 +209,7 @@ fn render_redacted(compiled: &CompiledResource, snapshot: &Snapshot, globals: &G
             waits_for: None,
         };
     }
-    let mut output = render(
-        &compiled.resource,
-        &*compiled.template,
-        snapshot.clone(),
-        globals,
-    );
+    let mut output = render(&compiled.resource, &*compiled.template, snapshot, globals);
     if let Err(fault) = &mut output.result {
         redact_fault(fault, compiled, snapshot);
     }

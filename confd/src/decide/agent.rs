@@ -98,6 +98,10 @@ pub struct Replaced {
 }
 
 #[derive(Debug, Clone)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "an input lives for one step; a box would add an allocation to each render"
+)]
 pub enum Input {
     /// Keys were listed or changed.
     Store(Event),

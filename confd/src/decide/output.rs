@@ -54,11 +54,11 @@ pub(crate) fn is_hash(text: &str) -> bool {
 pub fn render(
     resource: &Resource,
     template: &dyn Template,
-    snapshot: Snapshot,
+    snapshot: &Snapshot,
     globals: &Globals,
 ) -> Output {
     let scope = resource.scope();
-    let unlisted = scope.unlisted(&snapshot);
+    let unlisted = scope.unlisted(snapshot);
     let render_with = |vars| {
         let reader = Reader::new(snapshot.clone(), scope.clone());
         let globals = Globals {
@@ -81,7 +81,7 @@ pub fn render(
     }
     let mut result = rendered.result.map(insert_hash).map_err(Fault::from);
     if let Some(backends) = &resource.other_backends
-        && let Some(root) = absent_registry(resource, &snapshot, &rendered.reads, globals)
+        && let Some(root) = absent_registry(resource, snapshot, &rendered.reads, globals)
     {
         // The first key at or below the root repeats the render.
         rendered.reads.record_tree(&root);
@@ -175,7 +175,7 @@ mod tests {
             render(
                 &resource,
                 &*template.unwrap(),
-                snapshot,
+                &snapshot,
                 &Globals::default(),
             )
         };

@@ -1,6 +1,8 @@
 //! Retries idempotent requests, even when the outcome of an attempt is unknown. The underlying connection
 //! (`channel.rs`) never retries a write in that case.
 
+use std::sync::Arc;
+
 use etcd_client::{Channel, Client, ConnectOptions};
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
@@ -28,7 +30,8 @@ pub enum Retry {
 #[derive(Clone)]
 pub struct Link {
     connection: Connection,
-    client: Client,
+    /// Shared, because it takes several kilobytes.
+    client: Arc<Client>,
 }
 
 impl Link {
@@ -36,7 +39,7 @@ impl Link {
         let channel = Channel::Custom(BoxCloneSyncService::new(connection.clone()));
         // A partitioned member must fail a watch instead of staying silent. The connection adds the credentials.
         let options = ConnectOptions::new().with_require_leader(true);
-        let client = Client::from_channel(channel, Some(options)).await?;
+        let client = Arc::new(Client::from_channel(channel, Some(options)).await?);
         Ok(Self { connection, client })
     }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args, Parser};
-use store_client::access::ConnectionArgs;
+use store_client::access::{ConnectionArgs, Variables};
 use store_client::channel::RESPONSE_BYTES_MAX;
 use store_discovery::srv::{Domain, Role, SrvEndpoint};
 use syntax::duration::ParseDurationError;
@@ -205,8 +205,7 @@ impl Globals {
         let mut globals = self.clone();
         globals.connection = globals.connection.with_variables();
         // Allows spaces in a list such as `a:1, b:1`.
-        let list = globals.connection.endpoint_list();
-        let names = list.as_deref().unwrap_or(ENDPOINT_DEFAULT).split(',');
+        let names = globals.connection.endpoints.iter();
         globals.endpoints = names.map(|name| name.trim().to_owned()).collect();
         globals.validate()?;
         globals.discover().await
@@ -252,7 +251,17 @@ pub(crate) fn show_options() {
 /// Makes the connection flags global and gives them etcdctl's variables. `--endpoints` may be repeated.
 fn as_in_etcdctl(flag: Arg) -> Arg {
     let flag = match flag.get_id().as_str() {
-        "endpoints" => flag.env("ETCDCTL_ENDPOINTS").action(ArgAction::Append),
+        "endpoints" => {
+            // A default value would hide the shared variable.
+            let default = Variables::read()
+                .endpoints
+                .is_none()
+                .then_some(ENDPOINT_DEFAULT);
+            flag.env("ETCDCTL_ENDPOINTS")
+                .action(ArgAction::Append)
+                .default_value(default)
+                .hide_default_value(true)
+        }
         "user" => flag.env("ETCDCTL_USER"),
         "password" => flag.env("ETCDCTL_PASSWORD"),
         "cacert" => flag.env("ETCDCTL_CACERT"),

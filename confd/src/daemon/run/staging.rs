@@ -24,12 +24,7 @@ pub(crate) fn render_all(
     globals: &Globals,
 ) -> Output {
     if compiled.files.is_empty() {
-        return render(
-            &compiled.resource,
-            &*compiled.template,
-            snapshot.clone(),
-            globals,
-        );
+        return render(&compiled.resource, &*compiled.template, snapshot, globals);
     }
     let mut combined = Output {
         result: Ok(Arc::default()),
@@ -39,7 +34,7 @@ pub(crate) fn render_all(
     };
     let mut texts: Vec<Arc<[u8]>> = Vec::new();
     for part in &compiled.files {
-        let output = render(&part.resource, &*part.template, snapshot.clone(), globals);
+        let output = render(&part.resource, &*part.template, snapshot, globals);
         // Merge the reads even on failure: a change to any of them must render the set again.
         combined.reads.merge(output.reads);
         combined.notes.extend(output.notes);

@@ -325,7 +325,7 @@ impl Renderer {
                 pass,
                 snapshot,
             } => {
-                let done = self.render(desk, &name, snapshot)?;
+                let done = self.render(desk, &name, &snapshot)?;
                 (name, pass, done)
             }
             Effect::Stage { name, pass, text } => {
@@ -401,14 +401,14 @@ impl Renderer {
         &mut self,
         desk: &mut Desk<'_>,
         name: &str,
-        snapshot: Snapshot,
+        snapshot: &Snapshot,
     ) -> Result<Done, crate::promises::Violation> {
         let unit = resources::edition(self.edition)[name].clone();
         let revision = snapshot.revision();
         let feed = self.up.as_ref().map(|life| &life.feed);
         let doubted = feed.is_some_and(|feed| feed.doubted.contains(&revision));
         if !doubted {
-            whole::seen(&desk.world.canon.model, resources::ranges(), &snapshot)?;
+            whole::seen(&desk.world.canon.model, resources::ranges(), snapshot)?;
         }
         whole::forward(name, self.rendered_at, revision)?;
         self.rendered_at = self.rendered_at.max(revision);
@@ -550,7 +550,7 @@ fn fresh(world: &World, unit: &CompiledResource, revision: i64) -> String {
     let output = render(
         &unit.resource,
         &*unit.template,
-        snapshot,
+        &snapshot,
         &Globals::default(),
     );
     match output.result {

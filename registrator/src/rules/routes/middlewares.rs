@@ -98,7 +98,7 @@ pub(super) fn apply(
                 ("redirectscheme", "permanent") if boolean(value) == Some(true) => {}
                 ("chain", "middlewares") => apply(value, settings, effects, found, depth + 1)?,
                 (kind, _) if IGNORABLE.contains(&kind) => {
-                    found.ignore(setting.name, "is not applied")
+                    found.ignore(setting.name, "is not applied");
                 }
                 (kind, _) => {
                     return Err(format!("its middleware {name} ({kind}) is not supported"));

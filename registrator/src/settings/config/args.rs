@@ -12,7 +12,7 @@ use super::verbs::Verb;
 #[command(after_help = super::verbs::verbs())]
 pub struct Args {
     /// Command to run instead of the agent; see below
-    #[arg(value_enum, hide_possible_values = true)]
+    #[arg(value_parser = Verb::parse)]
     pub verb: Option<Verb>,
     /// What the verb acts on
     #[arg(value_name = "OPERAND")]

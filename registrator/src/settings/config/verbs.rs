@@ -35,6 +35,17 @@ pub enum Verb {
 }
 
 impl Verb {
+    /// The error names the nearest verb, or lists all of them.
+    pub(super) fn parse(word: &str) -> Result<Self, String> {
+        Self::from_str(word, false).map_err(|_| {
+            let names: Vec<String> = Self::value_variants().iter().map(Self::to_string).collect();
+            match syntax::spelling::nearest(word, names.iter().map(String::as_str)) {
+                Some(name) => format!("not a verb or a registry URI; did you mean {name}?"),
+                None => format!("not a verb or a registry URI\n{}", verbs()),
+            }
+        })
+    }
+
     /// The usage of its operands, with one `<…>` for each.
     pub(crate) const fn operands(self) -> &'static str {
         match self {

@@ -40,7 +40,7 @@ pub(crate) const RENDER: Path = Path {
         let snapshot = Snapshot::from_entries(1, entries.collect());
         Box::new(move || {
             for _ in 0..times {
-                let output = render(&resource, &*template, snapshot.clone(), &Globals::default());
+                let output = render(&resource, &*template, &snapshot, &Globals::default());
                 let text = output.result.unwrap_or_else(|fault| panic!("{fault:?}"));
                 let lines = text.split_inclusive(|byte| *byte == b'\n').count();
                 assert_eq!(lines, SERVERS + 2);

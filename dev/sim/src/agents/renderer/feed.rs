@@ -1,4 +1,4 @@
-//! The equivalent of `store/client/src/mirror/feed.rs` for simulated members: the mirror's reads and its watch stream, from one
+//! The equivalent of `store/client/src/mirror/driver.rs` for simulated members: the mirror's reads and its watch stream, from one
 //! member at a time.
 
 use std::collections::BTreeSet;
