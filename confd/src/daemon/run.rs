@@ -42,6 +42,7 @@ use self::host::{hostname, seed};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
 use self::requests::{Requests, RollbackRequest};
+pub(crate) use self::settings::load;
 use crate::backends::{self, Backend, Source};
 use crate::daemon::announce::Announcement;
 use crate::daemon::api;
@@ -51,8 +52,8 @@ use crate::deliver::disk;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
-use crate::settings::built_in::{self, BuiltIn};
-use crate::settings::confdir::{self, CompiledResources};
+use crate::settings::built_in::BuiltIn;
+use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
 use crate::settings::layers;
 
@@ -227,21 +228,6 @@ impl Agent {
             built_in.stopped();
         }
     }
-}
-
-/// Loads the configured resources.
-pub(crate) fn load(config: &Config) -> Result<CompiledResources, confdir::ConfdirError> {
-    let mut compiled_resources = confdir::load(&config.confdir, &config.defaults)?;
-    built_in::add_resource(&mut compiled_resources, config);
-    if let Some(only) = &config.only {
-        confdir::retain_only(&mut compiled_resources, only);
-    }
-    layers::reject_invalid(config, &mut compiled_resources);
-    let child = config.child.as_ref();
-    if let Some(file) = child.and_then(|child| child.env_file.as_ref()) {
-        confdir::require_env_format(&mut compiled_resources, file);
-    }
-    Ok(compiled_resources)
 }
 
 pub(crate) fn backend(config: &Config) -> Box<dyn Backend> {

@@ -1,13 +1,13 @@
-//! Applies changed settings (`confd.toml` and the files that it names) at run time. All resources are first loaded with
-//! the new settings. If that breaks a valid resource, the old settings stay active.
+//! Loads the resources, and applies changed settings (`confd.toml` and the files that it names) at run time. All resources
+//! are first loaded with the new settings. If that breaks a valid resource, the old settings stay active.
 
 use std::time::Duration;
 
 use agent::chain;
 
-use super::load;
-use crate::settings::confdir::{CompiledResources, ConfdirError};
+use crate::settings::confdir::{self, CompiledResources, ConfdirError};
 use crate::settings::config::{Config, ConfigError};
+use crate::settings::{built_in, layers};
 
 pub(super) struct Reloaded {
     /// The new settings, if they changed and are valid.
@@ -16,6 +16,21 @@ pub(super) struct Reloaded {
     pub(super) compiled_resources: CompiledResources,
     /// The reason why changed settings were rejected or need a restart.
     pub(super) problem: Option<String>,
+}
+
+/// Loads the configured resources.
+pub(crate) fn load(config: &Config) -> Result<CompiledResources, ConfdirError> {
+    let mut compiled_resources = confdir::load(&config.confdir, &config.defaults)?;
+    built_in::add_resource(&mut compiled_resources, config);
+    if let Some(only) = &config.only {
+        confdir::retain_only(&mut compiled_resources, only);
+    }
+    layers::reject_invalid(config, &mut compiled_resources);
+    let child = config.child.as_ref();
+    if let Some(file) = child.and_then(|child| child.env_file.as_ref()) {
+        confdir::require_env_format(&mut compiled_resources, file);
+    }
+    Ok(compiled_resources)
 }
 
 /// Reloads settings and resources.
