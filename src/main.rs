@@ -168,7 +168,7 @@ fn run(
             }
             Ok(runtime()?.block_on(command.run(BUILD)))
         }
-        Command::Ctl(ctl) => Ok(runtime()?.block_on(store_ctl::run(ctl.words))),
+        Command::Ctl(ctl) => Ok(runtime()?.block_on(cli::ctl::run(ctl.words))),
         Command::Gateway(gateway) => {
             logging.start("info");
             Ok(runtime()?.block_on(store_proxy::gateway(gateway.words)))

@@ -172,7 +172,7 @@ pub(crate) fn command_tree(name: &str) -> Option<clap::Command> {
 fn clap_command(part: &str) -> Option<clap::Command> {
     let all = [
         ("store", store_server::config::args::clap_command()),
-        ("ctl", store_ctl::Cli::command()),
+        ("ctl", cli::ctl::Cli::command()),
         ("utl", store_utl::Cli::command()),
         ("gateway", store_proxy::gateway_declared()),
         ("grpc-proxy", store_proxy::grpc_proxy_declared()),

@@ -1,11 +1,13 @@
-//! muster's own commands, one file and one flag struct each, and the web page (`page.rs`).
+//! muster's own commands, one file and one flag struct each, the recipes of `muster ctl`, and the web page (`page.rs`).
 //! They use only the store's public protocol, so they also work with etcd.
 
 mod agents;
+pub mod ctl;
 mod doctor;
 mod explain;
 mod overview;
 pub mod page;
+mod recipes;
 mod routes;
 mod services;
 mod status;

@@ -7,13 +7,14 @@ use std::time::Duration;
 use store_client::link::{Link, Retry};
 use store_client::mirror::{Follow, KeyRange};
 use store_client::ops;
+use store_ctl::connect;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
-use store_ctl::{connect, warn_if_invalid};
 use store_proto::etcdserverpb::RangeRequest;
 
 use super::screen::Screen;
 use super::view::{Change, Listed, Rows, View, apply, replace};
+use crate::recipes::instances::warn_if_invalid;
 
 /// 1 s between reconnects: short, because a user is watching.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

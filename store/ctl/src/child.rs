@@ -30,19 +30,19 @@ const TERMINAL_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
 /// A command to run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Job<'a> {
+pub struct Job<'a> {
     /// The program and its arguments. If empty, nothing is run.
-    pub(crate) args: &'a [OsString],
+    pub args: &'a [OsString],
     /// Additional environment variables.
-    pub(crate) variables: Vec<(&'static str, String)>,
+    pub variables: Vec<(&'static str, String)>,
     /// Additional environment variables whose values need not be UTF-8.
-    pub(crate) byte_variables: Vec<(&'static str, OsString)>,
+    pub byte_variables: Vec<(&'static str, OsString)>,
     /// The child's stdin. `None` inherits ours.
-    pub(crate) input: Option<Bytes>,
+    pub input: Option<Bytes>,
     /// Time between SIGTERM and SIGKILL.
-    pub(crate) grace: Duration,
+    pub grace: Duration,
     /// Receives a copy of each line of the child's stdout.
-    pub(crate) lines: Option<mpsc::UnboundedSender<String>>,
+    pub lines: Option<mpsc::UnboundedSender<String>>,
 }
 
 impl Job<'_> {
@@ -50,7 +50,7 @@ impl Job<'_> {
     ///
     /// # Errors
     /// The command cannot be started, or it fails. In the second case the failure carries the child's exit status.
-    pub(crate) async fn run(self, lost: impl Future<Output = ()>) -> Result<(), Failure> {
+    pub async fn run(self, lost: impl Future<Output = ()>) -> Result<(), Failure> {
         let [program, arguments @ ..] = self.args else {
             return Ok(());
         };

@@ -17,14 +17,14 @@ pub fn without_empty_variables(program: Command) -> Command {
 }
 
 /// Parses the arguments after the program name. A request for help is also returned as an error.
-pub(crate) fn read<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
+pub fn read<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
     let program = without_empty_variables(P::command());
     syntax::flags::read(args, program, &extra_commands())
 }
 
 /// Commands that current etcdctl lacks. An abbreviation never resolves to one of these if it matches an etcdctl
 /// command.
-pub(crate) fn extra_commands() -> Vec<&'static str> {
+pub fn extra_commands() -> Vec<&'static str> {
     let recipes = [
         "service",
         "balance",

@@ -31,11 +31,16 @@ use crate::connect::with_timeout;
 use crate::failure::Failure;
 use crate::flags::{self, Globals};
 use crate::format::Printer;
-use crate::recipes;
+
+/// Further commands, which share etcdctl's global flags and exit statuses.
+pub trait Extension: Subcommand {
+    fn run(self, globals: &Globals, printer: &Printer)
+    -> impl Future<Output = Result<(), Failure>>;
+}
 
 /// A command with its flags.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command<E: Extension> {
     /// Get a key or a range of keys
     Get(kv::Get),
     /// Put a key
@@ -78,9 +83,8 @@ pub enum Command {
     Lock(lock::Lock),
     /// Take part in an election, or observe its leader
     Elect(elect::Elect),
-    /// Coordination recipes
     #[command(flatten)]
-    Recipe(recipes::Recipe),
+    Extension(E),
     /// Transfer leadership to another member
     MoveLeader(leader::MoveLeader),
     /// Downgrade the cluster to an older version
@@ -97,7 +101,10 @@ pub enum Command {
     Version,
 }
 
-pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
+pub(crate) async fn run<E: Extension>(
+    command: Command<E>,
+    globals: &Globals,
+) -> Result<(), Failure> {
     let globals = &globals.ready().await?;
     let printer = Printer::new(globals)?;
     match command {
@@ -118,7 +125,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Role(role) => role.run(globals, &printer).await,
         Command::Lock(lock) => lock.run(globals, &printer).await,
         Command::Elect(elect) => elect.run(globals, &printer).await,
-        Command::Recipe(recipe) => recipe.run(globals, &printer).await,
+        Command::Extension(command) => command.run(globals, &printer).await,
         Command::MoveLeader(leader) => leader.run(globals, &printer).await,
         Command::Downgrade(downgrade) => downgrade.run(globals, &printer).await,
         Command::MakeMirror(mirror) => mirror.run(globals).await,
@@ -165,6 +172,3 @@ fn lease_id(text: &str, context: &str) -> Result<i64, Failure> {
         ))
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -64,7 +64,7 @@ pub async fn stream(
 }
 
 /// Parses one endpoint, and returns it with the options to open it.
-pub(crate) fn target(endpoint: &str, globals: &Globals) -> Result<(Target, Options), Failure> {
+pub fn target(endpoint: &str, globals: &Globals) -> Result<(Target, Options), Failure> {
     let options = options(&[endpoint.to_owned()], globals)?;
     Ok((Target::new(&options.endpoints[0], &options)?, options))
 }

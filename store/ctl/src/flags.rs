@@ -273,7 +273,7 @@ fn as_in_etcdctl(flag: Arg) -> Arg {
 }
 
 /// Parses a duration in Go's syntax: `5s`, `1h30m`, `300ms`.
-pub(crate) fn duration(text: &str) -> Result<Duration, ParseDurationError> {
+pub fn duration(text: &str) -> Result<Duration, ParseDurationError> {
     syntax::duration::parse(text)
 }
 

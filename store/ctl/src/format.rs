@@ -89,7 +89,7 @@ pub(crate) struct Health {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub enum Format {
     Simple,
     Fields,
     Json,
@@ -98,8 +98,8 @@ pub(crate) enum Format {
 }
 
 /// Prints results in the format selected by `--write-out`.
-pub(crate) struct Printer {
-    pub(crate) format: Format,
+pub struct Printer {
+    pub format: Format,
     hex: bool,
 }
 

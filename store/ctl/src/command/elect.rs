@@ -27,8 +27,8 @@ use crate::connect::{self, Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
-use crate::recipes::holding::{expired_error, run_while_held, with_lease};
-use crate::recipes::process::{TOKEN, print_line, validate_ttl};
+use crate::holding::{expired_error, run_while_held, with_lease};
+use crate::process::{TOKEN, print_line, validate_ttl};
 
 /// `elect NAME [PROPOSAL [-- COMMAND]]`
 #[derive(Debug, Args)]

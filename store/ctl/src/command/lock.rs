@@ -22,8 +22,8 @@ use crate::child::Job;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{CommandOutput, Printer, RangeStyle};
-use crate::recipes::holding::{expired_error, run_while_held, with_lease};
-use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
+use crate::holding::{expired_error, run_while_held, with_lease};
+use crate::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 
 /// `lock NAME [COMMAND …]`
 #[derive(Debug, Args)]

@@ -11,16 +11,16 @@ use store_client::lock::HeldKey;
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::holding::{grace, run_while_held};
+use store_ctl::process::{TOKEN, client_id, validate_ttl};
 use store_proto::error::EtcdError;
 use store_proto::mvccpb::KeyValue;
 
 use super::{ConsumerArgs, QueueArgs, key_suffix};
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
-use crate::recipes::holding::{grace, run_while_held};
-use crate::recipes::process::{TOKEN, client_id, validate_ttl};
 use crate::recipes::rules::condition::Condition;
 use crate::recipes::rules::queue::{self, Queue as Keys};
 

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use agent::shutdown;
+use store_ctl::child::Job;
+use store_ctl::failure::Failure;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
-
-use crate::child::Job;
-use crate::failure::Failure;
 
 /// 5 s from the signal until the command is killed: half of the time that `docker stop` allows.
 const GRACE: Duration = Duration::from_secs(5);

@@ -6,8 +6,7 @@ use catalog::record::Record;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;
-
-use crate::failure::Failure;
+use store_ctl::failure::Failure;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
@@ -72,7 +71,7 @@ impl Registry {
 }
 
 /// Reports a value that is meant as a native record but that readers skip.
-pub fn warn_if_invalid(key: &[u8], value: &[u8]) {
+pub(crate) fn warn_if_invalid(key: &[u8], value: &[u8]) {
     if let Err(error) = Record::from_json(value)
         && serde_json::from_slice(value)
             .is_ok_and(|json: serde_json::Value| json.get("address").is_some())

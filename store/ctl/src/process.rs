@@ -1,14 +1,14 @@
-//! What a recipe's process prints and passes to its command, and how it names itself in the store.
+//! What a lock, an election or a recipe prints and passes to its command, and how it names itself in the store.
 //! `holding.rs` runs the command.
 
 use crate::failure::Failure;
 use crate::format::{Format, Printer};
 
 /// Passes the fencing token, the create revision of the held key, to a child command.
-pub(crate) const TOKEN: &str = "MUSTER_FENCING_TOKEN";
+pub const TOKEN: &str = "MUSTER_FENCING_TOKEN";
 
 /// Returns whether to print JSON. Fails for formats other than `simple` and `json`.
-pub(crate) fn as_json(printer: &Printer) -> Result<bool, Failure> {
+pub fn as_json(printer: &Printer) -> Result<bool, Failure> {
     match printer.format {
         Format::Simple => Ok(false),
         Format::Json => Ok(true),
@@ -20,7 +20,7 @@ pub(crate) fn as_json(printer: &Printer) -> Result<bool, Failure> {
 }
 
 /// Writes a line to stdout and flushes.
-pub(crate) fn print_line(line: impl std::fmt::Display) -> Result<(), Failure> {
+pub fn print_line(line: impl std::fmt::Display) -> Result<(), Failure> {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")
@@ -29,17 +29,17 @@ pub(crate) fn print_line(line: impl std::fmt::Display) -> Result<(), Failure> {
 }
 
 /// The name of this machine.
-pub(crate) fn host() -> String {
+pub fn host() -> String {
     let name = rustix::system::uname();
     name.nodename().to_string_lossy().into_owned()
 }
 
 /// Identifies this process as `host:pid`.
-pub(crate) fn client_id() -> String {
+pub fn client_id() -> String {
     format!("{}:{}", host(), std::process::id())
 }
 
-pub(crate) fn validate_ttl(ttl_seconds: i64) -> Result<(), Failure> {
+pub fn validate_ttl(ttl_seconds: i64) -> Result<(), Failure> {
     if ttl_seconds < 1 {
         let line = format!("invalid --ttl {ttl_seconds}: expected a number of seconds above 0");
         return Err(Failure::bad_arguments(line));

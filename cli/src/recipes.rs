@@ -1,13 +1,11 @@
-//! The recipe commands, which etcdctl does not have. `docs/recipes.md` describes their key layout.
+//! The recipes: commands of `muster ctl` that etcdctl does not have. `docs/recipes.md` describes their key layout.
 //! `rules/` decides without contacting a store.
 
 mod balance;
 mod barrier;
-pub(crate) mod holding;
 mod hooks;
 pub(crate) mod instances;
 mod monitor;
-pub(crate) mod process;
 mod progress;
 mod publish;
 mod queue;
@@ -15,10 +13,9 @@ mod rules;
 mod service;
 
 use clap::Subcommand;
-
-use crate::failure::Failure;
-use crate::flags::Globals;
-use crate::format::Printer;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::format::Printer;
 
 /// Coordination recipes.
 #[derive(Debug, Subcommand)]
@@ -47,8 +44,8 @@ pub enum Recipe {
     Barrier(barrier::Barrier),
 }
 
-impl Recipe {
-    pub(crate) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
+impl store_ctl::Extension for Recipe {
+    async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
             Self::Service(service) => service.run(globals, printer).await,
             Self::Balance(balance) => balance.run(globals, printer).await,

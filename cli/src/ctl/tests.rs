@@ -4,9 +4,9 @@
 use std::ffi::OsString;
 
 use clap::CommandFactory as _;
+use store_ctl::cmdline;
 
-use crate::Cli;
-use crate::cmdline;
+use super::Cli;
 
 /// Flags that are accepted at any position.
 const GLOBAL: &str = "--endpoints=a:1,b:2 --debug --write-out=json -w=json --hex --dial-timeout=2s --command-timeout=5s \
@@ -230,5 +230,36 @@ fn defaults_are_those_of_etcdctl() {
         ("debug", "false"),
     ] {
         assert_eq!(globals(name), value, "{name}");
+    }
+}
+
+#[test]
+fn the_command_line_is_well_formed() {
+    Cli::command().debug_assert();
+}
+
+#[test]
+fn a_usage_error_has_one_line() {
+    for (line, wanted) in [
+        (
+            "service register",
+            "the following required arguments were not provided: --port <PORT>, <NAME>",
+        ),
+        (
+            "snapshot sav3",
+            r#"unknown command "sav3" for "etcdctl snapshot""#,
+        ),
+        (
+            "get a --rev x",
+            r#"invalid argument "x" for "--rev" flag: strconv.ParseInt: parsing "x": invalid syntax"#,
+        ),
+        (
+            "get a --dial-timeout 5",
+            r#"invalid argument "5" for "--dial-timeout" flag: time: missing unit in duration "5""#,
+        ),
+    ] {
+        let args = line.split(' ').map(Into::into);
+        let error = cmdline::read::<Cli>(args).map(drop).unwrap_err();
+        assert_eq!(syntax::flags::first_line(&error), wanted);
     }
 }

@@ -11,16 +11,16 @@ use store_client::lock::{HeldKey, acquire_key};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::{Globals, duration};
+use store_ctl::format::Printer;
+use store_ctl::holding::{expired_error, run_while_held, with_lease};
+use store_ctl::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use tokio::sync::mpsc;
 
 use super::hooks::Hooks;
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::{Globals, duration};
-use crate::format::Printer;
-use crate::recipes::holding::{expired_error, run_while_held, with_lease};
-use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::name::Name;
 use crate::recipes::rules::progress::{Report, ReportedState, Stage, stage};
 

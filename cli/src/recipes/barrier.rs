@@ -10,14 +10,14 @@ use store_client::lock::{HeldKey, acquire_key, wait_lost};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_client::session::Session;
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::{Globals, duration};
+use store_ctl::format::Printer;
+use store_ctl::holding::{expired_error, run_while_held, with_lease};
+use store_ctl::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::{Globals, duration};
-use crate::format::Printer;
-use crate::recipes::holding::{expired_error, run_while_held, with_lease};
-use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::barrier::{Admission, admission};
 use crate::recipes::rules::name::Name;
 

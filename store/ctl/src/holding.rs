@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// Runs `work` with a new lease and revokes the lease afterwards. `work` also receives the grace period.
-pub(crate) async fn with_lease(
+pub async fn with_lease(
     ttl_seconds: i64,
     configured: Option<Duration>,
     globals: &Globals,
@@ -28,12 +28,12 @@ pub(crate) async fn with_lease(
 }
 
 /// Returns the child's grace period, by default a third of the TTL.
-pub(crate) fn grace(configured: Option<Duration>, ttl_seconds: i64) -> Duration {
+pub fn grace(configured: Option<Duration>, ttl_seconds: i64) -> Duration {
     configured.unwrap_or_else(|| Duration::from_secs(ttl_seconds.unsigned_abs()) / 3)
 }
 
 /// Runs a command while the key is held.
-pub(crate) async fn run_while_held(
+pub async fn run_while_held(
     session: &mut Session,
     link: &Link,
     held: &HeldKey,
@@ -48,6 +48,6 @@ pub(crate) async fn run_while_held(
     if is_lost { Err(expired_error()) } else { done }
 }
 
-pub(crate) fn expired_error() -> Failure {
+pub fn expired_error() -> Failure {
     Failure::error("session expired")
 }

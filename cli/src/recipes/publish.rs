@@ -8,14 +8,14 @@ use clap::Args;
 use store_client::link::Retry;
 use store_client::mirror::{Change, ChangeKind, Event, Follow, KeyRange};
 use store_client::ops;
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::format::Printer;
+use store_ctl::process::{as_json, print_line};
 
 use super::hooks::Hooks;
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
-use crate::format::Printer;
-use crate::recipes::process::{as_json, print_line};
 
 /// `publish KEY [VALUE]`
 #[derive(Debug, Args)]

@@ -16,17 +16,17 @@ use store_client::link::{Link, Retry};
 use store_client::mirror::Follow;
 use store_client::ops;
 use store_client::session::Session;
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::process::{host, print_line, validate_ttl};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
 use transport::dial::Destination as Dial;
 
 use super::PrefixArgs;
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
 use crate::recipes::instances::{Registry, host_port};
-use crate::recipes::process::{host, print_line, validate_ttl};
 
 /// 50 ms: detects the open port quickly without flooding the service's log.
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);

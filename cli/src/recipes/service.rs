@@ -6,16 +6,16 @@ mod register;
 use catalog::record::Record;
 use clap::{Args, Subcommand};
 use store_client::mirror::{Change, ChangeKind, Event, Follow};
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_ctl::format::Printer;
+use store_ctl::process::{as_json, print_line};
 
 use self::register::Register;
 use super::hooks::Hooks;
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::Globals;
-use crate::format::Printer;
 use crate::recipes::instances::{Registry, host_port, no_instance_error};
-use crate::recipes::process::{as_json, print_line};
 use crate::recipes::rules::strategy;
 use crate::recipes::rules::table::eligible;
 

@@ -10,15 +10,15 @@ use store_client::lock::{HeldKey, acquire_key, wait_lost};
 use store_client::mirror::{Change, Event, Follow, KeyRange};
 use store_client::ops;
 use store_client::session::Session;
+use store_ctl::child::Job;
+use store_ctl::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::{Globals, duration};
+use store_ctl::format::Printer;
+use store_ctl::holding::{run_while_held, with_lease};
+use store_ctl::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 
 use super::hooks::Hooks;
-use crate::child::Job;
-use crate::connect;
-use crate::failure::Failure;
-use crate::flags::{Globals, duration};
-use crate::format::Printer;
-use crate::recipes::holding::{run_while_held, with_lease};
-use crate::recipes::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 use crate::recipes::rules::membership::{MembershipEvent, membership_events};
 use crate::recipes::rules::name::Name;
 
