@@ -244,6 +244,8 @@ mod tests {
     async fn a_fast_handover_signals_first_and_asks_for_the_reason_afterwards() {
         use std::os::unix::process::ExitStatusExt as _;
         let home = tempfile::tempdir().unwrap();
+        // A child inherits an ignored SIGHUP, as under nohup, but gets the default action for a handled one.
+        let _handler = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
         let mut master = std::process::Command::new("/bin/sleep")
             .arg("100")
             .spawn()
