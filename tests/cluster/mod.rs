@@ -8,6 +8,7 @@ mod members;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,7 +16,7 @@ use end_to_end::cluster::Cluster;
 use end_to_end::etcdctl::Etcdctl;
 use end_to_end::load::under_load;
 use end_to_end::net::Net;
-use end_to_end::process::Signal;
+use end_to_end::process::{Process, Signal};
 use end_to_end::{http, processor, programs, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -295,6 +296,33 @@ fn a_member_that_missed_more_than_is_kept_catches_up() {
     for member in cluster.all() {
         assert_eq!(keys(&cluster.client(member)), written);
     }
+}
+
+#[test]
+fn make_mirror_moves_on_from_a_frozen_member() {
+    let (mut source, copy) = (start(3), start(1));
+    let urls = source
+        .all()
+        .into_iter()
+        .map(|member| source.address(member).to_string());
+    let mut command = Command::new(MUSTER);
+    command
+        .args(["ctl", "--endpoints", &urls.collect::<Vec<_>>().join(",")])
+        .args(["make-mirror", &copy.address(0).to_string()]);
+    let _mirror = Process::spawn("make-mirror", &mut command);
+    let is_copied = |wanted: &str| {
+        wait::until("the copy", wait::LONG, || {
+            match copy.client(0).value("k")? {
+                Some(value) if value == wanted => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    };
+    put(&source, &source.all(), "k", "before");
+    is_copied("before");
+    source.process(0).signal(Signal::STOP);
+    put(&source, &[1, 2], "k", "after");
+    is_copied("after");
 }
 
 #[test]

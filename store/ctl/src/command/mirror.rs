@@ -22,6 +22,7 @@ use store_proto::mvccpb::event::EventType;
 use store_proto::range::prefix_end;
 use syntax::flags::integer;
 use tokio_stream::StreamExt as _;
+use tonic::metadata::MetadataValue;
 
 use super::{bytes, kv, with_timeout};
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
@@ -38,7 +39,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// `make-mirror DESTINATION`
 #[derive(Debug, Args)]
-pub struct MakeMirror {
+pub(crate) struct MakeMirror {
     args: Vec<String>,
     /// Mirror only keys with this prefix
     #[arg(long, default_value = "")]
@@ -105,6 +106,7 @@ impl MakeMirror {
             destination: kv::client(&dest_flags).await?,
             dest_flags: &dest_flags,
             source_flags: globals,
+            source: None,
             mirror: &self,
             copied: 0,
         };
@@ -145,6 +147,8 @@ impl MakeMirror {
 struct Copier<'a> {
     mirror: &'a MakeMirror,
     source_flags: &'a Globals,
+    /// Kept across failures, so that the next attempt goes to another member.
+    source: Option<Connection>,
     dest_flags: &'a Globals,
     destination: KvClient<Connection>,
     copied: u64,
@@ -158,7 +162,7 @@ impl Copier<'_> {
             match self.copy_all().await {
                 Ok(revision) => seen = revision,
                 Err(failure) if !failure.is_transient() => return Err(failure),
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+                Err(_) => self.fail_over().await,
             }
         }
         let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
@@ -168,7 +172,27 @@ impl Copier<'_> {
             if !failure.is_transient() {
                 return Err(failure);
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            self.fail_over().await;
+        }
+    }
+
+    async fn source(&mut self) -> Result<Connection, Failure> {
+        if let Some(source) = &self.source {
+            // The failure that ended the last attempt may also have invalidated the token.
+            source.log_in().await?;
+            return Ok(source.clone());
+        }
+        Ok(self
+            .source
+            .insert(connect(self.source_flags).await?)
+            .clone())
+    }
+
+    /// A frozen member still accepts connections, so starting again at the first endpoint would never get past it.
+    async fn fail_over(&self) {
+        tokio::time::sleep(RETRY_DELAY).await;
+        if let Some(source) = &self.source {
+            source.replace(source.number()).await;
         }
     }
 
@@ -181,7 +205,8 @@ impl Copier<'_> {
             limit: PAGE_KEYS,
             ..RangeRequest::default()
         };
-        let mut source = kv::client(self.source_flags).await?;
+        let mut source = KvClient::new(self.source().await?)
+            .max_decoding_message_size(self.source_flags.response_bytes_max());
         loop {
             let page = with_timeout(self.source_flags, source.range(request.clone())).await?;
             if request.revision == 0 {
@@ -232,7 +257,7 @@ impl Copier<'_> {
         }
     }
 
-    async fn watch(&self, revision: i64) -> Result<tonic::Streaming<WatchResponse>, Failure> {
+    async fn watch(&mut self, revision: i64) -> Result<tonic::Streaming<WatchResponse>, Failure> {
         let (key, range_end) = self.mirror.range();
         let create = WatchCreateRequest {
             key,
@@ -243,12 +268,14 @@ impl Copier<'_> {
         let create = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        let connection = connect(self.source_flags)
-            .await
-            .map_err(Failure::into_transient)?;
+        let connection = self.source().await.map_err(Failure::into_transient)?;
         let mut client = WatchClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
-        let responses = client.watch(requests).await;
+        let mut request = tonic::Request::new(requests);
+        // Require a leader, so that a partitioned member fails the watch instead of staying silent.
+        let enabled = MetadataValue::from_static("true");
+        request.metadata_mut().insert("hasleader", enabled);
+        let responses = client.watch(request).await;
         Ok(responses
             .map_err(|status| Failure::transient(status.message()))?
             .into_inner())
