@@ -7,6 +7,7 @@ use end_to_end::authority::{Authority, Holder};
 use end_to_end::confdir::Confdir;
 use end_to_end::fake_engine::{FakeEngine, container};
 use end_to_end::process::Process;
+use end_to_end::store::{Maker, Store};
 use end_to_end::{port, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -225,6 +226,28 @@ fn flags_and_a_program_s_own_variables_win_over_the_shared_ones() {
     for variables in [&other_user[..], &[("MUSTER_USER", "")]] {
         let output = scene.output("ctl get /greeting", variables);
         assert!(!output.status.success(), "{variables:?}: {output:?}");
+    }
+}
+
+#[test]
+fn an_endpoint_without_a_scheme_uses_tls_when_it_is_asked_for() {
+    let scene = Scene::start();
+    let bare = scene.values[0].trim_start_matches("https://");
+    let confdir = scene.confdir.path().display();
+    let confd = format!("confd --onetime --state-dir state --confdir {confdir}");
+    for line in ["ctl get /greeting", "registrator overrides", &confd] {
+        let output = scene.output(line, &[("MUSTER_ENDPOINTS", bare)]);
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    let plain = Store::start(Maker::Muster(MUSTER.into()));
+    let endpoint = plain.endpoint();
+    for (flag, is_reached) in [("true", true), ("false", false)] {
+        let mut command = Command::new(MUSTER);
+        command
+            .env("MUSTER_ENDPOINTS", endpoint.trim_start_matches("http://"))
+            .args(["ctl", &format!("--insecure-transport={flag}"), "get", "k"]);
+        let output = command.output().expect("muster runs");
+        assert_eq!(output.status.success(), is_reached, "{output:?}");
     }
 }
 

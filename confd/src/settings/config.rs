@@ -479,7 +479,12 @@ impl Args {
         let mut endpoints = flag_or_file(&self.connection.endpoint_list(), nodes)
             .or(self.peers(file)?)
             .unwrap_or_else(|| ENDPOINTS_DEFAULT.to_owned());
-        if let Some(scheme) = flag_or_file(&self.scheme, file.text("scheme")?) {
+        let implied = self
+            .connection
+            .variables
+            .have_tls_files()
+            .then(|| "https".to_owned());
+        if let Some(scheme) = flag_or_file(&self.scheme, file.text("scheme")?).or(implied) {
             let with_scheme = |node: &str| match node.contains("://") {
                 true => node.to_owned(),
                 false => format!("{scheme}://{node}"),

@@ -58,6 +58,23 @@ impl Variables {
             key: variable("MUSTER_TLS_KEY").map(PathBuf::from),
         }
     }
+
+    /// Whether they name TLS files. An endpoint of `MUSTER_ENDPOINTS` that has no scheme then uses TLS.
+    #[must_use]
+    pub fn have_tls_files(&self) -> bool {
+        self.cacert.is_some() || self.cert.is_some()
+    }
+}
+
+/// Completes an entry of `MUSTER_ENDPOINTS`, so that etcdctl's parser reads it as the agents do. Without a scheme and
+/// without TLS files it stays without one, because a command's other flags may still ask for TLS.
+fn complete(entry: &str, has_tls_files: bool) -> String {
+    match Endpoint::parse(entry) {
+        Ok(endpoint) if entry.contains("://") || endpoint.is_file() => endpoint.to_string(),
+        Ok(endpoint) if has_tls_files => format!("https://{}", endpoint.authority()),
+        Ok(endpoint) => endpoint.authority().to_owned(),
+        Err(_) => entry.to_owned(),
+    }
 }
 
 /// An empty variable counts as unset.
@@ -90,7 +107,9 @@ impl AccessError {
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Read { .. } => "check the path and that this user may read it",
-            Self::NoPassword(_) | Self::HalfIdentity => "add the missing option; see --help",
+            Self::NoPassword(_) | Self::HalfIdentity => {
+                "add the missing flag or its MUSTER_… variable; see --help"
+            }
         };
         Some(hint.to_owned())
     }
@@ -102,13 +121,6 @@ impl ConnectionArgs {
     #[must_use]
     pub fn with_variables(mut self) -> Self {
         let shared = std::mem::take(&mut self.variables);
-        if let Some(list) = shared.endpoints.filter(|_| self.endpoints.is_empty()) {
-            // As URLs, so that etcdctl's parser reads them as the agents do. The caller reports an invalid list.
-            self.endpoints = match Endpoint::parse_list(&list) {
-                Ok(parsed) => parsed.iter().map(ToString::to_string).collect(),
-                Err(_) => list.split(',').map(str::to_owned).collect(),
-            };
-        }
         let is_shared_user =
             self.user.is_none() || shared.user.is_none() || self.user == shared.user;
         self.user = self.user.or(shared.user);
@@ -118,6 +130,20 @@ impl ConnectionArgs {
         self.cacert = self.cacert.or(shared.cacert);
         if self.cert.is_none() && self.key.is_none() {
             (self.cert, self.key) = (shared.cert, shared.key);
+        }
+        if let Some(list) = shared.endpoints.filter(|_| self.endpoints.is_empty()) {
+            let has_tls_files = self.cacert.is_some() || self.cert.is_some();
+            let entries = list
+                .split(',')
+                .map(str::trim)
+                .filter(|entry| !entry.is_empty());
+            self.endpoints = entries
+                .map(|entry| complete(entry, has_tls_files))
+                .collect();
+            if self.endpoints.is_empty() {
+                // The caller reports the invalid list.
+                self.endpoints.push(list);
+            }
         }
         self
     }
