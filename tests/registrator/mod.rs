@@ -10,6 +10,7 @@ use end_to_end::agents::{Agent, TTL_SECONDS};
 use end_to_end::complaint::Complaint;
 use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::fake_engine::{self, FakeEngine};
+use end_to_end::process::Process;
 use end_to_end::registry::Service;
 use end_to_end::store::{Maker, Store};
 use end_to_end::{wait, web};
@@ -383,7 +384,7 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
         for other in &others[2..] {
             let _ = client.run(&["put", other, "10.0.0.9:80"]);
         }
-        let _agent = end_to_end::process::Process::spawn("registrator", &mut command);
+        let _agent = Process::spawn("registrator", &mut command);
         let value = format!("{}:8080", container.address());
         wait::until("upstream's key", wait::LONG, || {
             let client = scene.store.client();
@@ -426,7 +427,7 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
                 .args(["registrator", "--internal", "--node", "here", "--ttl", "10"])
                 .args(["--endpoints", &scene.store.endpoint()])
                 .args(["--docker-host", &scene.engine.address()]);
-            end_to_end::process::Process::spawn("registrator", command.args(more))
+            Process::spawn("registrator", command.args(more))
         };
         let mut first = start(&[]);
         let container = scene.web();
@@ -494,7 +495,10 @@ fn a_thousand_containers_take_little_memory() {
         fake.put(found);
     }
     let engine = Engine::at(fake.address());
-    let mut agent = Agent::registrator(MUSTER, &engine, &store.endpoint()).started();
+    let mut command = Agent::registrator(MUSTER, &engine, &store.endpoint()).command();
+    // The allocator then returns freed memory at once, so only memory in use counts.
+    command.env("MIMALLOC_PURGE_DELAY", "0");
+    let process = Process::spawn("muster registrator", &mut command);
     let mut registered = 0;
     while registered < CONTAINERS {
         registered = wait::until("more of them", wait::LONG, || {
@@ -505,7 +509,6 @@ fn a_thousand_containers_take_little_memory() {
         });
     }
     wait::until("little memory", wait::LONG, || {
-        let process = agent.process();
         let (allocated, resident) = (process.anonymous_kib(), process.resident_kib());
         println!("{allocated} KiB allocated, {resident} KiB resident");
         if allocated <= ALLOCATED_KIB_MAX {

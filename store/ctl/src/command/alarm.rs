@@ -14,7 +14,7 @@ use crate::format::{CommandOutput, Printer};
 
 /// Alarm subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Alarm {
+pub(crate) enum Alarm {
     /// List all alarms
     List { args: Vec<String> },
     /// Disarm all alarms

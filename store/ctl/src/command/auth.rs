@@ -17,7 +17,7 @@ use crate::format::{CommandOutput, Printer};
 
 /// Authentication subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Auth {
+pub(crate) enum Auth {
     /// Enable authentication
     Enable { args: Vec<String> },
     /// Disable authentication

@@ -37,7 +37,7 @@ const CONNECTIONS_MAX: usize = 100;
 
 /// Check subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Check {
+pub(crate) enum Check {
     /// Check write throughput and latency, by default for one minute
     Perf {
         args: Vec<String>,
@@ -63,7 +63,7 @@ pub enum Check {
 
 /// Workload size and cleanup flags.
 #[derive(Debug, Args)]
-pub struct Load {
+pub(crate) struct Load {
     /// Workload size: s(mall), m(edium), l(arge) or xl
     #[arg(long, default_value = "s")]
     load: String,

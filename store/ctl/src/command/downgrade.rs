@@ -14,7 +14,7 @@ use crate::format::{CommandOutput, Printer};
 
 /// Downgrade subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Downgrade {
+pub(crate) enum Downgrade {
     /// Check whether the cluster can be downgraded to a version
     Validate { args: Vec<String> },
     /// Start a downgrade

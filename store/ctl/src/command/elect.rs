@@ -32,7 +32,7 @@ use crate::process::{TOKEN, print_line, validate_ttl};
 
 /// `elect NAME [PROPOSAL [-- COMMAND]]`
 #[derive(Debug, Args)]
-pub struct Elect {
+pub(crate) struct Elect {
     args: Vec<OsString>,
     /// Command to run while this candidate is the leader
     #[arg(last = true)]

@@ -21,7 +21,7 @@ use crate::format::{CommandOutput, Health, Printer};
 
 /// Endpoint subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Endpoint {
+pub(crate) enum Endpoint {
     /// Check the health of each endpoint
     Health(EndpointArgs),
     /// Show each endpoint's version, size, leader and raft state
@@ -38,7 +38,7 @@ pub enum Endpoint {
 
 /// Endpoint selection.
 #[derive(Debug, Args)]
-pub struct EndpointArgs {
+pub(crate) struct EndpointArgs {
     args: Vec<String>,
     /// Use the endpoints of all cluster members instead of --endpoints
     #[arg(long)]
@@ -47,7 +47,7 @@ pub struct EndpointArgs {
 
 /// `defrag`
 #[derive(Debug, Args)]
-pub struct Defrag {
+pub(crate) struct Defrag {
     #[command(flatten)]
     selection: EndpointArgs,
 }

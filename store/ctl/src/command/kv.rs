@@ -30,7 +30,7 @@ pub(super) async fn client(globals: &Globals) -> Result<KvClient<Connection>, Fa
 
 /// `get KEY [END]`
 #[derive(Debug, Args)]
-pub struct Get {
+pub(crate) struct Get {
     args: Vec<OsString>,
     /// Linearizable (l) or serializable (s)
     #[arg(long, default_value = "l")]
@@ -218,7 +218,7 @@ impl Get {
 
 /// `put KEY [VALUE]`
 #[derive(Debug, Args)]
-pub struct Put {
+pub(crate) struct Put {
     args: Vec<OsString>,
     /// Lease ID (in hex) to attach the key to
     #[arg(long, default_value = "0")]
@@ -291,7 +291,7 @@ const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);
 
 /// `del KEY [END]`
 #[derive(Debug, Args)]
-pub struct Del {
+pub(crate) struct Del {
     args: Vec<OsString>,
     /// Delete all keys with the prefix KEY
     #[arg(long)]
@@ -343,7 +343,7 @@ impl Del {
 
 /// `compaction REVISION`
 #[derive(Debug, Args)]
-pub struct Compaction {
+pub(crate) struct Compaction {
     args: Vec<String>,
     /// Wait until the memory is released
     #[arg(long)]

@@ -13,7 +13,7 @@ use crate::format::{CommandOutput, Printer};
 
 /// `move-leader MEMBER`
 #[derive(Debug, Args)]
-pub struct MoveLeader {
+pub(crate) struct MoveLeader {
     args: Vec<String>,
 }
 

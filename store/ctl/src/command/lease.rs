@@ -23,7 +23,7 @@ use crate::format::{CommandOutput, Format, Printer};
 
 /// Lease subcommands; IDs are in hex.
 #[derive(Debug, Subcommand)]
-pub enum Lease {
+pub(crate) enum Lease {
     /// Create a lease with a TTL in seconds
     Grant { args: Vec<String> },
     /// Revoke a lease and delete its keys

@@ -27,7 +27,7 @@ use crate::process::{TOKEN, as_json, client_id, print_line, validate_ttl};
 
 /// `lock NAME [COMMAND …]`
 #[derive(Debug, Args)]
-pub struct Lock {
+pub(crate) struct Lock {
     args: Vec<OsString>,
     /// Seconds after which the lock of an unresponsive holder is released
     #[arg(long, default_value_t = 10, value_parser = integer)]

@@ -22,7 +22,7 @@ use crate::format::{CommandOutput, Printer};
 
 /// Member subcommands; IDs are in hex.
 #[derive(Debug, Subcommand)]
-pub enum Member {
+pub(crate) enum Member {
     /// List all members
     List {
         args: Vec<String>,

@@ -23,7 +23,7 @@ const OPEN_END: Bytes = Bytes::from_static(b"\0");
 
 /// Role subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Role {
+pub(crate) enum Role {
     /// Add a role
     Add { args: Vec<String> },
     /// Delete a role
@@ -48,7 +48,7 @@ pub enum Role {
 
 /// Key range of a permission.
 #[derive(Debug, Args)]
-pub struct RangeArgs {
+pub(crate) struct RangeArgs {
     /// Apply to all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,

@@ -26,7 +26,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Snapshot subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Snapshot {
+pub(crate) enum Snapshot {
     /// Save a snapshot to a file, replacing an existing file
     Save { files: Vec<PathBuf> },
     /// [deprecated: use `etcdutl snapshot status`] Show the status of a snapshot file

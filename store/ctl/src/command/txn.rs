@@ -17,7 +17,7 @@ use crate::format::{CommandOutput, Printer};
 
 /// `txn`
 #[derive(Debug, Args)]
-pub struct Txn {
+pub(crate) struct Txn {
     args: Vec<String>,
     /// Prompt for each part of the transaction
     #[arg(short, long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,

@@ -17,7 +17,7 @@ use crate::prompt;
 
 /// User subcommands.
 #[derive(Debug, Subcommand)]
-pub enum User {
+pub(crate) enum User {
     /// Add a user, NAME or NAME:PASSWORD
     Add {
         args: Vec<String>,

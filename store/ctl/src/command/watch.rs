@@ -30,7 +30,7 @@ use crate::format::{CommandOutput, Format, Printer, quoted};
 
 /// `watch [KEY [END]] [-- COMMAND]`
 #[derive(Clone, Debug, Args)]
-pub struct Watch {
+pub(crate) struct Watch {
     args: Vec<OsString>,
     /// Read requests from stdin, one per line: watch KEY [END] [-- COMMAND], or progress
     #[arg(short, long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,

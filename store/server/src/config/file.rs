@@ -170,6 +170,7 @@ fn group_settings(
 
 fn text_of_name(name: &Value) -> Result<&str, String> {
     name.as_str()
+        .filter(|name| !name.starts_with(|first: char| first.is_ascii_digit()))
         .ok_or_else(|| format!("{name:?} is not a valid setting name"))
 }
 
