@@ -83,7 +83,8 @@ pub struct Globals {
     debug: bool,
     /// Connect without TLS to endpoints that have no scheme, unless certificates are given
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", value_name = "BOOL", default_value = "true",
-          num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
+          num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool,
+          action = ArgAction::Set)]
     pub(crate) insecure_transport: bool,
     /// Skip verification of the server certificate (for testing only)
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY", value_name = "BOOL",
@@ -92,7 +93,8 @@ pub struct Globals {
     pub(crate) insecure_skip_tls_verify: bool,
     /// Accept endpoints without TLS from SRV records
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", value_name = "BOOL", default_value = "true",
-          num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
+          num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool,
+          action = ArgAction::Set)]
     insecure_discovery: bool,
     /// Domain to query for SRV records of the endpoints
     #[arg(
