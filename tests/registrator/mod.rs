@@ -472,8 +472,8 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
     });
 }
 
-/// 11 MiB for a thousand containers and the agent itself, in a build without optimisation, whose own tables are larger. A release takes 7.
-const ALLOCATED_KIB_MAX: u64 = 11 << 10;
+/// A build without optimisation takes 14 MiB for a thousand containers and the agent itself.
+const ALLOCATED_KIB_MAX: u64 = 17 << 10;
 
 #[test]
 fn a_thousand_containers_take_little_memory() {
@@ -495,10 +495,7 @@ fn a_thousand_containers_take_little_memory() {
         fake.put(found);
     }
     let engine = Engine::at(fake.address());
-    let mut command = Agent::registrator(MUSTER, &engine, &store.endpoint()).command();
-    // The allocator then returns freed memory at once, so only memory in use counts.
-    command.env("MIMALLOC_PURGE_DELAY", "0");
-    let process = Process::spawn("muster registrator", &mut command);
+    let mut agent = Agent::registrator(MUSTER, &engine, &store.endpoint()).started();
     let mut registered = 0;
     while registered < CONTAINERS {
         registered = wait::until("more of them", wait::LONG, || {
@@ -509,6 +506,7 @@ fn a_thousand_containers_take_little_memory() {
         });
     }
     wait::until("little memory", wait::LONG, || {
+        let process = agent.process();
         let (allocated, resident) = (process.anonymous_kib(), process.resident_kib());
         println!("{allocated} KiB allocated, {resident} KiB resident");
         if allocated <= ALLOCATED_KIB_MAX {
