@@ -84,7 +84,7 @@ fn etcdctl_s_own_command_for_completions_is_there() {
 }
 
 #[test]
-fn other_shells_get_theirs_and_other_names_a_hint() {
+fn completions_exist_for_other_shells_and_unknown_names_get_a_hint() {
     for shell in ["zsh", "fish", "elvish", "powershell"] {
         let output = muster(&["completions", shell]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -82,7 +82,17 @@ fn both_providers_serve_routes() {
     let [first, second, rest] = containers;
     answers("/apix", &format!("{} answers /apix", rest.short_id()));
     drop((first, second));
-    answers("/api/x", &format!("{} answers /api/x", rest.short_id()));
+    // The template holds the route; the layout's keys end with the instances.
+    for ((address, _), status) in proxies.iter().zip([200, 503]) {
+        wait::until("the route without instances", wait::LONG, || {
+            let response = http::get_from(*address, "shop.traefik.test", "/api/x")?;
+            let is_wider = response.body.starts_with(rest.short_id());
+            match response.status == status && is_wider == (status == 200) {
+                true => Ok(()),
+                false => Err(response.body),
+            }
+        });
+    }
 
     let site = super::auth::Site::start("auth.traefik.test");
     for (address, _) in &proxies {

@@ -188,7 +188,7 @@ mod tests {
     use crate::rules::scheme::Scheme;
 
     #[test]
-    fn every_label_of_ours_is_taken_with_its_example() {
+    fn every_muster_label_accepts_its_example() {
         let mut taken = 0;
         for label in labels() {
             let (name, value) = label.split_once('=').unwrap();
