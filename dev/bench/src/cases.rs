@@ -118,8 +118,8 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "registrator",
-        about: "start of muster's registrator to the last key of 1,000 containers; its memory",
-        headline: &[Metric::StartMs, Metric::ResidentMib],
+        about: "start of muster's registrator to the last key of 1,000 containers",
+        headline: &[Metric::StartMs],
         by_default: true,
         run: |run| Box::pin(agents::registrator(run)),
     },
