@@ -157,7 +157,7 @@ impl ConnectionArgs {
         self
     }
 
-    /// The endpoints as one list; `None` if there are none.
+    /// Joins the endpoints with commas. Returns `None` if no endpoint is set.
     #[must_use]
     pub fn endpoint_list(&self) -> Option<String> {
         (!self.endpoints.is_empty()).then(|| self.endpoints.join(","))
