@@ -5,8 +5,10 @@
 pub(crate) mod auth;
 pub(crate) mod field;
 pub mod lock;
+mod login;
 pub mod lookalike;
 mod options;
+mod redirect;
 mod table;
 
 use std::fmt;
@@ -14,7 +16,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use auth::{Auth, HASH_KINDS};
-pub use options::{Headers, Options, Tls, add_header};
+pub use login::{ForwardAuth, LoginInstances};
+pub use options::{Headers, Options, RateLimit, SameSite, Sticky, Tls, add_header};
+pub use redirect::{Keep, Redirect};
 pub use table::{Claim, RejectedClaim, ServedRoute, Table};
 
 /// Matches every host that no other route matches.
@@ -46,7 +50,7 @@ pub struct Route {
     /// Request body limit; 0 for no limit, `None` for the proxy's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
-    /// TLS, authentication, priority and headers.
+    /// TLS, access, headers and the other options.
     #[serde(default, skip_serializing_if = "is_default")]
     pub options: Options,
     /// The service that owns this host and path, if that is another one. Such a route gets no requests.
@@ -81,6 +85,11 @@ pub enum RouteError {
     Timeout(u32),
     #[error("cannot set the header {name:?}: {reason}")]
     Header { name: String, reason: &'static str },
+    #[error("has an invalid {name}: {reason}")]
+    Option {
+        name: &'static str,
+        reason: &'static str,
+    },
 }
 
 impl Route {

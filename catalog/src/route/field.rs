@@ -1,14 +1,18 @@
-//! The JSON field for a record's routes. It is named `protected_routes` if one of them has authentication, so a reader
-//! that would ignore the authentication sees no route to the instance.
+//! The JSON field for a record's routes. Its name tells which protection they have, so a reader that would ignore that
+//! protection sees no route to the instance: `protected_routes` for a password, `guarded_routes` for an address list or
+//! a login service.
 
 use serde::{Deserialize, Deserializer, Serializer};
 
 use super::Route;
 
 pub(crate) fn serialize<S: Serializer>(routes: &[Route], to: S) -> Result<S::Ok, S::Error> {
-    let name = match routes.iter().any(|route| route.options.auth.is_some()) {
-        true => "protected_routes",
-        false => "routes",
+    let name = if routes.iter().any(|route| route.options.has_guards()) {
+        "guarded_routes"
+    } else if routes.iter().any(|route| route.options.auth.is_some()) {
+        "protected_routes"
+    } else {
+        "routes"
     };
     to.collect_map((!routes.is_empty()).then_some((name, routes)))
 }
@@ -19,8 +23,10 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Rout
     struct Fields {
         routes: Vec<Route>,
         protected_routes: Vec<Route>,
+        guarded_routes: Vec<Route>,
     }
     let mut fields = Fields::deserialize(from)?;
     fields.routes.append(&mut fields.protected_routes);
+    fields.routes.append(&mut fields.guarded_routes);
     Ok(fields.routes)
 }

@@ -1,17 +1,23 @@
-//! Proxy options of a route: TLS on both sides, authentication, priority and headers.
-//! Header values may not contain characters that a proxy would expand.
+//! Proxy options of a route: TLS on both sides, access, limits, priority and headers.
+//! No value may contain characters that a proxy would expand.
 
 use std::collections::BTreeMap;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{Auth, RouteError, is_default};
+use super::{Auth, ForwardAuth, Redirect, RouteError, is_default};
 
 /// 32 headers in each direction, of 1 KiB each: nginx limits a configuration token to 4 KiB.
 const HEADERS_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1024;
 /// 40: a name must fit into a bucket of nginx's hash of headers, which has 64 bytes.
 const NAME_BYTES_MAX: usize = 40;
+/// 256 networks: more than the largest content delivery networks publish.
+const NETWORKS_MAX: usize = 256;
+/// A million requests, and a day: the proxies count in 32 bits.
+const RATE_REQUESTS_MAX: u32 = 1_000_000;
+const RATE_PERIOD_SECONDS_MAX: u32 = 86_400;
 /// Headers that frame a message or choose its route.
 const RESERVED: [&str; 5] = [
     "connection",
@@ -37,6 +43,36 @@ pub enum Tls {
     Required,
 }
 
+/// A token bucket for each client address. Further requests get 429.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RateLimit {
+    /// Requests in each period, on average.
+    pub requests: u32,
+    pub period_seconds: u32,
+    /// Requests that may arrive at once.
+    pub burst: u32,
+}
+
+/// The cookie that keeps a client with one instance. It lasts for the browser's session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sticky {
+    pub cookie: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub secure: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub http_only: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub same_site: Option<SameSite>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SameSite {
+    None,
+    Lax,
+    Strict,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Options {
@@ -46,26 +82,101 @@ pub struct Options {
     /// Whether the instances speak HTTPS. Their certificates are not verified: they are reached by address.
     #[serde(skip_serializing_if = "is_default")]
     pub https: bool,
+    /// Whether the instances speak HTTP/2, as gRPC servers do.
+    #[serde(skip_serializing_if = "is_default")]
+    pub http2: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Headers,
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Headers,
     #[serde(skip_serializing_if = "is_default")]
     pub auth: Option<Auth>,
+    /// The networks of the clients that are served, such as `10.0.0.0/8`. Empty for all clients.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub forward_auth: Option<ForwardAuth>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub redirect: Option<Redirect>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub rate_limit: Option<RateLimit>,
+    /// Whether the proxy compresses text for clients that accept it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compress: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub sticky: Option<Sticky>,
     /// Rank among the overlapping routes of one container. The registrator has already applied it; readers only show it.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: i64,
 }
 
 impl Options {
+    /// Whether some clients are refused.
+    #[must_use]
+    pub fn is_protected(&self) -> bool {
+        self.auth.is_some() || self.has_guards()
+    }
+
+    /// Whether it has a protection other than a password.
+    #[must_use]
+    pub fn has_guards(&self) -> bool {
+        !self.allow.is_empty() || self.forward_auth.is_some()
+    }
+
     pub(super) fn check(&self) -> Result<(), RouteError> {
         for headers in [&self.request_headers, &self.response_headers] {
             for (count, (name, value)) in headers.iter().enumerate() {
                 check_header(count, name, value)?;
             }
         }
+        let results = [
+            ("address list", Some(check_networks(&self.allow))),
+            (
+                "login service",
+                self.forward_auth.as_ref().map(ForwardAuth::check),
+            ),
+            ("redirect", self.redirect.as_ref().map(Redirect::check)),
+            ("rate limit", self.rate_limit.map(RateLimit::check)),
+            ("sticky cookie", self.sticky.as_ref().map(Sticky::check)),
+        ];
+        for (name, result) in results {
+            if let Some(Err(reason)) = result {
+                return Err(RouteError::Option { name, reason });
+            }
+        }
         Ok(())
     }
+}
+
+impl RateLimit {
+    fn check(self) -> Result<(), &'static str> {
+        let counts = 1..=RATE_REQUESTS_MAX;
+        let fits = counts.contains(&self.requests)
+            && counts.contains(&self.burst)
+            && (1..=RATE_PERIOD_SECONDS_MAX).contains(&self.period_seconds);
+        fits.then_some(())
+            .ok_or("it must be 1 to 1,000,000 requests in 1 s to 24 h")
+    }
+}
+
+impl Sticky {
+    fn check(&self) -> Result<(), &'static str> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        let fits = (1..=NAME_BYTES_MAX).contains(&self.cookie.len());
+        (fits && self.cookie.bytes().all(is_plain))
+            .then_some(())
+            .ok_or("its name must be 1 to 40 letters, digits and -_.")
+    }
+}
+
+fn check_networks(networks: &[String]) -> Result<(), &'static str> {
+    let is_canonical = |text: &String| {
+        let network = text.parse::<IpNet>();
+        network.is_ok_and(|network| network.trunc().to_string() == *text)
+    };
+    (networks.len() <= NETWORKS_MAX && networks.iter().all(is_canonical))
+        .then_some(())
+        .ok_or("it must be at most 256 networks like 10.0.0.0/8")
 }
 
 /// Normalises, validates and adds a header from a container label.
@@ -76,17 +187,25 @@ pub fn add_header(headers: &mut Headers, name: &str, value: &str) -> Result<(), 
     Ok(())
 }
 
-fn check_header(others: usize, name: &str, value: &str) -> Result<(), RouteError> {
+pub(super) fn check_header_name(name: &str) -> Result<(), &'static str> {
     let is_name = name.len() <= NAME_BYTES_MAX
         && name.starts_with(|char: char| char.is_ascii_lowercase())
         && name
             .bytes()
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    let is_plain = |char: char| (' '..='~').contains(&char) && !"\"\\$%{}".contains(char);
-    let reason = if !is_name {
-        "its name must be at most 40 letters, digits and dashes"
+    if !is_name {
+        Err("its name must be at most 40 letters, digits and dashes")
     } else if RESERVED.contains(&name) {
-        "the proxy sets it"
+        Err("the proxy sets it")
+    } else {
+        Ok(())
+    }
+}
+
+fn check_header(others: usize, name: &str, value: &str) -> Result<(), RouteError> {
+    let is_plain = |char: char| (' '..='~').contains(&char) && !"\"\\$%{}".contains(char);
+    let reason = if let Err(reason) = check_header_name(name) {
+        reason
     } else if value.len() > VALUE_BYTES_MAX || !value.chars().all(is_plain) {
         "its value must be at most 1024 ASCII characters, without \" \\ $ % { }"
     } else if others >= HEADERS_MAX {
