@@ -2,6 +2,7 @@
 //! the store. It runs as a separate process, with the running agent's settings if there is one (`verb/running_agent.rs`).
 
 pub(crate) mod address;
+mod compose;
 mod drain;
 mod front_ends;
 mod inspector;

@@ -2,13 +2,13 @@
 //! or of every service in a Compose file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use catalog::instance::is_label;
 use catalog::route::Auth;
 use serde_json::json;
-use serde_yaml::Value;
-use syntax::yaml::{self, Scalars};
 
+use super::compose::{self, Service};
 use super::inspector::Inspector;
 use super::show::print;
 use super::{EXIT_SUCCESS, FAILED, VerbResult};
@@ -19,8 +19,11 @@ use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
 
-/// Warnings about what another proxy may have done outside of labels. They do not fail the check.
-type Warnings = BTreeSet<&'static str>;
+/// The hashes that haproxy checks.
+const HAPROXY_HASH_KINDS: [&str; 2] = ["bcrypt", "sha-crypt"];
+
+/// Warnings about what labels do not show, such as the proxy's own settings. They do not fail the check.
+type Warnings = BTreeSet<String>;
 
 /// Returns the problems in labels and environment.
 fn faults(
@@ -39,7 +42,13 @@ fn faults(
         ));
     }
     let claims = Claims::new(labels, env);
-    warnings.extend(claims.notes);
+    warnings.extend(claims.notes.iter().map(ToString::to_string));
+    warnings.extend(labels.iter().filter_map(|(label, value)| {
+        let reason = Auth::parse(value).ok()?.locked_out(&HAPROXY_HASH_KINDS)?;
+        Some(format!(
+            "label {label}: haproxy {reason}; use nginx, or create the hash with `htpasswd -nB USER`"
+        ))
+    }));
     faults.extend(claims.faults);
     faults.extend(claims.unsupported);
     let settings = Labels::new(labels, env);
@@ -144,115 +153,131 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
 
 /// Lints a Compose file.
 pub(super) fn file(path: &str, json: bool) -> VerbResult {
-    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
-    let text = text.map_err(|error| format!("read {path}: {error}"))?;
+    let read =
+        |path: &Path| std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+    let text = read(Path::new(path)).map_err(|error| format!("read {path}: {error}"))?;
+    let folder = Path::new(path).parent().unwrap_or(Path::new(""));
+    let surroundings = compose::Surroundings {
+        variable: &|name| std::env::var(name).ok(),
+        file: &|name| read(&folder.join(name)),
+    };
+    let services =
+        compose::read(&text, &surroundings).map_err(|reason| format!("{path}: {reason}"))?;
     let mut warnings = Warnings::new();
-    compose(&text, &mut warnings)
-        .map(|found| report(&found, &warnings, json))
-        .map_err(|reason| format!("{path}: {reason}"))
+    let found = check_services(services, &mut warnings);
+    Ok(report(&found, &warnings, json))
 }
 
 /// Faults by service of a Compose file.
-fn compose(text: &str, warnings: &mut Warnings) -> Result<BTreeMap<String, Vec<String>>, String> {
-    let parse =
-        |scalars| yaml::parse(text, &|_| scalars).map_err(|error| yaml::describe(&error, text));
-    let (file, typed) = (parse(Scalars::Text)?, parse(Scalars::Typed)?);
-    let services = file
-        .get("services")
-        .and_then(Value::as_mapping)
-        .ok_or("it has no services")?;
+fn check_services(
+    services: Vec<Service>,
+    warnings: &mut Warnings,
+) -> BTreeMap<String, Vec<String>> {
+    let check = |service: &Service, warnings: &mut Warnings| {
+        let env = service.env.iter();
+        let env: Vec<String> = env.map(|(name, value)| format!("{name}={value}")).collect();
+        faults(&service.labels, &env, &service.ports, warnings)
+    };
     let mut found = BTreeMap::new();
-    for (name, service) in services {
-        let unquoted = unquoted(service, &typed["services"][name]);
-        let name = scalar_text(name).unwrap_or_default();
-        let mut labels = pairs(service.get("labels"));
-        let unescaped = unescape(&mut labels);
-        let env: Vec<String> = pairs(service.get("environment"))
-            .iter()
-            .map(|(k, v)| format!("{k}={v}"))
-            .collect();
-        let ports: Vec<Port> = string_list(service.get("expose"))
-            .iter()
-            .filter_map(|text| Port::parse(text))
-            .collect();
-        found.insert(
-            name,
-            [unquoted, unescaped, faults(&labels, &env, &ports, warnings)].concat(),
-        );
+    for mut service in services {
+        service.guess(&|service| check(service, &mut Warnings::new()).len());
+        let faults = check(&service, warnings);
+        warnings.extend(service.warnings);
+        found.insert(service.name, [service.faults, faults].concat());
     }
-    Ok(found)
-}
-
-/// Reports our labels and variables with a number that Compose would rewrite, such as `1.10` to `1.1`.
-fn unquoted(service: &Value, typed: &Value) -> Vec<String> {
-    let mut faults = Vec::new();
-    for (section, kind) in [("labels", "label"), ("environment", "variable")] {
-        for (name, text) in pairs(service.get(section)) {
-            let is_ours = name.starts_with("muster.") || name.starts_with("SERVICE_");
-            if let Value::Number(number) = &typed[section][&name]
-                && is_ours
-                && number.to_string() != text
-            {
-                faults.push(format!(
-                    "{kind} {name}: Compose reads {text} as the number {number}; put it in quotes"
-                ));
-            }
-        }
-    }
-    faults
-}
-
-/// Replaces `$$` with `$`, as Compose does. Reports password hashes in which Compose would expand variables.
-fn unescape(labels: &mut BTreeMap<String, String>) -> Vec<String> {
-    let mut faults = Vec::new();
-    for (label, value) in labels {
-        if value.contains('$') && Auth::parse(value).is_ok() {
-            faults.push(format!(
-                "label {label}: write each $ as $$ in a Compose file"
-            ));
-        }
-        *value = value.replace("$$", "$");
-    }
-    faults
-}
-
-/// A mapping, or a list of `name=value`.
-fn pairs(value: Option<&Value>) -> BTreeMap<String, String> {
-    match value {
-        Some(Value::Mapping(map)) => map
-            .iter()
-            .filter_map(|(key, value)| {
-                Some((scalar_text(key)?, scalar_text(value).unwrap_or_default()))
-            })
-            .collect(),
-        other => string_list(other)
-            .iter()
-            .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect(),
-    }
-}
-
-fn string_list(value: Option<&Value>) -> Vec<String> {
-    let items = value.and_then(Value::as_sequence);
-    items
-        .into_iter()
-        .flatten()
-        .filter_map(scalar_text)
-        .collect()
-}
-
-/// A scalar as it was written.
-fn scalar_text(value: &Value) -> Option<String> {
-    value.as_str().map(str::to_owned)
+    found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Lints a Compose file that has `.env` and `web.env` beside it, while `TEAM` is set.
+    fn lint(text: &str, warnings: &mut Warnings) -> Result<BTreeMap<String, Vec<String>>, String> {
+        let surroundings = compose::Surroundings {
+            variable: &|name| (name == "TEAM").then(|| "a b".to_owned()),
+            file: &|name| match name {
+                ".env" => Ok("TEAM=a\nDOMAIN=shop.test\n".to_owned()),
+                "web.env" => Ok("VIRTUAL_HOST=a.test\nVIRTUAL_PORT=none\n".to_owned()),
+                _ => Err(std::io::ErrorKind::NotFound.into()),
+            },
+        };
+        Ok(check_services(
+            compose::read(text, &surroundings)?,
+            warnings,
+        ))
+    }
+
     fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
-        super::compose(text, &mut Warnings::new())
+        lint(text, &mut Warnings::new())
+    }
+
+    #[test]
+    fn a_compose_file_is_read_as_compose_reads_it() {
+        let common = "x-a: &a {muster.nmae: x}\nx-b: &b {labels: {<<: *a}}\n";
+        for (service, fault, warning) in [
+            ("labels: ['muster.route=www.${DOMAIN}']", "", ""),
+            ("labels: {muster.route: '${HOST:-$DOMAIN}'}", "", ""),
+            ("labels: ['muster.route=${TEAM}.test']", "whitespace", ""),
+            ("labels: ['muster.route=${HOST:a}']", "Compose rejects", ""),
+            ("<<: *b", "did you mean name", ""),
+            (
+                "labels: !override {muster.nmae: x}",
+                "did you mean name",
+                "",
+            ),
+            ("env_file: web.env", "is not a port", ""),
+            ("env_file: [{path: gone.env}]", "", "read gone.env"),
+            ("environment: ['PASSWORD=${SECRET}']", "", ""),
+            (
+                "labels: ['muster.route=a.${ZONE}', 'muster.port=$ZONE']",
+                "",
+                "variable ZONE is not set",
+            ),
+            (
+                "labels: ['muster.route=a.test', 'muster.route.auth=${USERS:?}']",
+                "",
+                "variable USERS",
+            ),
+            (
+                "labels: ['traefik.http.routers.$N.rule=${RULE}', 'traefik.http.routers.$N.entrypoints=${IN}']",
+                "",
+                "variable RULE",
+            ),
+            (
+                "labels: ['muster.nmae=${NAME}']",
+                "did you mean name",
+                "variable NAME",
+            ),
+        ] {
+            let mut warnings = Warnings::new();
+            let text = format!("{common}services: {{a: {{{service}}}}}");
+            let found = lint(&text, &mut warnings).unwrap()["a"].join("\n");
+            assert!(
+                found.contains(fault) && found.is_empty() == fault.is_empty(),
+                "{service}: {found}"
+            );
+            warnings
+                .retain(|warning| warning.starts_with("variable") || warning.starts_with("a: "));
+            let warned = Vec::from_iter(warnings).join("\n");
+            assert!(
+                warned.contains(warning) && warned.is_empty() == warning.is_empty(),
+                "{service}: {warned}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_hash_that_haproxy_cannot_check_is_a_warning() {
+        let text = "services: {a: {labels: [muster.route=a.test, 'muster.route.auth=ann:$$apr1$$salt$$VEpBc9VHGUKwI9.yg13Iu0']}}";
+        let mut warnings = Warnings::new();
+        assert_eq!(lint(text, &mut warnings).unwrap()["a"], [""; 0]);
+        assert!(
+            warnings
+                .first()
+                .unwrap()
+                .contains("haproxy cannot check the hash of ann (apr1)")
+        );
     }
 
     #[test]
@@ -270,7 +295,7 @@ mod tests {
             ("labels: [muster.route=a.test]", None),
         ] {
             let mut warnings = Warnings::new();
-            let found = super::compose(&format!("services: {{a: {{{service}}}}}"), &mut warnings);
+            let found = lint(&format!("services: {{a: {{{service}}}}}"), &mut warnings);
             assert_eq!(found.unwrap()["a"], [""; 0]);
             let text = warnings
                 .first()

@@ -1,0 +1,242 @@
+//! Reads the labels, variables and ports of a Compose file's services as Compose does. `extends` and `include` are not
+//! followed. `compose/variables.rs` expands `${NAME}`.
+
+mod variables;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::io::ErrorKind::{IsADirectory, NotFound};
+
+use catalog::route::Auth;
+use serde_yaml::Value;
+use syntax::yaml::{self, Scalars};
+
+use crate::rules::container::Port;
+use variables::Expander;
+
+/// Beginnings of the labels and variables that are checked.
+const CHECKED: [&str; 8] = [
+    "muster.",
+    "traefik.",
+    "caddy",
+    "SERVICE_",
+    "VIRTUAL_",
+    "HTTPS_METHOD",
+    "NETWORK_ACCESS",
+    "ENABLE_HTTP_",
+];
+/// A valid value of each kind that labels have.
+const GUESSES: [&str; 6] = [
+    "true",
+    "1s",
+    "10.0.0.1",
+    "https://a.test/",
+    "a:$2y$05$abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyz01232",
+    "",
+];
+
+/// What a Compose file refers to.
+pub(super) struct Surroundings<'a> {
+    /// A variable of the process.
+    pub(super) variable: &'a dyn Fn(&str) -> Option<String>,
+    /// The text of a file, by its path from the Compose file's folder.
+    pub(super) file: &'a dyn Fn(&str) -> io::Result<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Service {
+    pub(super) name: String,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) env: BTreeMap<String, String>,
+    pub(super) ports: Vec<Port>,
+    /// What Compose would reject or change.
+    pub(super) faults: Vec<String>,
+    /// What could not be checked.
+    pub(super) warnings: Vec<String>,
+    /// The labels and variables whose value has a variable that is not set.
+    unknown: BTreeSet<(Section, String)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Section {
+    Labels,
+    Environment,
+}
+
+impl Section {
+    /// Its key, the key that lists its files, and the word for one entry.
+    fn words(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Labels => ("labels", "label_file", "label"),
+            Self::Environment => ("environment", "env_file", "variable"),
+        }
+    }
+}
+
+/// Reads all services. The process's variables win over those in `.env`.
+pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Service>, String> {
+    let parse =
+        |scalars| yaml::parse(text, &|_| scalars).map_err(|error| yaml::describe(&error, text));
+    let (file, typed) = (parse(Scalars::Text)?, parse(Scalars::Typed)?);
+    let services = file.get("services").and_then(Value::as_mapping);
+    let services = services.ok_or("it has no services")?;
+    let defaults = match (surroundings.file)(".env") {
+        Ok(text) => variables::read_file(&text, surroundings.variable),
+        // Python's virtual environments are folders with that name.
+        Err(error) if matches!(error.kind(), NotFound | IsADirectory) => BTreeMap::new(),
+        Err(error) => return Err(format!("read .env: {error}")),
+    };
+    let variable =
+        |name: &str| (surroundings.variable)(name).or_else(|| defaults.get(name).cloned());
+    let surroundings = Surroundings {
+        variable: &variable,
+        file: surroundings.file,
+    };
+    let services = services.iter().map(|(name, settings)| {
+        let exposed = strings(&settings["expose"])
+            .filter_map(|text| Port::parse(&Expander::new(&variable).expand(text).ok()?));
+        let mut service = Service {
+            name: name.as_str().unwrap_or_default().to_owned(),
+            ports: exposed.collect(),
+            ..Service::default()
+        };
+        for section in [Section::Labels, Section::Environment] {
+            let (key, files, _) = section.words();
+            service.read_files(section, &settings[files], &surroundings);
+            for (entry, value) in pairs(&settings[key]) {
+                service.check_number(section, entry, value, &typed["services"][name][key][entry]);
+                service.add(section, entry, value, &variable);
+            }
+        }
+        service
+    });
+    Ok(services.collect())
+}
+
+impl Service {
+    /// Gives each unknown value the guess with the fewest faults, so that the remaining faults are the file's own.
+    pub(super) fn guess(&mut self, count_faults: &dyn Fn(&Self) -> usize) {
+        // A router reports only its first fault, so no single guess would reduce the count.
+        for (label, value) in &mut self.labels {
+            let is_unknown = self.unknown.contains(&(Section::Labels, label.clone()));
+            if is_unknown && label.ends_with(".rule") && !value.contains('(') {
+                "Host(`a.test`)".clone_into(value);
+            } else if is_unknown && label.to_ascii_lowercase().ends_with(".entrypoints") {
+                "web".clone_into(value);
+            }
+        }
+        for (section, name) in &self.unknown.clone() {
+            for guess in GUESSES {
+                let mut other = self.clone();
+                other
+                    .entries(*section)
+                    .insert(name.clone(), guess.to_owned());
+                if count_faults(&other) < count_faults(self) {
+                    *self = other;
+                }
+            }
+        }
+    }
+
+    fn entries(&mut self, section: Section) -> &mut BTreeMap<String, String> {
+        match section {
+            Section::Labels => &mut self.labels,
+            Section::Environment => &mut self.env,
+        }
+    }
+
+    /// `files` is a path, or a list of paths and of mappings with `path`.
+    fn read_files(&mut self, section: Section, files: &Value, surroundings: &Surroundings<'_>) {
+        let files = files
+            .as_sequence()
+            .map_or(std::slice::from_ref(files), Vec::as_slice);
+        for file in files {
+            let Some(path) = file.as_str().or(file["path"].as_str()) else {
+                continue;
+            };
+            let expanded = Expander::new(surroundings.variable).expand(path);
+            match (surroundings.file)(expanded.as_deref().unwrap_or(path)) {
+                Ok(text) => {
+                    let entries = variables::read_file(&text, surroundings.variable);
+                    self.entries(section).extend(entries);
+                }
+                Err(_) if file["required"].as_str() == Some("false") => {}
+                Err(error) => self
+                    .warnings
+                    .push(format!("{}: read {path}: {error}", self.name)),
+            }
+        }
+    }
+
+    /// Reports a number that Compose would rewrite, such as `1.10` to `1.1`.
+    fn check_number(&mut self, section: Section, name: &str, text: Option<&str>, typed: &Value) {
+        if let (Value::Number(number), Some(text)) = (typed, text)
+            && (name.starts_with("muster.") || name.starts_with("SERVICE_"))
+            && number.to_string() != text
+        {
+            let (_, _, kind) = section.words();
+            self.faults.push(format!(
+                "{kind} {name}: Compose reads {text} as the number {number}; put it in quotes"
+            ));
+        }
+    }
+
+    fn add(
+        &mut self,
+        section: Section,
+        name: &str,
+        value: Option<&str>,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) {
+        let (_, _, kind) = section.words();
+        // A variable without a value is passed through, if it is set.
+        if value.is_none() && section == Section::Environment {
+            self.env
+                .extend(variable(name).map(|value| (name.to_owned(), value)));
+            return;
+        }
+        let (mut of_name, mut of_value) = (Expander::new(variable), Expander::new(variable));
+        let name = of_name.expand(name).unwrap_or_else(|_| name.to_owned());
+        let written = value.unwrap_or_default();
+        let mut expanded = of_value.expand(written);
+        if Auth::parse(written).is_ok() && expanded.as_deref() != Ok(written) {
+            self.faults.push(format!(
+                "{kind} {name}: write each $ as $$ in a Compose file"
+            ));
+            // The supposed variables are parts of the hash, which must not be printed.
+            of_value.unset.clear();
+            expanded = Ok(written.to_owned());
+        }
+        if CHECKED.iter().any(|start| name.starts_with(start)) {
+            if let Err(reason) = &expanded {
+                self.faults.push(format!("{kind} {name}: {reason}"));
+            }
+            if expanded.is_err() || !of_value.unset.is_empty() {
+                self.unknown.insert((section, name.clone()));
+            }
+            self.warnings.extend(of_name.unset.union(&of_value.unset).map(|name| {
+                format!("variable {name} is not set here or in .env, so the values that use it are not checked")
+            }));
+        }
+        let value = expanded.unwrap_or_else(|_| variables::STAND_IN.to_owned());
+        self.entries(section).insert(name, value);
+    }
+}
+
+/// The entries of a mapping, or of a list of `name=value`.
+fn pairs(value: &Value) -> Vec<(&str, Option<&str>)> {
+    let mapping = value.as_mapping().into_iter().flatten();
+    let mapping = mapping.filter_map(|(name, value)| Some((name.as_str()?, value.as_str())));
+    let list = strings(value).map(|pair| match pair.split_once('=') {
+        Some((name, value)) => (name, Some(value)),
+        None => (pair, None),
+    });
+    mapping.chain(list).collect()
+}
+
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_sequence()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+}
