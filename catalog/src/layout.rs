@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Proto, Record, State};
+pub use traefik::{TraefikRouter, TraefikRouters};
 
 /// Where and in which form records are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,6 +143,15 @@ impl Layout {
     /// The entries for `record`; empty if it takes no traffic and this layout cannot express states. Fails if a
     /// consumer could not read them.
     pub fn entries(&self, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
+        self.entries_with(record, &TraefikRouters::new())
+    }
+
+    /// Like [`Layout::entries`]. The layout `traefik` writes `routers` in place of its default ones.
+    pub fn entries_with(
+        &self,
+        record: &Record,
+        routers: &TraefikRouters,
+    ) -> Result<Vec<LayoutEntry>, LayoutError> {
         // A slash in a name makes further levels, as gliderlabs registrator writes it.
         let slashes = matches!(self.kind, Kind::Registrator | Kind::SkyDns | Kind::Consul);
         check_segment("service name", &record.name, slashes)?;
@@ -153,7 +163,7 @@ impl Layout {
         let entry = match self.kind {
             Kind::SkyDns => return skydns::entries(&self.prefix, record),
             Kind::Grpc => return grpc::entries(&self.prefix, record),
-            Kind::Traefik => return traefik::entries(&self.prefix, record),
+            Kind::Traefik => return traefik::entries(&self.prefix, record, routers),
             Kind::Consul => return consul::entries(record),
             Kind::ZooKeeper => return zookeeper::entries(&self.prefix, record),
             Kind::Native => {

@@ -12,30 +12,92 @@ use end_to_end::{http, port, programs, wait, web};
 
 use super::MUSTER;
 
+/// A store, a registrator and confd, and one Traefik for each provider: first etcd, then the file.
+struct Scene {
+    engine: Engine,
+    /// The addresses of the entry points `web` and `vpn`.
+    proxies: [[SocketAddr; 2]; 2],
+    traefiks: [Process; 2],
+    _agents: (Agent, Agent, Store, Confdir),
+}
+
+impl Scene {
+    /// Containers may claim the hosts below `domain`. The Traefik that reads etcd has the middleware `nobody@file`.
+    fn start(domain: &str) -> Self {
+        let (store, engine, confdir) = (
+            Store::start(Maker::Muster(MUSTER.into())),
+            Engine::of_machine(),
+            Confdir::new(),
+        );
+        let hosts = format!("*.{domain}");
+        let registrator = Agent::registrator(MUSTER, &engine, &store.endpoint())
+            .with(&["--layout", "native,traefik", "--routes", &hosts])
+            .started();
+        let file = confdir.path().join("dynamic.yaml");
+        confdir.write("dynamic.yaml", "");
+        confdir.write(
+            "own.yaml",
+            "http: {middlewares: {nobody: {ipAllowList: {sourceRange: [192.0.2.1]}}}}",
+        );
+        confdir.write(
+            "templates/traefik.tera",
+            include_str!("../../templates/traefik/traefik.yaml.tera"),
+        );
+        let resource = format!(
+            "src: traefik.tera\ndest: {}\nkeys: [/services]\noutput_format: yaml\nvars: {{routes: []}}\n",
+            file.display()
+        );
+        confdir.write("conf.d/traefik.yaml", &resource);
+        let confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
+        let free = |()| SocketAddr::from(([127, 0, 0, 1], port::free()));
+        let proxies = [[(); 2]; 2].map(|points| points.map(free));
+        let etcd = format!("--providers.etcd.endpoints=127.0.0.1:{}", store.port());
+        let providers = [
+            (proxies[0], confdir.path().join("own.yaml"), Some(etcd)),
+            (proxies[1], file, None),
+        ];
+        let traefiks = providers.map(|([web, vpn], file, etcd)| {
+            let mut command = Command::new(programs::peer("traefik/bin/traefik"));
+            command.args(etcd).args([
+                "--global.checknewversion=false",
+                "--log.level=DEBUG",
+                "--log.nocolor",
+                "--providers.providersthrottleduration=100ms",
+                &format!("--providers.file.filename={}", file.display()),
+                &format!("--entrypoints.web.address={web}"),
+                &format!("--entrypoints.vpn.address={vpn}"),
+            ]);
+            Process::spawn("traefik", &mut command)
+        });
+        Self {
+            engine,
+            proxies,
+            traefiks,
+            _agents: (registrator, confd, store, confdir),
+        }
+    }
+}
+
+/// Waits until a request with these header lines gets `status`.
+#[track_caller]
+fn gets(proxy: SocketAddr, address: &str, headers: &str, status: u16) -> http::Response {
+    let (host, path) = address.split_at(address.find('/').expect("a path"));
+    let text = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n");
+    wait::until(
+        &format!("{status} for {address}"),
+        wait::LONG,
+        || match http::request(proxy, &text)? {
+            response if response.status == status => Ok(response),
+            response => Err(format!("{} {}", response.status, response.body)),
+        },
+    )
+}
+
 #[test]
 #[ignore = "run by `make peers`"]
 fn both_providers_serve_routes() {
-    let (store, engine, confdir) = (
-        Store::start(Maker::Muster(MUSTER.into())),
-        Engine::of_machine(),
-        Confdir::new(),
-    );
-    let flags = ["--layout", "native,traefik", "--routes", "*.traefik.test"];
-    let _registrator = Agent::registrator(MUSTER, &engine, &store.endpoint())
-        .with(&flags)
-        .started();
-    let file = confdir.path().join("dynamic.yaml");
-    confdir.write("dynamic.yaml", "");
-    confdir.write(
-        "templates/traefik.tera",
-        include_str!("../../templates/traefik/traefik.yaml.tera"),
-    );
-    let resource = format!(
-        "src: traefik.tera\ndest: {}\nkeys: [/services]\noutput_format: yaml\nvars: {{routes: []}}\n",
-        file.display()
-    );
-    confdir.write("conf.d/traefik.yaml", &resource);
-    let _confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
+    let scene = Scene::start("traefik.test");
+    let proxies = scene.proxies.map(|[web, _]| web);
     let api = Spec::web("api")
         .label("muster.route", "shop.traefik.test/api")
         .label("muster.route.strip", "true")
@@ -44,27 +106,11 @@ fn both_providers_serve_routes() {
         .label("muster.route.response-header.X-Team", "a; 'b', c")
         .label("muster.route.response-header.X-Instance", "");
     let rest = Spec::web("rest").label("muster.route", "*.traefik.test");
-    let containers = [&api, &api, &rest].map(|spec| web::start_with(&engine, spec));
-    let providers = [
-        format!("etcd.endpoints=127.0.0.1:{}", store.port()),
-        format!("file.filename={}", file.display()),
-    ];
-    let proxies = providers.map(|provider| {
-        let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
-        let mut command = Command::new(programs::peer("traefik/bin/traefik"));
-        command.args([
-            "--global.checknewversion=false",
-            &format!("--entrypoints.web.address={address}"),
-        ]);
-        (
-            address,
-            Process::spawn("traefik", command.arg(format!("--providers.{provider}"))),
-        )
-    });
+    let containers = [&api, &api, &rest].map(|spec| web::start_with(&scene.engine, spec));
     let answers = |path: &str, expected: &str| {
-        proxies.each_ref().map(|(address, _)| {
+        proxies.map(|address| {
             wait::until(expected, wait::LONG, || {
-                match http::get_from(*address, "shop.traefik.test", path)? {
+                match http::get_from(address, "shop.traefik.test", path)? {
                     response if response.body.trim() == expected => Ok(response),
                     response => Err(response.body),
                 }
@@ -83,9 +129,9 @@ fn both_providers_serve_routes() {
     answers("/apix", &format!("{} answers /apix", rest.short_id()));
     drop((first, second));
     // The template holds the route; the layout's keys end with the instances.
-    for ((address, _), status) in proxies.iter().zip([200, 503]) {
+    for (address, status) in proxies.into_iter().zip([200, 503]) {
         wait::until("the route without instances", wait::LONG, || {
-            let response = http::get_from(*address, "shop.traefik.test", "/api/x")?;
+            let response = http::get_from(address, "shop.traefik.test", "/api/x")?;
             let is_wider = response.body.starts_with(rest.short_id());
             match response.status == status && is_wider == (status == 200) {
                 true => Ok(()),
@@ -95,7 +141,37 @@ fn both_providers_serve_routes() {
     }
 
     let site = super::auth::Site::start("auth.traefik.test");
-    for (address, _) in &proxies {
-        site.is_served_by(*address, &["bcrypt", "apr1", "sha1"], 401);
+    for address in proxies {
+        site.is_served_by(address, &["bcrypt", "apr1", "sha1"], 401);
     }
+}
+
+#[test]
+#[ignore = "run by `make peers`"]
+fn the_layout_passes_on_what_traefik_can_resolve() {
+    let mut scene = Scene::start("passed.test");
+    // No route exists yet.
+    scene.traefiks[0].wait_line("providerName=etcd", wait::LONG);
+    let router = |name: &str, settings: &[(&str, &str)]| {
+        let label = |setting: &str| format!("traefik.http.routers.{name}.{setting}");
+        let spec = Spec::web(name).label(&label("rule"), &format!("Host(`{name}.passed.test`)"));
+        let spec = settings.iter().fold(spec, |spec, (setting, value)| {
+            spec.label(&label(setting), value)
+        });
+        web::start_with(&scene.engine, &spec)
+    };
+    let _containers = [
+        router("secure", &[("tls.certresolver", "acme")]),
+        router("private", &[("entrypoints", "vpn")]),
+        router("guarded", &[("middlewares", "nobody@file")]),
+    ];
+    let [[web, vpn], [template, _]] = scene.proxies;
+    gets(web, "guarded.passed.test/", "", 403);
+    gets(template, "guarded.passed.test/", "", 401);
+    gets(vpn, "private.passed.test/", "", 200);
+    gets(web, "private.passed.test/", "", 404);
+    scene.traefiks[0].wait_line("certificateResolver=acme", wait::LONG);
+    gets(web, "secure.passed.test/", "", 404);
+    let log = scene.traefiks[0].lines().concat();
+    assert!(!log.contains("retrying in"), "{log}");
 }

@@ -2,12 +2,16 @@
 //! it cannot decode one. This layout therefore uses only unambiguous names and keys that every version of the provider
 //! knows.
 
+mod middlewares;
 mod router;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::{LayoutEntry, LayoutError, ParsedInstance, check_address, service_label};
+use super::{Kind, Layout, LayoutEntry, LayoutError, ParsedInstance, check_address, service_label};
 use crate::record::{Proto, Record};
+use crate::route::lock;
+pub use router::TraefikRouter;
 
 /// Traefik's default root key.
 pub(super) const PREFIX_DEFAULT: &str = "traefik";
@@ -16,8 +20,27 @@ const ATTRIBUTE: &str = "traefik";
 /// 53 bits are exact even as a float. Among 1,000 servers of one service, the chance of a collision is 1 in 18 billion.
 const INDEX_BITS: u32 = 53;
 
-/// The server and one router per route. Empty for SCTP and for `SERVICE_TRAEFIK=none`.
-pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
+/// The routers of each route, by [`lock::name`].
+pub type TraefikRouters = BTreeMap<String, BTreeSet<TraefikRouter>>;
+
+impl Layout {
+    /// An entry that must always exist, without a lease. Traefik ignores it, but cannot watch a prefix without keys: it
+    /// would retry with growing pauses.
+    #[must_use]
+    pub fn permanent_entry(&self) -> Option<LayoutEntry> {
+        (self.kind == Kind::Traefik).then(|| LayoutEntry {
+            key: format!("{}/muster", self.prefix),
+            value: "keeps this prefix from being empty".to_owned(),
+        })
+    }
+}
+
+/// The server and the routers of each route. Empty for SCTP and for `SERVICE_TRAEFIK=none`.
+pub(super) fn entries(
+    prefix: &str,
+    record: &Record,
+    routers: &TraefikRouters,
+) -> Result<Vec<LayoutEntry>, LayoutError> {
     let protocol = record.meta.get(ATTRIBUTE).map(String::as_str);
     let (tree, scheme) = match (record.proto, protocol) {
         (Proto::Sctp, _) | (_, Some("none")) => return Ok(Vec::new()),
@@ -60,7 +83,8 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
             .iter()
             .filter(|route| route.rejection_reason(&record.routes).is_none())
         {
-            let keys = router::keys(route, &name, (index, scheme, at)).into_iter();
+            let routers = routers.get(&lock::name(route));
+            let keys = router::keys(route, routers, &name, (index, scheme, at)).into_iter();
             entries.extend(keys.map(|(key, value)| LayoutEntry {
                 key: format!("{prefix}/http/{key}"),
                 value,
@@ -77,7 +101,7 @@ pub(super) fn omissions(record: &Record) -> Vec<String> {
             .options
             .auth
             .as_ref()?
-            .locked_out(&router::HASH_KINDS)?;
+            .locked_out(&middlewares::HASH_KINDS)?;
         Some(format!("route {route}: Traefik {reason}"))
     });
     notes.collect()

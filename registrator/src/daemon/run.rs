@@ -311,6 +311,8 @@ pub(crate) fn backend(
             let connector = Connector::new(config.store.clone());
             let presence = Presence::new(id, rand_seed(), config.takeover);
             let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, owners);
+            let layouts = config.rules.layouts.iter();
+            let etcd = etcd.with_permanent(layouts.filter_map(Layout::permanent_entry).collect());
             let upstreams_kind = |layout: &&Layout| layout.kind() == Kind::Registrator;
             let roots = config.rules.layouts.iter().filter(upstreams_kind);
             Box::new(etcd.with_upstreams(upstreams, roots.map(Layout::root).collect()))

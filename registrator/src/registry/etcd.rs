@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::layout::LayoutEntry;
 use catalog::overrides::{self, Overrides};
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse};
 use futures::FutureExt as _;
@@ -43,6 +44,8 @@ pub(crate) struct Etcd {
     /// Keys of gliderlabs registrator to adopt, in addition to those on the lease.
     leftovers: Option<Arc<Leftovers>>,
     locks: Option<LockKeeper>,
+    /// Entries that each session creates if they are missing. They have no lease.
+    permanent: Vec<LayoutEntry>,
     /// Whether a session has used the connector's current connection, which must then have failed.
     used: bool,
 }
@@ -62,6 +65,7 @@ impl Etcd {
             presence,
             leftovers: None,
             locks: owners.map(LockKeeper),
+            permanent: Vec::new(),
             used: false,
         }
     }
@@ -74,6 +78,13 @@ impl Etcd {
         roots: Vec<String>,
     ) -> Self {
         self.leftovers = upstreams.map(|ids| Arc::new(Leftovers::new(ids, roots)));
+        self
+    }
+
+    /// Also creates these entries, which outlive the agent.
+    #[must_use]
+    pub(crate) fn with_permanent(mut self, entries: Vec<LayoutEntry>) -> Self {
+        self.permanent = entries;
         self
     }
 
@@ -109,6 +120,9 @@ impl Etcd {
         // Load the locks before the first write, or a route that another service owns would be served briefly.
         if let Some(locks) = &self.locks {
             locks.begin(&client).await?;
+        }
+        for entry in &self.permanent {
+            create(&client, entry).await;
         }
         let session = EtcdSession {
             locks: self.locks.clone(),
@@ -308,6 +322,16 @@ impl Session for EtcdSession {
 
 /// 60 s between retries of a denied read: permissions are granted by hand.
 const DENIED_RETRY: Duration = Duration::from_secs(60);
+
+/// Creates a key unless it exists. A failure only delays a reader's start, so it must not stop the registrations.
+async fn create(client: &Client, LayoutEntry { key, value }: &LayoutEntry) {
+    let request = StoreTxn::new()
+        .when([Compare::create_revision(key.as_str(), CompareOp::Equal, 0)])
+        .and_then([TxnOp::put(key.as_str(), value.as_str(), None)]);
+    if let Err(error) = call(client.kv_client().txn(request)).await {
+        tracing::warn!("failed to create {key}: {error}");
+    }
+}
 
 fn leased(taken: &Acquired, stored: Vec<(String, StoredKey)>) -> Input {
     Input::Leased {

@@ -225,7 +225,9 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
     let labels = Labels::new(&container.labels, &container.env);
     let mut claims = Claims::from_container(container, rules.admission.needs_traefik_enable);
     let ports = candidates(container, rules, &labels, &scheme);
-    let claimed = claimed_ports(container, rules, &scheme, &claims, &ports);
+    let handover = entries::handover(container, rules);
+    let widest = handover.as_ref().map_or(&claims, |(_, claims)| claims);
+    let claimed = claimed_ports(container, rules, &scheme, widest, &ports);
     let ports = ports
         .into_iter()
         .chain(claimed.iter().map(|port| (None, *port)));
@@ -234,7 +236,7 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
         evaluation.skipped = Some("it exposes and publishes no port".to_owned().into());
         return evaluation;
     }
-    let layouts = layouts(rules, &scheme, &mut evaluation.warnings);
+    let mut layouts = layouts(rules, &scheme, &mut evaluation.warnings);
     let mut eligible: Vec<Candidate> = Vec::new();
     let mut ignored = 0;
     for (name, port) in ports {
@@ -268,9 +270,11 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
         name: candidate.settings.port_name.as_deref(),
         port: candidate.port,
     });
-    let mut routes = claims.assign(&registered.collect::<Vec<_>>(), rules.routes.as_ref());
+    let registered: Vec<_> = registered.collect();
+    let mut routes = claims.assign(&registered, rules.routes.as_ref());
     evaluation.warnings.append(&mut claims.faults);
     evaluation.unsupported = claims.unsupported;
+    layouts.hand_over(handover, &registered, rules, &mut evaluation.unsupported);
     // A port that appears only in a route label must not add a suffix to the names of other ports.
     let declared = eligible.iter().filter(|one| !claimed.contains(&one.port));
     let has_several_ports = declared.count() + ignored > 1;

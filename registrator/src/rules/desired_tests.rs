@@ -1,5 +1,7 @@
 #[path = "desired_tests/labels.rs"]
 mod labels;
+#[path = "desired_tests/traefik.rs"]
+mod traefik;
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,7 @@
 //! route.
 
 mod caddy;
+pub(crate) mod handover;
 mod middlewares;
 mod native;
 mod nginx_proxy;

@@ -2,94 +2,149 @@
 //! lease. Every instance writes a separate router, and all routers of a route point to one service that lists all
 //! instances.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::route::{ANY_HOST, Route, Tls, lock};
+use super::middlewares::{self, Fields};
+use crate::route::{ANY_HOST, Route, Sticky, Tls, lock};
 
 /// Prefix of generated names. They cannot collide with service labels, which have no underscore.
 pub(super) const PREFIX: &str = "route_";
-/// The hashes that Traefik checks.
-pub(super) const HASH_KINDS: [&str; 3] = ["bcrypt", "apr1", "sha1"];
-/// The only user of a closed route. No password has this hash.
-const NO_USER: (&str, &str) = ("closed", "{SHA}closed");
 
-/// Keys below `http/` with their values, for one instance of `service`.
-pub(super) fn keys(
-    route: &Route,
-    service: &str,
-    (index, scheme, at): (u64, &str, SocketAddr),
-) -> Vec<(String, String)> {
-    // The router of an instance without authentication must not reach the instances that have it.
-    let protected = route.options.auth.as_ref().map_or("", |_| "_auth");
-    let group = format!(
-        "{PREFIX}{service}_{:x}{protected}",
-        super::hash(lock::name(route).bytes())
-    );
-    let own = format!("{group}_{index:x}");
-    let scheme = if route.options.https { "https" } else { scheme };
-    let mut keys = vec![
-        (
-            format!("services/{group}/loadbalancer/servers/{index}/url"),
-            format!("{scheme}://{at}"),
-        ),
-        (format!("routers/{own}/rule"), rule(route)),
-        (
-            format!("routers/{own}/priority"),
-            priority(route).to_string(),
-        ),
-        (format!("routers/{own}/service"), group),
-    ];
-    if route.options.tls == Tls::Required {
-        keys.push((format!("routers/{own}/tls"), "true".to_owned()));
-    }
-    let used = middlewares(route)
-        .into_iter()
-        .filter(|(_, fields)| !fields.is_empty());
-    for (position, (kind, fields)) in used.enumerate() {
-        let name = format!("{own}_{kind}");
-        keys.extend(
-            fields
-                .into_iter()
-                .map(|(field, value)| (format!("middlewares/{name}/{kind}/{field}"), value)),
-        );
-        keys.push((format!("routers/{own}/middlewares/{position}"), name));
-    }
-    keys
+/// The settings of a router that only the user's own Traefik can resolve.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TraefikRouter {
+    /// Empty for the default entry points.
+    pub entry_points: Vec<String>,
+    /// Names with their provider, such as `login@file`. They run before the route's own options.
+    pub middlewares: Vec<String>,
+    /// Whether it answers only over TLS.
+    pub tls: bool,
+    pub certificate_resolver: Option<String>,
+    pub tls_options: Option<String>,
+    /// Whether it redirects plain HTTP to HTTPS.
+    pub redirects: bool,
 }
 
-/// The fields of each kind of middleware.
-fn middlewares(route: &Route) -> [(&'static str, Vec<(String, String)>); 4] {
-    let users = route
-        .options
-        .auth
-        .iter()
-        .flat_map(|auth| match auth.users(&HASH_KINDS) {
-            users if users.is_empty() => vec![NO_USER],
-            users => users,
-        });
-    let users = users
-        .enumerate()
-        .map(|(at, (name, hash))| (format!("users/{at}"), format!("{name}:{hash}")));
-    let strip = route
-        .strip
-        .then(|| ("prefixes/0".to_owned(), route.path.clone()));
-    let body = route.body_bytes_max.filter(|bytes| *bytes > 0);
-    let body = body.map(|bytes| ("maxrequestbodybytes".to_owned(), bytes.to_string()));
-    let sides = [
-        ("request", &route.options.request_headers),
-        ("response", &route.options.response_headers),
-    ];
-    let headers = sides.into_iter().flat_map(|(side, headers)| {
-        headers
-            .iter()
-            .map(move |(name, value)| (format!("custom{side}headers/{name}"), value.clone()))
+/// One instance: its index in Traefik's list, its scheme and its address.
+pub(super) type Server<'a> = (u64, &'a str, SocketAddr);
+
+/// Keys below `http/` with their values, for one instance of `service`. Without `routers`, the route gets one router on
+/// the default entry points.
+pub(super) fn keys(
+    route: &Route,
+    routers: Option<&BTreeSet<TraefikRouter>>,
+    service: &str,
+    server: Server<'_>,
+) -> Fields {
+    let default = [TraefikRouter {
+        tls: route.options.tls == Tls::Required,
+        ..TraefikRouter::default()
+    }];
+    let routers = routers.map_or(Vec::from_iter(&default), Vec::from_iter);
+    let keys = routers.into_iter().flat_map(|router| {
+        let group = group(route, router, service);
+        let mut keys = service_keys(route, &group, server);
+        keys.extend(router_keys(route, router, &group, server.0));
+        keys
     });
-    [
-        ("basicauth", users.collect()),
-        ("stripprefix", Vec::from_iter(strip)),
-        ("buffering", Vec::from_iter(body)),
-        ("headers", headers.collect()),
-    ]
+    keys.collect()
+}
+
+/// The name of the service behind a router. A router must not reach instances that are protected differently, so the
+/// name depends on the protection.
+fn group(route: &Route, router: &TraefikRouter, service: &str) -> String {
+    let mut parts = vec![lock::name(route)];
+    let settings = [settings(router), middlewares::guards(route)].concat();
+    parts.extend(settings.iter().map(|(key, value)| format!("{key}={value}")));
+    parts.extend(router.middlewares.iter().cloned());
+    parts.extend(router.redirects.then(|| "redirects".to_owned()));
+    let protected = route.options.auth.as_ref().map_or("", |_| "_auth");
+    let hash = super::hash(parts.join("\n").bytes());
+    format!("{PREFIX}{service}_{hash:x}{protected}")
+}
+
+fn service_keys(route: &Route, group: &str, (index, scheme, at): Server<'_>) -> Fields {
+    let scheme = match (route.options.https, route.options.http2) {
+        (true, _) => "https",
+        (false, true) if scheme == "http" => "h2c",
+        _ => scheme,
+    };
+    let url = format!("loadbalancer/servers/{index}/url");
+    let mut keys = vec![(url, format!("{scheme}://{at}"))];
+    let cookie = route.options.sticky.iter().flat_map(cookie);
+    keys.extend(cookie.map(|(field, value)| {
+        let key = format!("loadbalancer/sticky/cookie/{field}");
+        (spelling(&key, index), value)
+    }));
+    let full = |(key, value)| (format!("services/{group}/{key}"), value);
+    keys.into_iter().map(full).collect()
+}
+
+fn cookie(sticky: &Sticky) -> Vec<(&'static str, String)> {
+    let mut fields = vec![("name", sticky.cookie.clone())];
+    fields.extend(sticky.secure.then(|| ("secure", "true".to_owned())));
+    fields.extend(sticky.http_only.then(|| ("httponly", "true".to_owned())));
+    let same_site = sticky.same_site.map(|one| format!("{one:?}"));
+    fields.extend(same_site.map(|one| ("samesite", one.to_ascii_lowercase())));
+    fields
+}
+
+/// One instance's spelling of a key that all instances of a service need. Traefik ignores the case of field names, so
+/// each letter carries one bit of `index`: at least 28 bits.
+fn spelling(key: &str, mut index: u64) -> String {
+    let spell = |char: char| {
+        if !char.is_ascii_lowercase() {
+            return char;
+        }
+        index = index.rotate_right(1);
+        match index.leading_ones() {
+            0 => char,
+            _ => char.to_ascii_uppercase(),
+        }
+    };
+    key.chars().map(spell).collect()
+}
+
+/// The router's entry points and TLS settings.
+fn settings(router: &TraefikRouter) -> Fields {
+    let points = router.entry_points.iter().enumerate();
+    let mut fields: Fields = points
+        .map(|(at, name)| (format!("entrypoints/{at}"), name.clone()))
+        .collect();
+    let named = [
+        ("tls/certresolver", router.certificate_resolver.clone()),
+        ("tls/options", router.tls_options.clone()),
+    ];
+    let has_names = named.iter().any(|(_, name)| name.is_some());
+    let tls = ("tls", (router.tls && !has_names).then(|| "true".to_owned()));
+    let tls = named.into_iter().chain([tls]);
+    fields.extend(tls.filter_map(|(key, value)| Some((key.to_owned(), value?))));
+    fields
+}
+
+fn router_keys(route: &Route, router: &TraefikRouter, group: &str, index: u64) -> Fields {
+    let own = format!("{group}_{index:x}");
+    let of_router = |(key, value)| (format!("routers/{own}/{key}"), value);
+    let fields = [
+        ("rule".to_owned(), rule(route)),
+        ("priority".to_owned(), priority(route).to_string()),
+        ("service".to_owned(), group.to_owned()),
+    ];
+    let fields = fields.into_iter().chain(settings(router));
+    let mut keys: Fields = fields.map(of_router).collect();
+    let mut names = router.middlewares.clone();
+    for (kind, fields) in middlewares::all(route, router.redirects) {
+        let name = format!("{own}_{kind}");
+        keys.extend(fields.into_iter().map(|(field, value)| {
+            let key = format!("middlewares/{name}/{kind}/{field}");
+            (key.trim_end_matches('/').to_owned(), value)
+        }));
+        names.push(name);
+    }
+    let names = names.into_iter().enumerate();
+    keys.extend(names.map(|(at, name)| of_router((format!("middlewares/{at}"), name))));
+    keys
 }
 
 /// The router rule in Traefik 3 syntax. Traefik 2 differs only for wildcard hosts.
@@ -129,6 +184,7 @@ mod tests {
         let route = Route::parse("*.a.test/api").unwrap().with_strip();
         let keys = keys(
             &route,
+            None,
             "shop",
             (255, "http", "10.0.0.1:80".parse().unwrap()),
         );
@@ -159,6 +215,25 @@ mod tests {
                 .map(|text| priority(&Route::parse(text).unwrap()))
                 .is_sorted_by(|a, b| a < b)
         );
+    }
+
+    #[test]
+    fn instances_share_no_key_and_no_service_across_protections() {
+        let mut route = Route::parse("a.test").unwrap();
+        route.options.sticky = Some(Sticky {
+            cookie: "id".into(),
+            ..Sticky::default()
+        });
+        let keys = |route: &Route, index| {
+            let server = (index, "http", "10.0.0.1:80".parse().unwrap());
+            let keys = keys(route, None, "shop", server).into_iter();
+            keys.map(|(key, _)| key).collect::<Vec<_>>()
+        };
+        let (first, second) = (keys(&route, 1), keys(&route, 2));
+        assert!(first.iter().all(|key| !second.contains(key)));
+        assert!(first[1].eq_ignore_ascii_case(&second[1]), "{first:?}");
+        route.options.allow = vec!["10.0.0.0/8".into()];
+        assert_ne!(keys(&route, 1)[0], first[0]);
     }
 
     #[test]

@@ -3,17 +3,110 @@
 
 use std::collections::BTreeMap;
 
-use catalog::layout::{Layout, LayoutEntry};
+use catalog::layout::{Kind, Layout, LayoutEntry, LayoutError, TraefikRouters};
 use catalog::record::{Record, State};
+use catalog::route::Route;
+use catalog::route::lock::{self, Owners};
 
 use super::{Rules, SkipReason};
+use crate::rules::container::{Container, Port};
 use crate::rules::custom_layout::{self, CustomLayout};
+use crate::rules::routes::handover::Handover;
+use crate::rules::routes::{Claims, RegisteredPort, ownership};
 use crate::rules::scheme::Scheme;
 
 /// The layouts a container is written in.
 pub(super) struct SelectedLayouts<'a> {
     layouts: Vec<&'a Layout>,
     custom: &'a [CustomLayout],
+    /// Replaces the routes of a record in the layout `traefik`.
+    for_traefik: Option<TraefikRoutes<'a>>,
+}
+
+/// The routes of each port without the settings that Traefik resolves, and their routers with those settings.
+struct TraefikRoutes<'a> {
+    routes: BTreeMap<Port, Vec<Route>>,
+    routers: TraefikRouters,
+    owners: &'a Owners,
+}
+
+/// Reads the labels for the layout `traefik`, if the agent writes it and a router has settings to pass on.
+pub(super) fn handover(container: &Container, rules: &Rules) -> Option<(Handover, Claims)> {
+    let mut kinds = rules.layouts.iter().map(Layout::kind);
+    kinds.find(|kind| *kind == Kind::Traefik)?;
+    let handover = Handover::new(&container.labels)?;
+    let container = Container {
+        labels: handover.labels.clone(),
+        ..container.clone()
+    };
+    let claims = Claims::from_container(&container, rules.admission.needs_traefik_enable);
+    Some((handover, claims))
+}
+
+impl<'a> SelectedLayouts<'a> {
+    /// Passes routers on to the layout `traefik`, or adds the reason to `unsupported`.
+    pub(super) fn hand_over(
+        &mut self,
+        handover: Option<(Handover, Claims)>,
+        registered: &[RegisteredPort<'_>],
+        rules: &'a Rules,
+        unsupported: &mut Vec<String>,
+    ) {
+        let Some((handover, mut claims)) = handover else {
+            return;
+        };
+        let routes = claims.assign(registered, rules.routes.as_ref());
+        let all: Vec<&Route> = routes.values().flatten().collect();
+        match handover.routers(&all) {
+            Ok(routers) => {
+                // Only the layout `native` has other readers of routes.
+                if self.layouts.iter().all(|one| one.kind() != Kind::Native) {
+                    *unsupported = claims.unsupported;
+                }
+                self.for_traefik = Some(TraefikRoutes {
+                    routes,
+                    routers,
+                    owners: &rules.owners,
+                });
+            }
+            // No routes at all, as with `traefik.enable=false`.
+            Err(_) if all.is_empty() => {}
+            Err(reason) => unsupported.push(format!(
+                "the layout traefik omits the entry points, TLS settings and @file middlewares: {reason}"
+            )),
+        }
+    }
+
+    fn entries(&self, layout: &Layout, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
+        let for_traefik = self.for_traefik.as_ref();
+        let passed = for_traefik.filter(|_| layout.kind() == Kind::Traefik);
+        let (Some(passed), Some(container)) = (passed, &record.container) else {
+            return layout.entries(record);
+        };
+        let port = Port {
+            number: container.port,
+            proto: record.proto,
+        };
+        let routes = passed.routes.get(&port).map_or(&[][..], Vec::as_slice);
+        let routes =
+            ownership::mark_lost_routes(routes, &record.name, passed.owners, &mut Vec::new());
+        // The requests of a lost route must not reach the container through a router without its middlewares.
+        let is_guarded = |route: &Route| {
+            let mut routers = passed.routers.get(&lock::name(route)).into_iter().flatten();
+            routers.any(|router| !router.middlewares.is_empty())
+        };
+        if routes
+            .iter()
+            .any(|route| route.owned_by.is_some() && is_guarded(route))
+        {
+            return layout.entries_with(record, &passed.routers);
+        }
+        let record = Record {
+            routes,
+            ..record.clone()
+        };
+        layout.entries_with(&record, &passed.routers)
+    }
 }
 
 /// The agent's layouts, or those among them that a label chose.
@@ -26,6 +119,7 @@ pub(super) fn layouts<'a>(
         return SelectedLayouts {
             layouts: rules.layouts.iter().collect(),
             custom: &rules.custom_layouts,
+            for_traefik: None,
         };
     };
     for name in names {
@@ -45,6 +139,7 @@ pub(super) fn layouts<'a>(
         } else {
             &[]
         },
+        for_traefik: None,
     }
 }
 
@@ -60,7 +155,9 @@ pub(super) fn write(
     let mut faults = Vec::new();
     let mut omitted = Vec::new();
     for layout in &chosen.layouts {
-        let found = layout.entries(record).map_err(|error| error.to_string());
+        let found = chosen
+            .entries(layout, record)
+            .map_err(|error| error.to_string());
         match found.and_then(check_size) {
             Ok(found) => {
                 entries.extend(found);

@@ -1,0 +1,126 @@
+//! A route's options as Traefik's middlewares. Kinds and fields are those that Traefik 2 and 3 both know.
+
+use crate::route::{ForwardAuth, Keep, RateLimit, Redirect, Route};
+
+/// The hashes that Traefik checks.
+pub(super) const HASH_KINDS: [&str; 3] = ["bcrypt", "apr1", "sha1"];
+/// The only user of a closed route. No password has this hash.
+const NO_USER: (&str, &str) = ("closed", "{SHA}closed");
+
+/// Keys with their values.
+pub(super) type Fields = Vec<(String, String)>;
+
+/// The kinds of middleware that a route needs, in the order in which they run, each with its fields. An empty field name
+/// stands for the middleware itself.
+pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)> {
+    let options = &route.options;
+    let https = redirects.then(|| field("scheme", &"https"));
+    let limit = options.rate_limit.map(rate_limit);
+    let login = options.forward_auth.as_ref().map(forward_auth);
+    let target = options.redirect.as_ref().map(|to| redirect(route, to));
+    let strip = route.strip.then(|| field("prefixes/0", &route.path));
+    let body = route.body_bytes_max.filter(|bytes| *bytes > 0);
+    let body = body.map(|bytes| field("maxrequestbodybytes", &bytes));
+    let compress = options.compress.then(|| field("", &true));
+    let mut all = vec![
+        ("redirectscheme", Vec::from_iter(https)),
+        // Traefik 2.10 rejects the whole configuration for the newer name, `ipallowlist`.
+        ("ipwhitelist", allow(route)),
+        ("ratelimit", limit.unwrap_or_default()),
+        ("basicauth", users(route)),
+        ("forwardauth", login.unwrap_or_default()),
+        ("redirectregex", target.unwrap_or_default()),
+        ("stripprefix", Vec::from_iter(strip)),
+        ("buffering", Vec::from_iter(body)),
+        ("headers", headers(route)),
+        ("compress", Vec::from_iter(compress)),
+    ];
+    all.retain(|(_, fields)| !fields.is_empty());
+    all
+}
+
+/// The fields of the protections other than a password.
+pub(super) fn guards(route: &Route) -> Fields {
+    let login = route.options.forward_auth.as_ref().map(forward_auth);
+    [allow(route), login.unwrap_or_default()].concat()
+}
+
+fn field(name: &str, value: &impl ToString) -> (String, String) {
+    (name.to_owned(), value.to_string())
+}
+
+/// One key for the whole list, so that it fits into the transaction that writes its router.
+fn allow(route: &Route) -> Fields {
+    let networks = &route.options.allow;
+    Vec::from_iter((!networks.is_empty()).then(|| field("sourcerange", &networks.join(","))))
+}
+
+fn rate_limit(limit: RateLimit) -> Fields {
+    vec![
+        field("average", &limit.requests),
+        field("period", &format!("{}s", limit.period_seconds)),
+        field("burst", &limit.burst),
+    ]
+}
+
+fn users(route: &Route) -> Fields {
+    let all = route.options.auth.iter();
+    let users = all.flat_map(|auth| match auth.users(&HASH_KINDS) {
+        users if users.is_empty() => vec![NO_USER],
+        users => users,
+    });
+    users
+        .enumerate()
+        .map(|(at, (name, hash))| (format!("users/{at}"), format!("{name}:{hash}")))
+        .collect()
+}
+
+/// Traefik resolves the host itself, and answers 500 if it cannot.
+fn forward_auth(login: &ForwardAuth) -> Fields {
+    let scheme = if login.https { "https" } else { "http" };
+    let host = match login.host.contains(':') {
+        true => format!("[{}]", login.host),
+        false => login.host.clone(),
+    };
+    let port = match (login.https, login.port) {
+        (true, 443) | (false, 80) => String::new(),
+        (_, port) => format!(":{port}"),
+    };
+    let address = format!("{scheme}://{host}{port}{}", login.uri);
+    let mut fields = vec![field("address", &address)];
+    let headers = login.headers.iter().enumerate();
+    fields.extend(headers.map(|(at, name)| field(&format!("authresponseheaders/{at}"), name)));
+    fields
+}
+
+/// The pattern matches every URL, however its path is encoded: Traefik passes any other request to the service.
+fn redirect(route: &Route, redirect: &Redirect) -> Fields {
+    let rest = match redirect.keep {
+        Keep::Nothing => ".*".to_owned(),
+        Keep::All => "(.*)".to_owned(),
+        Keep::Rest => format!(r"(?:\Q{}\E(.*)|.*)", route.path),
+    };
+    let start = match &redirect.to {
+        to if to.starts_with("//") => "${1}:",
+        to if to.starts_with('/') => "${1}://${2}",
+        _ => "",
+    };
+    vec![
+        field("regex", &format!("^([a-z]+)://([^/]*){rest}")),
+        field("replacement", &format!("{start}{}${{3}}", redirect.to)),
+        field("permanent", &redirect.permanent),
+    ]
+}
+
+fn headers(route: &Route) -> Fields {
+    let sides = [
+        ("request", &route.options.request_headers),
+        ("response", &route.options.response_headers),
+    ];
+    let headers = sides.into_iter().flat_map(|(side, headers)| {
+        headers
+            .iter()
+            .map(move |(name, value)| field(&format!("custom{side}headers/{name}"), value))
+    });
+    headers.collect()
+}
