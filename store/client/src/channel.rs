@@ -9,12 +9,16 @@ use std::time::Duration;
 use agent::root_cause;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use store_proto::etcdserverpb::watch_client::WatchClient;
+use store_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_stream::Stream;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response, request};
 use tonic::codegen::{BoxFuture, StdError};
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 use tower::Service;
 use transport::tls::for_http2;
 use transport::tls::rustls::ClientConfig;
@@ -168,6 +172,28 @@ impl Connection {
             Some(login) => login.renew(self).await,
             None => Ok(()),
         }
+    }
+
+    /// Recovers from a broken stream on connection `number`: fails over, then logs in again, because the failure may also
+    /// have invalidated the token.
+    pub async fn recover(&self, number: usize) -> Result<(), Error> {
+        self.replace(number).await;
+        self.log_in().await
+    }
+
+    /// Opens a watch stream with raw responses. It requires a leader, so that a partitioned member fails the stream
+    /// instead of staying silent.
+    pub async fn watch(
+        &self,
+        requests: impl Stream<Item = WatchRequest> + Send + 'static,
+        response_bytes_max: usize,
+    ) -> Result<Streaming<WatchResponse>, Status> {
+        let mut request = tonic::Request::new(requests);
+        let enabled = MetadataValue::from_static("true");
+        request.metadata_mut().insert("hasleader", enabled);
+        let mut client =
+            WatchClient::new(self.clone()).max_decoding_message_size(response_bytes_max);
+        Ok(client.watch(request).await?.into_inner())
     }
 
     /// Sends a request whose body cannot be sent again.

@@ -67,9 +67,8 @@ impl Follow {
                 };
                 driver.lost();
                 tokio::time::sleep(backoff.delay()).await;
-                connection.replace(number).await;
-                // The token may have expired during the watch. If the login fails, so does the next attempt.
-                let _ = connection.log_in().await;
+                // If the login fails, so does the next attempt.
+                let _ = connection.recover(number).await;
             }
         });
         Self { events, task }

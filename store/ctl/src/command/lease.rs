@@ -126,8 +126,7 @@ async fn keep_alive(
                     return Err(Failure::from(status).with_exit(Exit::BadConnection));
                 }
                 sleep(pause).await;
-                connection.replace(number).await;
-                connection.log_in().await?;
+                connection.recover(number).await?;
                 continue;
             }
         };

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use clap::{ArgAction, Args};
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::request_op::Request;
-use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
@@ -22,7 +21,6 @@ use store_proto::mvccpb::event::EventType;
 use store_proto::range::prefix_end;
 use syntax::flags::integer;
 use tokio_stream::StreamExt as _;
-use tonic::metadata::MetadataValue;
 
 use super::{bytes, kv, with_timeout};
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
@@ -107,6 +105,7 @@ impl MakeMirror {
             dest_flags: &dest_flags,
             source_flags: globals,
             source: None,
+            has_failed: false,
             mirror: &self,
             copied: 0,
         };
@@ -147,8 +146,10 @@ impl MakeMirror {
 struct Copier<'a> {
     mirror: &'a MakeMirror,
     source_flags: &'a Globals,
-    /// Kept across failures, so that the next attempt goes to another member.
+    /// Kept across failures, because a new connection would start at the first endpoint again.
     source: Option<Connection>,
+    /// The last attempt failed. A frozen member still accepts connections, so the next attempt must leave it.
+    has_failed: bool,
     dest_flags: &'a Globals,
     destination: KvClient<Connection>,
     copied: u64,
@@ -162,7 +163,7 @@ impl Copier<'_> {
             match self.copy_all().await {
                 Ok(revision) => seen = revision,
                 Err(failure) if !failure.is_transient() => return Err(failure),
-                Err(_) => self.fail_over().await,
+                Err(_) => self.back_off().await,
             }
         }
         let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
@@ -172,14 +173,18 @@ impl Copier<'_> {
             if !failure.is_transient() {
                 return Err(failure);
             }
-            self.fail_over().await;
+            self.back_off().await;
         }
     }
 
     async fn source(&mut self) -> Result<Connection, Failure> {
         if let Some(source) = &self.source {
-            // The failure that ended the last attempt may also have invalidated the token.
-            source.log_in().await?;
+            if std::mem::take(&mut self.has_failed) {
+                source.recover(source.number()).await?;
+            } else {
+                // The token may have expired during the initial copy.
+                source.log_in().await?;
+            }
             return Ok(source.clone());
         }
         Ok(self
@@ -188,12 +193,9 @@ impl Copier<'_> {
             .clone())
     }
 
-    /// A frozen member still accepts connections, so starting again at the first endpoint would never get past it.
-    async fn fail_over(&self) {
+    async fn back_off(&mut self) {
+        self.has_failed = self.source.is_some();
         tokio::time::sleep(RETRY_DELAY).await;
-        if let Some(source) = &self.source {
-            source.replace(source.number()).await;
-        }
     }
 
     /// Copies all existing keys as of one revision, and returns that revision.
@@ -269,16 +271,9 @@ impl Copier<'_> {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
         let connection = self.source().await.map_err(Failure::into_transient)?;
-        let mut client = WatchClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
-        let mut request = tonic::Request::new(requests);
-        // Require a leader, so that a partitioned member fails the watch instead of staying silent.
-        let enabled = MetadataValue::from_static("true");
-        request.metadata_mut().insert("hasleader", enabled);
-        let responses = client.watch(request).await;
-        Ok(responses
-            .map_err(|status| Failure::transient(status.message()))?
-            .into_inner())
+        let responses = connection.watch(requests, RESPONSE_BYTES_MAX).await;
+        responses.map_err(|status| Failure::transient(status.message()))
     }
 
     /// Writes the events of a watch response, one revision at a time.

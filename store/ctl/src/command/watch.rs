@@ -9,7 +9,6 @@ use std::sync::Arc;
 use clap::{ArgAction, Args};
 use store_client::channel::backoff;
 use store_client::retry::FailureKind;
-use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -19,8 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::kv;
 use crate::connect::{Connection, connect};
@@ -131,9 +129,7 @@ impl Watch {
                 backoff.reset();
             }
             sleep(backoff.delay()).await;
-            source.connection.replace(number).await;
-            // The failure that broke the stream may also have invalidated the token.
-            source.connection.log_in().await?;
+            source.connection.recover(number).await?;
         }
     }
 
@@ -287,13 +283,8 @@ impl Source {
         let outgoing = UnboundedReceiverStream::new(receiver).map(|union| WatchRequest {
             request_union: Some(union),
         });
-        let mut request = Request::new(outgoing);
-        // Require a leader, so that a partitioned member fails the watch instead of staying silent.
-        let enabled = MetadataValue::from_static("true");
-        request.metadata_mut().insert("hasleader", enabled);
-        let client = WatchClient::new(self.connection.clone());
-        let mut client = client.max_decoding_message_size(self.response_bytes_max);
-        Ok((requests, client.watch(request).await?.into_inner()))
+        let responses = self.connection.watch(outgoing, self.response_bytes_max);
+        Ok((requests, responses.await?))
     }
 }
 
