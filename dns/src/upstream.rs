@@ -43,12 +43,6 @@ pub(crate) async fn ask(servers: &[SocketAddr], query: &Query) -> Option<Message
             Err(_) => continue,
         };
         pending.retain(|other| *other != rank);
-        let is_definite = |response: &Message| {
-            matches!(
-                response.response_code,
-                ResponseCode::NoError | ResponseCode::NXDomain
-            )
-        };
         match response.ok().filter(is_definite) {
             Some(response)
                 if response.response_code == ResponseCode::NoError
@@ -126,12 +120,17 @@ async fn over_tcp(server: SocketAddr, request: &Message, bytes: &[u8]) -> io::Re
     response.ok_or_else(|| ErrorKind::InvalidData.into())
 }
 
-/// Whether `response` belongs to `request`. A server that refuses a request may leave out its question.
-fn answers(response: &Message, request: &Message) -> bool {
-    let is_failure = !matches!(
+/// Whether the server states that the name exists or does not, instead of failing or refusing.
+fn is_definite(response: &Message) -> bool {
+    matches!(
         response.response_code,
         ResponseCode::NoError | ResponseCode::NXDomain
-    );
+    )
+}
+
+/// Whether `response` belongs to `request`. A server that refuses a request may leave out its question.
+fn answers(response: &Message, request: &Message) -> bool {
+    let is_failure = !is_definite(response);
     response.id == request.id
         && response.message_type == MessageType::Response
         && (response.queries == request.queries || (is_failure && response.queries.is_empty()))

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::{Kind, Layout, LayoutEntry, LayoutError, ParsedInstance, check_address, service_label};
+use crate::hash::fnv_1a;
 use crate::record::{Proto, Record};
 use crate::route::lock;
 pub use router::TraefikRouter;
@@ -122,10 +123,7 @@ fn index(record: &Record) -> u64 {
 
 /// FNV-1a, cut to [`INDEX_BITS`].
 fn hash(bytes: impl Iterator<Item = u8>) -> u64 {
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    hash >> (u64::BITS - INDEX_BITS)
+    fnv_1a(bytes) >> (u64::BITS - INDEX_BITS)
 }
 
 pub(super) fn read(path: &str, value: &[u8]) -> Option<ParsedInstance> {

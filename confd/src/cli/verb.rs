@@ -2,6 +2,7 @@
 //! Only `rollback` changes a destination file.
 
 mod cases;
+mod columns;
 mod diff;
 mod doctor;
 mod excerpt;

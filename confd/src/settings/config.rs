@@ -482,8 +482,8 @@ impl Args {
         let implied = self
             .connection
             .variables
-            .have_tls_files()
-            .then(|| "https".to_owned());
+            .implied_scheme()
+            .map(str::to_owned);
         if let Some(scheme) = flag_or_file(&self.scheme, file.text("scheme")?).or(implied) {
             let with_scheme = |node: &str| match node.contains("://") {
                 true => node.to_owned(),

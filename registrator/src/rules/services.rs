@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use catalog::hash::fnv_1a;
 use catalog::record::{Proto, State};
 use serde::Deserialize;
 use serde_yaml::Value;
@@ -251,11 +252,7 @@ fn scalar_text(value: &Value) -> String {
 
 /// Hashes name, address and port into an id that is stable across restarts. 64-bit FNV-1a with a finalizer.
 fn digest(identity: &str) -> String {
-    let mut hash: u64 = 0xCBF2_9CE4_8422_2325;
-    for byte in identity.bytes() {
-        hash ^= u64::from(byte);
-        hash = hash.wrapping_mul(0x0000_0100_0000_01B3);
-    }
+    let mut hash = fnv_1a(identity.bytes());
     hash ^= hash >> 33;
     hash = hash.wrapping_mul(0xFF51_AFD7_ED55_8CCD);
     hash ^= hash >> 33;

@@ -2,7 +2,7 @@
 //! A part adds its own variables with clap's `mut_arg`. Flags, those variables and its configuration file win over the
 //! shared ones, so it calls [`ConnectionArgs::with_variables`] last.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::ArgAction;
 
@@ -59,20 +59,27 @@ impl Variables {
         }
     }
 
-    /// Whether they name TLS files. An endpoint of `MUSTER_ENDPOINTS` that has no scheme then uses TLS.
+    /// The scheme that these variables imply for an endpoint without one.
     #[must_use]
-    pub fn have_tls_files(&self) -> bool {
-        self.cacert.is_some() || self.cert.is_some()
+    pub fn implied_scheme(&self) -> Option<&'static str> {
+        implied_scheme(self.cacert.as_deref(), self.cert.as_deref())
     }
+}
+
+/// TLS files imply `https`.
+fn implied_scheme(cacert: Option<&Path>, cert: Option<&Path>) -> Option<&'static str> {
+    cacert.or(cert).map(|_| "https")
 }
 
 /// Completes an entry of `MUSTER_ENDPOINTS`, so that etcdctl's parser reads it as the agents do. Without a scheme and
 /// without TLS files it stays without one, because a command's other flags may still ask for TLS.
-fn complete(entry: &str, has_tls_files: bool) -> String {
+fn complete(entry: &str, implied_scheme: Option<&str>) -> String {
     match Endpoint::parse(entry) {
         Ok(endpoint) if entry.contains("://") || endpoint.is_file() => endpoint.to_string(),
-        Ok(endpoint) if has_tls_files => format!("https://{}", endpoint.authority()),
-        Ok(endpoint) => endpoint.authority().to_owned(),
+        Ok(endpoint) => match implied_scheme {
+            Some(scheme) => format!("{scheme}://{}", endpoint.authority()),
+            None => endpoint.authority().to_owned(),
+        },
         Err(_) => entry.to_owned(),
     }
 }
@@ -132,14 +139,12 @@ impl ConnectionArgs {
             (self.cert, self.key) = (shared.cert, shared.key);
         }
         if let Some(list) = shared.endpoints.filter(|_| self.endpoints.is_empty()) {
-            let has_tls_files = self.cacert.is_some() || self.cert.is_some();
+            let scheme = implied_scheme(self.cacert.as_deref(), self.cert.as_deref());
             let entries = list
                 .split(',')
                 .map(str::trim)
                 .filter(|entry| !entry.is_empty());
-            self.endpoints = entries
-                .map(|entry| complete(entry, has_tls_files))
-                .collect();
+            self.endpoints = entries.map(|entry| complete(entry, scheme)).collect();
             if self.endpoints.is_empty() {
                 // The caller reports the invalid list.
                 self.endpoints.push(list);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::columns;
 use super::diff::{self, Outcome};
 use crate::decide::agent::Fault;
 use crate::settings::config::Config;
@@ -96,18 +97,7 @@ fn summary(difference: &str) -> String {
 
 fn table(rows: &[Row]) -> String {
     let head = ["resource", "file", "result", "why"].map(str::to_owned);
-    let all: Vec<&Row> = std::iter::once(&head).chain(rows).collect();
-    let width = |column: usize| {
-        let widths = all.iter().map(|row| row[column].chars().count());
-        widths.max().unwrap_or_default()
-    };
-    let widths = [width(0), width(1), width(2)];
-    let lines = all.iter().map(|[name, file, result, reason]| {
-        let [a, b, c] = widths;
-        let line = format!("{name:<a$}  {file:<b$}  {result:<c$}  {reason}");
-        line.trim_end().to_owned() + "\n"
-    });
-    lines.collect()
+    columns::align(&[&[head], rows].concat()).join("\n") + "\n"
 }
 
 #[cfg(test)]

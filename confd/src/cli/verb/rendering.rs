@@ -6,7 +6,7 @@ use std::path::Path;
 
 use store_client::mirror::Snapshot;
 
-use super::FAILED;
+use super::{FAILED, columns};
 use crate::daemon::run;
 use crate::daemon::run::preview::secrets;
 use crate::decide::agent::{Fault, Output};
@@ -127,17 +127,8 @@ fn explanation(
         compiled.resource.src,
         snapshot.revision()
     );
-    let width = |column: usize| {
-        let widths = cells.iter().map(|row| row[column].chars().count());
-        widths.max().unwrap_or_default()
-    };
-    let widths: Vec<usize> = (0..5).map(width).collect();
-    for row in &cells {
-        let padded = row.iter().zip(&widths);
-        let line: Vec<String> = padded
-            .map(|(cell, width)| format!("{cell:<width$}"))
-            .collect();
-        text.push_str(&format!("  {}\n", line.join("  ").trim_end()));
+    for line in columns::align(&cells) {
+        text.push_str(&format!("  {line}\n"));
     }
     for note in &output.notes {
         text.push_str(&format!("  note: {note}\n"));

@@ -14,6 +14,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::hash::fnv_1a;
 use store_client::mirror::{Change, ChangeKind};
 
 pub(super) use self::group::Peers;
@@ -104,7 +105,8 @@ impl Reconciler {
         options: &Options,
         failures: Failures,
     ) -> Self {
-        let seed = options.seed ^ seed_of(&name);
+        // Each resource has different jitter.
+        let seed = options.seed ^ fnv_1a(name.bytes());
         Self {
             name,
             options: options.clone(),
@@ -480,11 +482,4 @@ impl Reconciler {
         self.status.counts.failed += 1;
         self.status.outcome = Some(Outcome::Failed);
     }
-}
-
-/// Hashes a name (FNV-1a), so that each resource has different jitter.
-fn seed_of(name: &str) -> u64 {
-    name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
 }
