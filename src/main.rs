@@ -3,6 +3,7 @@
 
 mod broken_pipe;
 mod confd_command;
+mod explain;
 mod failure;
 mod health;
 mod logging;
@@ -60,6 +61,8 @@ enum Command {
     /// Commands of the crate `cli`
     #[command(flatten)]
     Own(cli::Command),
+    /// Explain step by step why an address, a container or a DNS name works or fails
+    Explain(Box<explain::Args>),
     /// Read, write and administer a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
@@ -162,11 +165,10 @@ fn run(
             logging.start("info");
             Ok(dns::main(&args))
         }
-        Command::Own(command) => {
-            if let cli::Command::Explain(_) = command {
-                logging.start("error");
-            }
-            Ok(runtime()?.block_on(command.run(BUILD)))
+        Command::Own(command) => Ok(runtime()?.block_on(command.run(BUILD))),
+        Command::Explain(args) => {
+            logging.start("error");
+            Ok(runtime()?.block_on(Box::pin(explain::run(*args))))
         }
         Command::Ctl(ctl) => Ok(runtime()?.block_on(cli::ctl::run(ctl.words))),
         Command::Gateway(gateway) => {

@@ -4,7 +4,6 @@
 mod agents;
 pub mod ctl;
 mod doctor;
-mod explain;
 mod overview;
 pub mod page;
 mod recipes;
@@ -30,8 +29,6 @@ pub enum Command {
     Agents(Box<agents::Args>),
     /// Summarise the store: members, leader, space, history, alarms, expiring leases
     Status(Box<status::Args>),
-    /// Explain step by step why an address, a container or a DNS name works or fails
-    Explain(Box<explain::Args>),
     /// Diagnose a store and its machine, and suggest fixes
     Doctor(Box<doctor::Args>),
     /// Check whether a rolling upgrade to this version is possible (`upgrade --check`)
@@ -48,7 +45,6 @@ impl Command {
             Self::Routes(args) => routes::run(*args).await,
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => status::run(*args).await,
-            Self::Explain(args) => Ok(Box::pin(explain::run(*args)).await),
             Self::Doctor(args) => Ok(doctor::run(*args).await),
             Self::Upgrade(args) => Ok(upgrade::run(*args, build).await),
             Self::Ui(args) => ui::run(*args).await,
@@ -61,7 +57,7 @@ impl Command {
 /// syntax: `--json=false`, repeated flags and empty values. Other command lines are returned unchanged.
 pub fn normalize(mut args: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
     let name = args.get(1).and_then(|name| name.to_str());
-    let Some(name) = name.filter(|name| Command::has_subcommand(name) && *name != "explain") else {
+    let Some(name) = name.filter(|name| Command::has_subcommand(name)) else {
         return Ok(args);
     };
     let commands = Command::augment_subcommands(clap::Command::new("muster"));

@@ -15,7 +15,7 @@ An address is checked with one GET through each front end.
 Without --endpoints, the ETCDCTL_… variables apply, and then the MUSTER_… ones.
 
 Exit statuses: 0 all steps pass, 1 a step fails or the store is unreachable, 2 usage error.")]
-pub struct Args {
+pub(crate) struct Args {
     /// An address or URL, a container, or a DNS name
     #[arg(value_name = "NAME")]
     name: String,
