@@ -1,5 +1,5 @@
-//! Histories in a few lines, for the tables of the promises here and in the simulator: each table shows a history
-//! that keeps its promise, and beside it the ones that break it, every one by its own name and message.
+//! Histories in a few lines, for the tables of the invariants here and in the simulator: each table shows a history
+//! that keeps its invariant, and beside it the ones that break it, every one by its own name and message.
 
 use bytes::Bytes;
 use store_machine::command::Command;
@@ -7,10 +7,10 @@ use store_machine::request::{DeleteRequest, KeyRange, PutRequest};
 use store_machine::revision::{LeaseId, Revision};
 use store_member::response::Header;
 
+use crate::invariants::Check;
 use crate::model::{Members, Model};
-use crate::promises::Check;
 
-/// The expected result of a history: `None` = its promise is kept; else the broken promise, and a part of the message.
+/// The expected result of a history: `None` = its invariant holds; else the violated invariant, and a part of the message.
 pub type Expected = Option<(&'static str, &'static str)>;
 
 /// Compares the result of a check with the one its row expects.
@@ -18,10 +18,13 @@ pub type Expected = Option<(&'static str, &'static str)>;
 pub fn expect(row: &str, found: Check, expected: Expected) {
     match (found, expected) {
         (Ok(()), None) => {}
-        (Err(violation), Some((promise, words))) => {
-            assert_eq!(violation.promise, promise, "{row}: {violation}");
-            let told = violation.detail.contains(words);
-            assert!(told, "{row}: {violation}\n  does not mention: {words}");
+        (Err(violation), Some((invariant, words))) => {
+            assert_eq!(violation.invariant, invariant, "{row}: {violation}");
+            let is_mentioned = violation.detail.contains(words);
+            assert!(
+                is_mentioned,
+                "{row}: {violation}\n  does not mention: {words}"
+            );
         }
         (found, expected) => panic!("{row}: {found:?}, expected {expected:?}"),
     }
@@ -77,7 +80,7 @@ pub const fn grant(id: i64, ttl_seconds: i64) -> Command {
 pub fn model(commands: &[Command]) -> Model {
     let mut model = Model::new(Members::default());
     for command in commands {
-        // A refusal is a result as good as any.
+        // A refusal is a valid result.
         let _ = model.apply(command);
     }
     model

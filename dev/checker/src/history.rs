@@ -1,4 +1,4 @@
-//! The clients' requests and responses: the record that the promises are checked against.
+//! The clients' requests and responses: the record that the invariants are checked against.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,14 @@ pub struct OpId(pub usize);
 
 /// A client's request.
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum OpKind {
     /// A command for the log.
     Write(Command),
     /// A read.
     Range(RangeRequest, Consistency),
     /// A transaction without writes.
     Txn(TxnRequest, Consistency),
-    /// To go on with a lease.
+    /// Renews a lease.
     KeepAlive(LeaseId),
 }
 
@@ -38,7 +38,7 @@ pub enum State {
     Open,
     /// Answered with success.
     Done,
-    /// Answered with "no": by the machine, or before it was proposed.
+    /// Refused: by the machine, or before it was proposed.
     Refused,
     /// Answered with "it was not proposed".
     Absent,
@@ -61,7 +61,7 @@ pub struct Op {
     /// Number of its client.
     pub client: usize,
     /// The request.
-    pub what: What,
+    pub kind: OpKind,
     /// When.
     pub asked: Time,
     /// Highest revision that any client had seen when this request was made.
@@ -72,8 +72,8 @@ pub struct Op {
     pub state: State,
     /// Its position in the log; `None` for a read, and for a write that has not happened so far.
     pub place: Option<Place>,
-    /// The process it has arrived at, by host and life.
-    pub asked_of: Option<(usize, u64)>,
+    /// The process it has arrived at, by host and incarnation.
+    pub sent_to: Option<(usize, u64)>,
     /// That process has answered.
     pub answered: bool,
 }
@@ -94,20 +94,20 @@ pub struct History {
 
 impl History {
     /// A client asks.
-    pub fn ask(&mut self, now: Time, client: usize, what: What) -> OpId {
+    pub fn ask(&mut self, now: Time, client: usize, kind: OpKind) -> OpId {
         let id = OpId(self.ops.len());
-        if let What::Write(command) = &what {
+        if let OpKind::Write(command) = &kind {
             self.bodies.insert(encoded(command), id);
         }
         self.ops.push(Op {
             client,
-            what,
+            kind,
             asked: now,
             floor: self.floor,
             floor_index: self.floor_index,
             state: State::Open,
             place: None,
-            asked_of: None,
+            sent_to: None,
             answered: false,
         });
         id
@@ -133,8 +133,8 @@ impl History {
     }
 }
 
-impl What {
-    /// How the shell asks it.
+impl OpKind {
+    /// The request as a member's input.
     pub fn input(&self, id: OpId) -> Input {
         let token = Token(id.0 as u64);
         let read = |read, consistency| Input::Read {

@@ -25,7 +25,6 @@ pub use members::Members;
 /// Pair from a revision on; `None` = deleted there.
 type Version = (i64, Option<KeyValue>);
 
-/// See the module.
 #[derive(Debug)]
 pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
@@ -69,7 +68,7 @@ impl Model {
         self.compacted.max(0)
     }
 
-    /// Leases that live.
+    /// Live leases.
     pub fn leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
         self.leases.keys().copied()
     }

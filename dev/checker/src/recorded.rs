@@ -1,4 +1,4 @@
-//! Checks the promises against histories recorded by clients of real members: requests, times and responses. The checks are the
+//! Checks the invariants against histories recorded by clients of real members: requests, times and responses. The checks are the
 //! same as in the simulator.
 //!
 //! The log of real members cannot be seen, but each write that changes something has a revision of its own,
@@ -25,16 +25,16 @@ pub use store_member::response::{Body, Consistency, Failure, Header};
 pub use store_watch::batch::{Batch, SharedEvent, WatchId};
 pub use store_watch::watcher::WatchSpec;
 
-pub use crate::history::What;
+pub use crate::history::OpKind;
 
 use crate::history::Time;
 use crate::history::{History, OpId, State};
+use crate::invariants::lease::Renewals;
+use crate::invariants::reads::{self, Seen};
+use crate::invariants::watch::Shown;
+use crate::invariants::{Check, Violation, broken, writes};
 use crate::model::Members;
 use crate::model::Model;
-use crate::promises::lease::Promises;
-use crate::promises::reads::{self, Seen};
-use crate::promises::watch::Shown;
-use crate::promises::{Check, Violation, broken, writes};
 use order::Order;
 
 /// A request of a client.
@@ -43,7 +43,7 @@ pub struct Asked {
     /// The request. A put's value is its own: no other request of the history writes it. A transaction that writes does so in both
     /// branches, and a delete on its own leaves keys under leases alone, because otherwise the outcome of an unanswered request
     /// could not be determined.
-    pub what: What,
+    pub kind: OpKind,
     /// Before it was sent: microseconds of the clients' clock.
     pub asked: u64,
     /// The outcome; `None` = unknown, the request may still take effect.
@@ -103,10 +103,10 @@ pub struct Account {
 }
 
 impl Recorded {
-    /// Holds every promise against the history.
+    /// Checks every invariant against the history.
     ///
     /// # Errors
-    /// The first promise that is broken.
+    /// The first invariant that is violated.
     ///
     /// # Panics
     /// When two requests write the same value: the history could not be judged.
@@ -119,7 +119,7 @@ impl Recorded {
             order: &order,
             history: History::default(),
             ids: BTreeMap::new(),
-            leases: Promises::default(),
+            leases: Renewals::default(),
             account: Account {
                 revision: model.revision(),
                 ..Account::default()
@@ -140,7 +140,7 @@ impl Recorded {
         }
         for watched in &self.watched {
             for (at, batch) in &watched.batches {
-                if let Some(revision) = told_by(batch) {
+                if let Some(revision) = revision_of(batch) {
                     moments.push((*at, Moment::Shown(revision)));
                 }
             }
@@ -160,7 +160,7 @@ enum Moment {
 }
 
 /// The revision a watcher knows the store to be at.
-fn told_by(batch: &Batch) -> Option<i64> {
+fn revision_of(batch: &Batch) -> Option<i64> {
     match batch {
         Batch::Created { revision, .. }
         | Batch::Events { revision, .. }
@@ -176,7 +176,7 @@ struct Walk<'a> {
     history: History,
     /// By number in the record.
     ids: BTreeMap<usize, OpId>,
-    leases: Promises,
+    leases: Renewals,
     account: Account,
 }
 
@@ -188,8 +188,8 @@ impl Walk<'_> {
         for (at, moment) in self.recorded.moments() {
             let revision = match moment {
                 Moment::Asked(number) => {
-                    let what = self.recorded.asked[number].what.clone();
-                    let id = self.history.ask(at, number, what);
+                    let kind = self.recorded.asked[number].kind.clone();
+                    let id = self.history.ask(at, number, kind);
                     self.ids.insert(number, id);
                     continue;
                 }
@@ -213,13 +213,13 @@ impl Walk<'_> {
             let Some(answer) = &asked.answer else {
                 continue;
             };
-            match (&asked.what, &answer.outcome) {
+            match (&asked.kind, &answer.outcome) {
                 (
-                    What::Write(Command::LeaseGrant { .. }),
+                    OpKind::Write(Command::LeaseGrant { .. }),
                     Ok(Body::Applied(Reply::LeaseGrant { id, ttl_seconds })),
-                ) => self.leases.told(*id, *ttl_seconds, asked.asked),
-                (What::KeepAlive(id), Ok(Body::KeepAlive(ttl))) if *ttl > 0 => {
-                    self.leases.told(*id, *ttl, asked.asked);
+                ) => self.leases.on_answer(*id, *ttl_seconds, asked.asked),
+                (OpKind::KeepAlive(id), Ok(Body::KeepAlive(ttl))) if *ttl > 0 => {
+                    self.leases.on_answer(*id, *ttl, asked.asked);
                 }
                 _ => {}
             }
@@ -243,12 +243,12 @@ impl Walk<'_> {
             return Ok(0);
         };
         let (header, outcome) = (&answer.header, &answer.outcome);
-        match &asked.what {
-            What::Write(_) => {
+        match &asked.kind {
+            OpKind::Write(_) => {
                 self.place(number)?;
                 self.written(id, answer)?;
             }
-            What::Range(_, consistency) | What::Txn(_, consistency) => match outcome {
+            OpKind::Range(_, consistency) | OpKind::Txn(_, consistency) => match outcome {
                 Ok(_) => {
                     self.account.reads += 1;
                     let seen = Seen {
@@ -279,7 +279,7 @@ impl Walk<'_> {
                 }
                 Err(_) => {}
             },
-            What::KeepAlive(lease) => {
+            OpKind::KeepAlive(lease) => {
                 if *outcome == Ok(Body::KeepAlive(0)) {
                     self.gone(*lease, answer.at)?;
                 }
@@ -300,8 +300,8 @@ impl Walk<'_> {
         }
         // A refusal carries no revision, so it has no position in the log.
         op.state = State::Refused;
-        let lease = match &op.what {
-            What::Write(Command::Put(put)) if *refusal == Refusal::LeaseNotFound => put.lease,
+        let lease = match &op.kind {
+            OpKind::Write(Command::Put(put)) if *refusal == Refusal::LeaseNotFound => put.lease,
             _ => return Ok(()),
         };
         self.gone(lease, answer.at)

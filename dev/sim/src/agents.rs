@@ -3,10 +3,10 @@
 //! engines and the members' own requests and answers.
 //!
 //! Not in every world: agents use their own random generator, so that they do not change a world without agents. Start at
-//! `agents/registrar.rs` and `agents/renderer.rs`; the invariants are in `promises/`: `registered.rs`, `kept.rs`, `rendered.rs`,
+//! `agents/registrar.rs` and `agents/renderer.rs`; the invariants are in `invariants/`: `registered.rs`, `kept.rs`, `rendered.rs`,
 //! `whole.rs`.
 
-mod desk;
+mod context;
 mod editor;
 mod engine;
 mod plan;
@@ -22,13 +22,13 @@ use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::bugs::Bug;
-use crate::chance::Chance;
 use crate::clock::Time;
-use crate::promises::kept::Kept;
-use crate::promises::{Check, broken};
+use crate::invariants::kept::Kept;
+use crate::invariants::{Check, broken};
 use crate::queue::Event;
+use crate::rng::Rng;
 use crate::world::World;
-use desk::{Ask, Caller, Desk, Line};
+use context::{Ask, Caller, Context, Line};
 use editor::Editor;
 use engine::Engine;
 use plan::Plan;
@@ -39,17 +39,17 @@ use renderer::Renderer;
 const FIRST_TOKEN: u64 = 1 << 60;
 const LAST_TOKEN: u64 = 1 << 61;
 
-/// Mixed into the seed for the chance of the agents.
+/// Mixed into the seed for the agents' random generator.
 const SALT: u64 = 0x0a9e_0075;
 
-/// A key no one has, whose number makes an agent's transaction differ from all others, so that it is known in
+/// An unused key. Its number makes an agent's transaction unique, so that it can be found in
 /// the log.
 const MARK: &[u8] = b"~";
 
 /// Whether a token is an agent's; the number of its request.
 pub(crate) fn ask_of(token: Token) -> Option<usize> {
-    let ours = (FIRST_TOKEN..LAST_TOKEN).contains(&token.0);
-    ours.then(|| usize::try_from(token.0 - FIRST_TOKEN).unwrap_or(usize::MAX))
+    let own = (FIRST_TOKEN..LAST_TOKEN).contains(&token.0);
+    own.then(|| usize::try_from(token.0 - FIRST_TOKEN).unwrap_or(usize::MAX))
 }
 
 /// The token of a request.
@@ -57,35 +57,39 @@ pub(crate) const fn token_of(ask: usize) -> Token {
     Token(FIRST_TOKEN + ask as u64)
 }
 
-/// Something that happens to an agent or around it.
+/// An event of an agent or its environment.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum AgentEvent {
     /// A container of a site starts, ends, or changes.
     Churn { site: usize },
     /// A container exits after its stop signal.
-    Dies {
+    Exits {
         site: usize,
         id: String,
         started: i64,
     },
     /// A container that ended starts again.
     Starts { site: usize, id: String },
-    /// Something goes wrong at a site.
-    Trouble { site: usize },
-    /// An engine is there again.
+    /// A fault at a site.
+    Fault { site: usize },
+    /// An engine is back up.
     EngineBack { site: usize },
     /// A registrator starts.
     Start { site: usize },
-    /// Something happens to the process of a registrator.
-    Registrar { site: usize, life: u64, fact: Fact },
+    /// An event for the process of a registrator.
+    Registrar {
+        site: usize,
+        incarnation: u64,
+        fact: Fact,
+    },
     /// A confd starts.
     StartRenderer { renderer: usize },
-    /// Something goes wrong with a confd.
-    RendererTrouble { renderer: usize },
-    /// Something happens to the process of a confd.
+    /// A fault of a confd.
+    RendererFault { renderer: usize },
+    /// An event for the process of a confd.
     Renderer {
         renderer: usize,
-        life: u64,
+        incarnation: u64,
         fact: Box<renderer::Fact>,
     },
     /// The editor writes.
@@ -97,7 +101,7 @@ pub(crate) enum Happening {
         outcome: Result<Body, Failure>,
     },
     /// A member's process is gone, and with it all connections to it.
-    Gone { host: usize, life: u64 },
+    Gone { host: usize, incarnation: u64 },
 }
 
 /// A machine with an engine and a registrator.
@@ -106,14 +110,13 @@ struct Site {
     registrar: Registrar,
 }
 
-/// See the module.
 pub(crate) struct Agents {
     plan: Plan,
-    chance: Chance,
+    rng: Rng,
     sites: Vec<Site>,
     renderers: Vec<Renderer>,
     editor: Editor,
-    /// All watch streams there were.
+    /// All watch streams, open or closed.
     lines: Vec<Line>,
     asks: Vec<Ask>,
     /// Events to add to the world's queue.
@@ -121,7 +124,7 @@ pub(crate) struct Agents {
     kept: Kept,
     /// Marks of the transactions that are in the log.
     placed: Vec<bool>,
-    /// Containers come and go no more.
+    /// Containers no longer start or stop.
     quiet: bool,
     bug: Option<Bug>,
 }
@@ -129,13 +132,13 @@ pub(crate) struct Agents {
 impl Agents {
     /// The agents of a world, where it has some.
     pub(crate) fn draw(seed: u64, world: &crate::plan::Plan, bug: Option<Bug>) -> Option<Self> {
-        let mut chance = Chance::new(seed ^ SALT);
+        let mut rng = Rng::new(seed ^ SALT);
         let wanted = bug.is_some_and(Bug::is_of_agents);
         if bug.is_some() && !wanted {
             // A bug of the store is looked for in the worlds that are about the store alone.
             return None;
         }
-        let plan = Plan::draw(&mut chance, world, wanted)?;
+        let plan = Plan::draw(&mut rng, world, wanted)?;
         let sites = (0..plan.sites).map(|site| Site {
             engine: Engine::new(site),
             registrar: Registrar::new(site, &plan, bug),
@@ -148,7 +151,7 @@ impl Agents {
             editor: Editor::default(),
             lines: Vec::new(),
             plan,
-            chance,
+            rng,
             asks: Vec::new(),
             queue: Vec::new(),
             kept: Kept::default(),
@@ -162,112 +165,133 @@ impl Agents {
     pub(crate) fn begin(&mut self) -> Vec<(Time, Event)> {
         let mut first = Vec::new();
         for site in 0..self.sites.len() {
-            let churn = self.chance.below(3 * self.plan.churn_every);
-            let trouble = self.chance.between(0, 2 * self.plan.trouble_every);
-            for (at, happening) in [
-                (churn, Happening::Churn { site }),
-                (self.chance.below(5_000_000), Happening::Start { site }),
-                (trouble, Happening::Trouble { site }),
+            let churn = self.rng.below(3 * self.plan.churn_every);
+            let fault_delay = self.rng.between(0, 2 * self.plan.fault_interval);
+            for (at, agent_event) in [
+                (churn, AgentEvent::Churn { site }),
+                (self.rng.below(5_000_000), AgentEvent::Start { site }),
+                (fault_delay, AgentEvent::Fault { site }),
             ] {
-                first.push((at, Event::Agents(happening)));
+                first.push((at, Event::Agents(agent_event)));
             }
         }
         for renderer in 0..self.renderers.len() {
-            let start = self.chance.below(5_000_000);
-            let trouble = self.chance.between(0, 2 * self.plan.trouble_every);
-            for (at, happening) in [
-                (start, Happening::StartRenderer { renderer }),
-                (trouble, Happening::RendererTrouble { renderer }),
+            let start = self.rng.below(5_000_000);
+            let fault_delay = self.rng.between(0, 2 * self.plan.fault_interval);
+            for (at, agent_event) in [
+                (start, AgentEvent::StartRenderer { renderer }),
+                (fault_delay, AgentEvent::RendererFault { renderer }),
             ] {
-                first.push((at, Event::Agents(happening)));
+                first.push((at, Event::Agents(agent_event)));
             }
         }
-        first.push((1_000_000, Event::Agents(Happening::Edit)));
+        first.push((1_000_000, Event::Agents(AgentEvent::Edit)));
         first
     }
 
     /// Handles an event; the resulting events go to the world's queue.
-    pub(crate) fn happen(&mut self, world: &World, happening: Happening) -> Check {
-        let mut desk = Desk {
+    pub(crate) fn handle(&mut self, world: &World, agent_event: AgentEvent) -> Check {
+        let mut context = Context {
             world,
             now: world.now,
             plan: &self.plan,
-            chance: &mut self.chance,
+            rng: &mut self.rng,
             asks: &mut self.asks,
             queue: &mut self.queue,
             lines: &mut self.lines,
             kept: &mut self.kept,
             bug: self.bug,
         };
-        match happening {
-            Happening::Churn { site } => {
+        match agent_event {
+            AgentEvent::Churn { site } => {
                 if !self.quiet {
-                    self.sites[site].churn(&mut desk, site);
+                    self.sites[site].churn(&mut context, site);
                 }
             }
-            Happening::Dies { site, id, started } => {
+            AgentEvent::Exits { site, id, started } => {
                 let Site { engine, registrar } = &mut self.sites[site];
-                engine.dies(&mut desk, &registrar.rules, &id, started);
+                engine.dies(&mut context, &registrar.rules, &id, started);
             }
-            Happening::Starts { site, id } => {
+            AgentEvent::Starts { site, id } => {
                 let Site { engine, registrar } = &mut self.sites[site];
-                engine.starts(&mut desk, &registrar.rules, &id);
+                engine.starts(&mut context, &registrar.rules, &id);
             }
-            Happening::Trouble { site } => {
-                if !world.net.well {
-                    self.sites[site].trouble(&mut desk, site);
+            AgentEvent::Fault { site } => {
+                if !world.net.is_fault_free {
+                    self.sites[site].inject_fault(&mut context, site);
                 }
             }
-            Happening::EngineBack { site } => self.sites[site].engine.up = true,
-            Happening::Start { site } => self.sites[site].registrar.start(&mut desk),
-            Happening::Registrar { site, life, fact } => {
-                self.sites[site].tell(&mut desk, site, life, fact);
+            AgentEvent::EngineBack { site } => self.sites[site].engine.up = true,
+            AgentEvent::Start { site } => self.sites[site].registrar.start(&mut context),
+            AgentEvent::Registrar {
+                site,
+                incarnation,
+                fact,
+            } => {
+                self.sites[site].deliver(&mut context, site, incarnation, fact);
             }
-            Happening::Answered {
+            AgentEvent::Answered {
                 ask,
                 header,
                 outcome,
             } => {
                 let revision = header.revision.0;
-                match desk.asks[ask].from {
-                    Caller::Registrar { site, life } => {
+                match context.asks[ask].from {
+                    Caller::Registrar { site, incarnation } => {
                         let fact = Fact::Answered {
                             ask,
                             revision,
                             outcome,
                         };
-                        self.sites[site].tell(&mut desk, site, life, fact);
+                        self.sites[site].deliver(&mut context, site, incarnation, fact);
                     }
-                    Caller::Renderer { renderer, life } => {
+                    Caller::Renderer {
+                        renderer,
+                        incarnation,
+                    } => {
                         let fact = renderer::Fact::Answered {
                             ask,
                             revision,
                             outcome,
                         };
                         let fact = Box::new(fact);
-                        return tell(&mut self.renderers, &mut desk, renderer, life, fact);
+                        return deliver(
+                            &mut self.renderers,
+                            &mut context,
+                            renderer,
+                            incarnation,
+                            fact,
+                        );
                     }
                     Caller::Editor => self.editor.answered(ask, &outcome),
                 }
             }
-            Happening::Edit => self.editor.edit(&mut desk, self.quiet),
-            Happening::StartRenderer { renderer } => self.renderers[renderer].start(&mut desk),
-            Happening::RendererTrouble { renderer } => {
-                if !world.net.well {
-                    trouble(&mut self.renderers[renderer], &mut desk, renderer);
+            AgentEvent::Edit => self.editor.edit(&mut context, self.quiet),
+            AgentEvent::StartRenderer { renderer } => self.renderers[renderer].start(&mut context),
+            AgentEvent::RendererFault { renderer } => {
+                if !world.net.is_fault_free {
+                    inject_fault(&mut self.renderers[renderer], &mut context, renderer);
                 }
             }
-            Happening::Renderer {
+            AgentEvent::Renderer {
                 renderer,
-                life,
+                incarnation,
                 fact,
-            } => return tell(&mut self.renderers, &mut desk, renderer, life, fact),
-            Happening::Gone { host, life } => {
+            } => {
+                return deliver(
+                    &mut self.renderers,
+                    &mut context,
+                    renderer,
+                    incarnation,
+                    fact,
+                );
+            }
+            AgentEvent::Gone { host, incarnation } => {
                 for site in &mut self.sites {
-                    site.registrar.gone(&mut desk, host, life);
+                    site.registrar.gone(&mut context, host, incarnation);
                 }
                 for renderer in &mut self.renderers {
-                    renderer.gone(&mut desk, host, life);
+                    renderer.gone(&mut context, host, incarnation);
                 }
             }
         }
@@ -279,10 +303,10 @@ impl Agents {
         std::mem::take(&mut self.queue)
     }
 
-    /// A request, as the member is asked it.
+    /// A request as the member's input.
     pub(crate) fn input(&mut self, ask: usize) -> Option<store_member::Input> {
-        let wish = self.asks[ask].wish.take()?;
-        Some(wish.input(token_of(ask)))
+        let request = self.asks[ask].request.take()?;
+        Some(request.input(token_of(ask)))
     }
 
     /// Delivers a batch to its stream if that belongs to a confd. Returns the resulting event and its time.
@@ -291,12 +315,12 @@ impl Agents {
         at: Time,
         stream: StreamId,
         batch: &Batch,
-    ) -> Option<(Time, Happening)> {
-        let line = self.lines.get_mut(desk::line_of(stream)?)?;
+    ) -> Option<(Time, AgentEvent)> {
+        let line = self.lines.get_mut(context::line_of(stream)?)?;
         line.down = line.down.max(at);
-        let shown = Happening::Renderer {
+        let shown = AgentEvent::Renderer {
             renderer: line.renderer,
-            life: line.life,
+            incarnation: line.incarnation,
             fact: Box::new(renderer::Fact::Shown {
                 stream,
                 batch: batch.clone(),
@@ -354,7 +378,7 @@ impl Agents {
         for (number, renderer) in self.renderers.iter_mut().enumerate() {
             renderer.end_faults();
             if renderer.is_down() {
-                let start = Happening::StartRenderer { renderer: number };
+                let start = AgentEvent::StartRenderer { renderer: number };
                 self.queue.push((now, Event::Agents(start)));
             }
         }
@@ -362,14 +386,14 @@ impl Agents {
             site.engine.up = true;
             site.registrar.paused = 0;
             if site.registrar.is_down() {
-                let start = Happening::Start { site: number };
+                let start = AgentEvent::Start { site: number };
                 self.queue.push((now, Event::Agents(start)));
             }
         }
     }
 
-    /// Nothing new is asked for.
-    pub(crate) fn quieten(&mut self) {
+    /// Stops new requests.
+    pub(crate) fn stop_requests(&mut self) {
         self.quiet = true;
     }
 
@@ -398,96 +422,101 @@ impl Agents {
 }
 
 impl Site {
-    /// Something happens to a container.
-    fn churn(&mut self, desk: &mut Desk<'_>, site: usize) {
-        let next = desk.chance.between(1_000, 2 * desk.plan.churn_every);
-        desk.after(next, Happening::Churn { site });
-        self.engine.churn(desk, &self.registrar.rules);
+    /// Changes a random container.
+    fn churn(&mut self, context: &mut Context<'_>, site: usize) {
+        let next = context.rng.between(1_000, 2 * context.plan.churn_every);
+        context.after(next, AgentEvent::Churn { site });
+        self.engine.churn(context, &self.registrar.rules);
     }
 
-    /// Something happens to the registrator's process, unless it is another by now.
-    fn tell(&mut self, desk: &mut Desk<'_>, site: usize, life: u64, fact: Fact) {
+    /// Delivers an event to the registrator, unless it has restarted since.
+    fn deliver(&mut self, context: &mut Context<'_>, site: usize, incarnation: u64, fact: Fact) {
         let until = self.registrar.paused;
-        if until > desk.now && !matches!(fact, Fact::AtEngine { .. }) {
-            let fact = Happening::Registrar { site, life, fact };
-            desk.after(until - desk.now, fact);
+        if until > context.now && !matches!(fact, Fact::AtEngine { .. }) {
+            let fact = AgentEvent::Registrar {
+                site,
+                incarnation,
+                fact,
+            };
+            context.after(until - context.now, fact);
             return;
         }
-        self.registrar.tell(desk, &mut self.engine, life, fact);
+        self.registrar
+            .deliver(context, &mut self.engine, incarnation, fact);
     }
 
-    /// Something goes wrong.
-    fn trouble(&mut self, desk: &mut Desk<'_>, site: usize) {
-        let next = desk.chance.between(1_000, 2 * desk.plan.trouble_every);
-        desk.after(next, Happening::Trouble { site });
-        match desk.chance.below(6) {
-            0 | 1 if desk.plan.engine_restarts => {
-                self.engine.restart(desk, &self.registrar.rules);
-                let back = desk.chance.between(10_000, 5_000_000);
-                desk.after(back, Happening::EngineBack { site });
+    /// Injects a fault at a site.
+    fn inject_fault(&mut self, context: &mut Context<'_>, site: usize) {
+        let next = context.rng.between(1_000, 2 * context.plan.fault_interval);
+        context.after(next, AgentEvent::Fault { site });
+        match context.rng.below(6) {
+            0 | 1 if context.plan.engine_restarts => {
+                self.engine.restart(context, &self.registrar.rules);
+                let back = context.rng.between(10_000, 5_000_000);
+                context.after(back, AgentEvent::EngineBack { site });
             }
-            2 if desk.plan.stream_ends => self.engine.end_stream(desk),
-            3 if desk.plan.crashes => {
+            2 if context.plan.stream_ends => self.engine.end_stream(context),
+            3 if context.plan.crashes => {
                 self.registrar.crash();
                 self.engine.hang_up();
-                let back = desk.chance.skewed(10_000, 20_000_000);
-                desk.after(back, Happening::Start { site });
+                let back = context.rng.skewed(10_000, 20_000_000);
+                context.after(back, AgentEvent::Start { site });
             }
-            4 if desk.plan.pauses => {
-                let pause = desk.chance.skewed(10_000, 20_000_000);
-                self.registrar.paused = desk.now + pause;
+            4 if context.plan.pauses => {
+                let pause = context.rng.skewed(10_000, 20_000_000);
+                self.registrar.paused = context.now + pause;
             }
-            5 if desk.plan.breaks => self.registrar.disconnect(desk),
+            5 if context.plan.breaks => self.registrar.disconnect(context),
             _ => {}
         }
     }
 }
 
-/// Something happens to a confd's process, when it is not paused.
-fn tell(
+/// Delivers an event to a confd process, when it is not paused.
+fn deliver(
     renderers: &mut [Renderer],
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     number: usize,
-    life: u64,
+    incarnation: u64,
     fact: Box<renderer::Fact>,
 ) -> Check {
     let renderer = &mut renderers[number];
-    if renderer.paused > desk.now && !matches!(*fact, renderer::Fact::Perform(_)) {
-        let delay = renderer.paused - desk.now;
-        let fact = Happening::Renderer {
+    if renderer.paused > context.now && !matches!(*fact, renderer::Fact::Perform(_)) {
+        let delay = renderer.paused - context.now;
+        let fact = AgentEvent::Renderer {
             renderer: number,
-            life,
+            incarnation,
             fact,
         };
-        desk.after(delay, fact);
+        context.after(delay, fact);
         return Ok(());
     }
-    renderer.tell(desk, life, *fact)
+    renderer.deliver(context, incarnation, *fact)
 }
 
-/// Something goes wrong with a confd.
-fn trouble(renderer: &mut Renderer, desk: &mut Desk<'_>, number: usize) {
-    let next = desk.chance.between(1_000, 2 * desk.plan.trouble_every);
-    desk.after(next, Happening::RendererTrouble { renderer: number });
-    let start = Happening::StartRenderer { renderer: number };
-    match desk.chance.below(8) {
-        0 | 1 if desk.plan.crashes => {
-            renderer.crash(desk);
-            let back = desk.chance.skewed(10_000, 10_000_000);
-            desk.after(back, start);
+/// Injects a fault into a confd.
+fn inject_fault(renderer: &mut Renderer, context: &mut Context<'_>, number: usize) {
+    let next = context.rng.between(1_000, 2 * context.plan.fault_interval);
+    context.after(next, AgentEvent::RendererFault { renderer: number });
+    let start = AgentEvent::StartRenderer { renderer: number };
+    match context.rng.below(8) {
+        0 | 1 if context.plan.crashes => {
+            renderer.crash(context);
+            let back = context.rng.skewed(10_000, 10_000_000);
+            context.after(back, start);
         }
-        2 if desk.plan.reboots => {
-            renderer.reboot(desk);
-            let back = desk.chance.skewed(10_000, 10_000_000);
-            desk.after(back, start);
+        2 if context.plan.reboots => {
+            renderer.reboot(context);
+            let back = context.rng.skewed(10_000, 10_000_000);
+            context.after(back, start);
         }
-        3 if desk.plan.pauses => {
-            renderer.paused = desk.now + desk.chance.skewed(10_000, 20_000_000);
+        3 if context.plan.pauses => {
+            renderer.paused = context.now + context.rng.skewed(10_000, 20_000_000);
         }
-        4 if desk.plan.breaks => renderer.disconnect(desk),
-        5 if desk.plan.hand_edits => renderer.edit(desk),
-        6 if desk.plan.hand_edits => renderer.new_edition(desk),
-        7 if desk.plan.disk_faults => renderer.fail_disk(desk),
+        4 if context.plan.breaks => renderer.disconnect(context),
+        5 if context.plan.hand_edits => renderer.edit(context),
+        6 if context.plan.hand_edits => renderer.new_edition(context),
+        7 if context.plan.disk_faults => renderer.fail_disk(context),
         _ => {}
     }
 }

@@ -12,7 +12,7 @@ pub enum Bug {
     /// Messages that must wait for a sync are sent when the append is written (Raft paper, figure 2: "updated on stable storage
     /// before responding").
     ThenBeforeSync,
-    /// A sync is taken to cover appends that were queued while it ran (a slip of group commit).
+    /// A sync is taken to cover appends that were queued while it ran (a mistake in group commit).
     SyncCoversLater,
     /// Votes are not written.
     LostVote,
@@ -48,7 +48,7 @@ pub enum Bug {
     /// A learner's durable entries count toward the majority.
     LearnerCounted,
     /// A member that was removed while it was away is not notified.
-    RemovedNotTold,
+    RemovedNotNotified,
     /// A member takes part on an empty disk without asking the others: its disk may have been wiped (etcd issue 13196).
     WipedComesBack,
     /// A chunk of a snapshot is left out on its way to the disk.
@@ -106,7 +106,7 @@ pub const ALL: [Bug; 29] = [
     Bug::LogForgottenAtRestart,
     Bug::JoinsAsFounder,
     Bug::LearnerCounted,
-    Bug::RemovedNotTold,
+    Bug::RemovedNotNotified,
     Bug::WipedComesBack,
     Bug::SnapshotChunkSkipped,
     Bug::VotersForgotten,

@@ -17,7 +17,7 @@ enum Fault {
     PowerCut,
     /// Power cut in the middle of the log's next operation.
     CutWithin,
-    /// The power of all goes at once.
+    /// All hosts lose power at once.
     Blackout,
     Partition,
     Pause,
@@ -31,9 +31,9 @@ enum Fault {
 }
 
 impl World {
-    /// Something goes wrong.
+    /// Injects a fault.
     pub(crate) fn fault(&mut self) {
-        let next = self.chance.between(1, 2 * self.plan.fault_every);
+        let next = self.rng.between(1, 2 * self.plan.fault_every);
         self.after(next, Event::Fault);
         let mut kinds = Vec::new();
         let plan = &self.plan;
@@ -41,7 +41,7 @@ impl World {
             (plan.kills, Fault::Stop),
             (plan.kills, Fault::Kill),
             (plan.power_cuts, Fault::PowerCut),
-            (plan.power_cuts && self.chance.once_in(4), Fault::Blackout),
+            (plan.power_cuts && self.rng.once_in(4), Fault::Blackout),
             (plan.cuts_within, Fault::CutWithin),
             (plan.partitions, Fault::Partition),
             (plan.pauses, Fault::Pause),
@@ -58,9 +58,9 @@ impl World {
         if kinds.is_empty() {
             return;
         }
-        let kind = kinds[self.chance.place(kinds.len())];
+        let kind = kinds[self.rng.place(kinds.len())];
         let host = self.victim();
-        self.say(|| format!("fault {kind:?} at member {}", host + 1));
+        self.trace_line(|| format!("fault {kind:?} at member {}", host + 1));
         match kind {
             Fault::Stop => self.end(host, End::Stopped),
             Fault::Kill => self.end(host, End::Killed),
@@ -75,25 +75,25 @@ impl World {
                 }
             }
             Fault::CutWithin => {
-                let operations = self.chance.below(12);
+                let operations = self.rng.below(12);
                 self.hosts[host].disk.cut_power_after(operations);
-                self.hosts[host].power_going = true;
+                self.hosts[host].is_power_failing = true;
             }
             Fault::Loss => self.lose(host),
             Fault::Wipe => self.wipe(host),
             Fault::Partition => self.partition(),
             Fault::Pause => self.pause(host),
             Fault::SlowDisk => {
-                self.hosts[host].sync_max = self.chance.between(10, 2_000) * MS;
+                self.hosts[host].sync_max = self.rng.between(10, 2_000) * MS;
                 self.disk_well_later(host);
             }
             Fault::FullDisk => {
-                let free = self.chance.below(4) * self.plan.segment_bytes / 2;
+                let free = self.rng.below(4) * self.plan.segment_bytes / 2;
                 self.hosts[host].disk.set_free_bytes(Some(free));
                 self.disk_well_later(host);
             }
             Fault::FailedDisk => {
-                let nth = self.chance.between(1, 4);
+                let nth = self.rng.between(1, 4);
                 let kinds = [
                     Operation::Sync,
                     Operation::Sync,
@@ -103,66 +103,72 @@ impl World {
                     Operation::Create,
                     Operation::Remove,
                 ];
-                let kind = kinds[self.chance.place(kinds.len())];
+                let kind = kinds[self.rng.place(kinds.len())];
                 self.hosts[host].disk.fail(kind, nth, ErrorKind::Other);
             }
         }
     }
 
-    /// A member, oftener than not the one that leads.
+    /// Picks a member, most often the leader.
     fn victim(&mut self) -> usize {
         let leads = self.leader();
         match leads {
-            Some(leader) if self.chance.once_in(2) => leader,
-            _ => self.chance.place(self.hosts.len()),
+            Some(leader) if self.rng.once_in(2) => leader,
+            _ => self.rng.place(self.hosts.len()),
         }
     }
 
     pub(crate) fn power_cut(&mut self) -> End {
-        let tear = [Tear::Lose, Tear::Sectors, Tear::Bytes][self.chance.place(3)];
-        End::PowerCut(tear, self.chance.next())
+        let tear = [Tear::Lose, Tear::Sectors, Tear::Bytes][self.rng.place(3)];
+        End::PowerCut(tear, self.rng.next())
     }
 
     fn partition(&mut self) {
         let (mut here, mut there) = (Vec::new(), Vec::new());
         for host in 0..self.hosts.len() {
-            if self.chance.once_in(2) {
+            if self.rng.once_in(2) {
                 here.push(host);
             } else {
                 there.push(host);
             }
         }
-        let both = !(self.plan.one_way && self.chance.once_in(2));
+        let both = !(self.plan.one_way && self.rng.once_in(2));
         self.net.cut(&here, &there, both);
-        let length = self.chance.skewed(100 * MS, 10 * SECOND);
+        let length = self.rng.skewed(100 * MS, 10 * SECOND);
         self.after(length, Event::Heal);
     }
 
     fn pause(&mut self, host: usize) {
         let now = self.now;
         // Often long enough for others to elect and serve.
-        let length = if self.chance.once_in(2) {
-            self.chance.between(2 * SECOND, 6 * SECOND)
+        let length = if self.rng.once_in(2) {
+            self.rng.between(2 * SECOND, 6 * SECOND)
         } else {
-            self.chance.skewed(5 * MS, 15 * SECOND)
+            self.rng.skewed(5 * MS, 15 * SECOND)
         };
-        let number = self.hosts[host].life;
-        let Some(life) = &mut self.hosts[host].up else {
+        let number = self.hosts[host].incarnation;
+        let Some(incarnation) = &mut self.hosts[host].up else {
             return;
         };
-        if life.paused.is_none() {
-            life.paused = Some(now);
-            self.after(length, Event::Resume { host, life: number });
+        if incarnation.paused.is_none() {
+            incarnation.paused = Some(now);
+            self.after(
+                length,
+                Event::Resume {
+                    host,
+                    incarnation: number,
+                },
+            );
         }
     }
 
     fn disk_well_later(&mut self, host: usize) {
-        let length = self.chance.between(100 * MS, 5 * SECOND);
-        self.after(length, Event::DiskWell { host });
+        let length = self.rng.between(100 * MS, 5 * SECOND);
+        self.after(length, Event::DiskRecovers { host });
     }
 
-    /// A disk is as it should be.
-    pub(crate) fn disk_well(&mut self, host: usize) {
+    /// A disk recovers.
+    pub(crate) fn recover_disk(&mut self, host: usize) {
         let host = &mut self.hosts[host];
         host.sync_max = self.plan.sync_max;
         host.disk.set_free_bytes(None);
@@ -170,13 +176,13 @@ impl World {
 
     /// Stops injecting faults and repairs the existing ones.
     pub(crate) fn end_faults(&mut self) {
-        self.net.well = true;
+        self.net.is_fault_free = true;
         self.net.heal();
-        self.agents_in_peace();
+        self.end_agent_faults();
         for host in 0..self.hosts.len() {
-            self.disk_well(host);
+            self.recover_disk(host);
             let disk = &self.hosts[host].disk;
-            // The faults under way, if any, never come.
+            // Cancels the pending faults.
             for kind in [
                 Operation::Sync,
                 Operation::Write,
@@ -187,7 +193,7 @@ impl World {
             ] {
                 disk.fail(kind, u64::MAX, ErrorKind::Other);
             }
-            if self.hosts[host].power_going {
+            if self.hosts[host].is_power_failing {
                 let end = self.power_cut();
                 self.end(host, end);
             }

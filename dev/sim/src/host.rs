@@ -2,7 +2,7 @@
 //! one turn, and the member's effects are returned to the world.
 //!
 //! Owns the state of a process, and the disk that outlives it. The part of the disk thread is in `host/log.rs`, opening a folder in
-//! `host/open.rs`. Knows nothing of promises.
+//! `host/open.rs`. Knows nothing of invariants.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -112,36 +112,36 @@ impl Durable {
 }
 
 /// A running process.
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     pub(crate) member: Member,
     pub(crate) clock: Clock,
     /// Inputs that have not been delivered to the member yet.
     pub(crate) inbox: Vec<Input>,
-    /// A turn is on its way.
+    /// A turn is scheduled.
     pub(crate) turn_due: bool,
-    /// The earliest wake that is on its way.
+    /// The earliest scheduled wake-up.
     pub(crate) wake_at: Time,
     pub(crate) log: Log,
     pub(crate) shadow: Shadow,
-    /// Applied entries the promises have seen.
+    /// Applied entries the invariants have seen.
     pub(crate) applied: u64,
     /// Index and term of a snapshot it has received from another member and ordered to be written.
     pub(crate) received: Option<(u64, u64)>,
     /// Context of the last round of reads it has sent out.
     pub(crate) round: Bytes,
     /// Revision and term of its last answer.
-    pub(crate) told: (i64, u64),
+    pub(crate) last_header: (i64, u64),
     /// Turns in a row that had nothing to do.
     pub(crate) idle_turns: u64,
     /// Since when it has been stopped by a signal.
     pub(crate) paused: Option<Time>,
-    /// Happened to it while paused.
+    /// Events that arrived while it was paused.
     pub(crate) deferred: Vec<Event>,
 }
 
 /// The long-term state of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Lifecycle {
     /// Its process runs, or starts again when it has ended.
     Runs,
     /// It is not needed any more: its member was removed, or never came to be one.
@@ -153,7 +153,7 @@ pub(crate) enum Fate {
 /// The host of a member: a disk, and usually a process.
 pub(crate) struct Host {
     pub(crate) id: u64,
-    pub(crate) fate: Fate,
+    pub(crate) lifecycle: Lifecycle,
     pub(crate) config: Config,
     pub(crate) disk: SimDisk,
     pub(crate) segment_bytes: u64,
@@ -163,11 +163,11 @@ pub(crate) struct Host {
     /// The content of its disk before it was wiped, if it was. Other members rely on that content.
     pub(crate) wiped: Option<Durable>,
     /// Number of the present or last process.
-    pub(crate) life: u64,
-    pub(crate) up: Option<Life>,
+    pub(crate) incarnation: u64,
+    pub(crate) up: Option<Incarnation>,
     pub(crate) bug: Option<Bug>,
-    /// The power goes in the middle of one of the next operations of its disk.
-    pub(crate) power_going: bool,
+    /// The power fails during one of the next operations of its disk.
+    pub(crate) is_power_failing: bool,
     /// Largest time of a sync now.
     pub(crate) sync_max: Time,
 }
@@ -175,28 +175,33 @@ pub(crate) struct Host {
 impl Host {
     /// Delivers the pending inputs to the member and ends the turn.
     pub(crate) fn turn(&mut self, now: Time, effects: &mut Effects) {
-        let Some(life) = &mut self.up else { return };
-        let moment = life.clock.moment(now);
-        let told = !life.inbox.is_empty();
-        for input in life.inbox.drain(..) {
-            life.member.step(moment, input, effects);
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        let moment = incarnation.clock.moment(now);
+        let has_input = !incarnation.inbox.is_empty();
+        for input in incarnation.inbox.drain(..) {
+            incarnation.member.step(moment, input, effects);
         }
-        life.member.settle(moment, effects);
-        let idle = !told && effects.is_empty() && life.member.next_deadline(moment) <= moment;
-        life.idle_turns = if idle { life.idle_turns + 1 } else { 0 };
+        incarnation.member.settle(moment, effects);
+        let idle =
+            !has_input && effects.is_empty() && incarnation.member.next_deadline(moment) <= moment;
+        incarnation.idle_turns = if idle { incarnation.idle_turns + 1 } else { 0 };
     }
 
     /// When the member wants its next turn.
     pub(crate) fn next_wake(&self, now: Time) -> Option<Time> {
-        let life = self.up.as_ref()?;
-        let deadline = life.member.next_deadline(life.clock.moment(now));
+        let incarnation = self.up.as_ref()?;
+        let deadline = incarnation
+            .member
+            .next_deadline(incarnation.clock.moment(now));
         if deadline == Moment::NEVER {
             return None;
         }
-        life.clock.time(deadline).map(|at| at.max(now))
+        incarnation.clock.time(deadline).map(|at| at.max(now))
     }
 
     pub(crate) fn member(&self) -> Option<&Member> {
-        self.up.as_ref().map(|life| &life.member)
+        self.up.as_ref().map(|incarnation| &incarnation.member)
     }
 }

@@ -2,18 +2,18 @@
 //!
 //! The member, the machine, the watch hub and the log's recovery are the real ones; time, network, disks
 //! and clients are simulated. A seed is a run: it can be repeated, traced, and debugged.
-//! Start at `world.rs` (the events), then `promises.rs` (the checks) and `host.rs` (the shell).
+//! Start at `world.rs` (the events), then `invariants.rs` (the checks) and `host.rs` (the shell).
 
 mod agents;
 mod bugs;
-mod chance;
 mod clock;
 mod faults;
 mod host;
+mod invariants;
 mod net;
 mod plan;
-mod promises;
 mod queue;
+mod rng;
 mod run;
 mod watcher;
 mod workload;
@@ -22,5 +22,5 @@ mod world;
 use checker::{history, model};
 
 pub use bugs::{ALL as BUGS, Bug};
-pub use promises::Violation;
+pub use invariants::Violation;
 pub use run::{Options, Outcome, current_seed, run};

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::chance::Chance;
 use crate::clock::Time;
 use crate::plan::Plan;
+use crate::rng::Rng;
 
 /// Links between hosts, by place.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct Net {
     /// When the last message on a link arrives: on a stream, none arrives before it.
     last: BTreeMap<(usize, usize), Time>,
     /// Nothing is lost, doubled or late any more.
-    pub(crate) well: bool,
+    pub(crate) is_fault_free: bool,
 }
 
 /// When the copies of a message arrive.
@@ -42,27 +42,27 @@ impl Net {
         now: Time,
         (from, to): (usize, usize),
         plan: &Plan,
-        chance: &mut Chance,
+        rng: &mut Rng,
     ) -> Arrivals {
         if self.cut.contains(&(from, to)) {
             return [None, None];
         }
-        if !self.well && chance.per_mille(plan.drop) {
+        if !self.is_fault_free && rng.per_mille(plan.drop) {
             return [None, None];
         }
         let mut arrives = now
-            + if self.well {
-                chance.between(50, 500)
+            + if self.is_fault_free {
+                rng.between(50, 500)
             } else {
-                chance.skewed(50, plan.delay_max)
+                rng.skewed(50, plan.delay_max)
             };
-        if !plan.overtake || self.well {
+        if !plan.overtake || self.is_fault_free {
             let last = self.last.entry((from, to)).or_default();
             arrives = arrives.max(*last);
             *last = arrives;
         }
-        let again = (!self.well && chance.per_mille(plan.double))
-            .then(|| now + chance.skewed(50, 10 * plan.delay_max));
+        let again = (!self.is_fault_free && rng.per_mille(plan.double))
+            .then(|| now + rng.skewed(50, 10 * plan.delay_max));
         [Some(arrives), again]
     }
 }

@@ -1,8 +1,8 @@
 //! The faults that a run applies to its members: drawn from the seed before anything happens ("swarm testing": each run has some
 //! kinds of fault and lacks others, which finds more than all of them always).
 
-use crate::chance::Chance;
 use crate::clock::Time;
+use crate::rng::Rng;
 
 /// A millisecond of the world.
 pub(crate) const MS: Time = 1_000;
@@ -60,7 +60,7 @@ pub(crate) struct Plan {
     /// Members' folders may be deleted while they are in use.
     pub(crate) wipes: bool,
     /// In the end a majority of the folders is deleted: the cluster then does not recover, and must not serve.
-    pub(crate) ruin: bool,
+    pub(crate) majority_loss: bool,
     /// Longest pause of a client between two requests.
     pub(crate) think_max: Time,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Draws a world in which pauses are all that goes wrong, and answers are late: where known bugs hide
     /// that show only when several things come together.
-    pub(crate) fn of_pauses(chance: &mut Chance) -> Self {
+    pub(crate) fn of_pauses(rng: &mut Rng) -> Self {
         Self {
             members: 3,
             fault_every: 2 * SECOND,
@@ -81,44 +81,44 @@ impl Plan {
             full_disks: false,
             failed_syncs: false,
             change_every: 0,
-            ruin: false,
+            majority_loss: false,
             clients: 8,
             delay_max: 100 * MS,
-            ..Self::draw(chance)
+            ..Self::draw(rng)
         }
     }
 
     /// Draws a world that loses its folders, for a known bug that shows nowhere else.
-    pub(crate) fn of_ruin(chance: &mut Chance) -> Self {
+    pub(crate) fn with_majority_loss(rng: &mut Rng) -> Self {
         Self {
             members: 3,
             wipes: true,
-            ruin: true,
-            ..Self::draw(chance)
+            majority_loss: true,
+            ..Self::draw(rng)
         }
     }
 
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
-        let members = [1, 3, 3, 3, 3, 5][chance.place(6)];
-        let mut often = |times: u64| !chance.once_in(times);
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        let members = [1, 3, 3, 3, 3, 5][rng.place(6)];
+        let mut often = |times: u64| !rng.once_in(times);
         let (kills, power_cuts, cuts_within) = (often(3), often(3), often(2));
         let (partitions, one_way, pauses) = (often(3), often(3), often(3));
         let (slow_disks, full_disks, failed_syncs) = (often(2), often(2), often(2));
         let (overtake, noisy) = (often(2), often(3));
-        let large = chance.once_in(12);
+        let large = rng.once_in(12);
         // Leases long enough to be recorded with their remaining time, which takes a long run.
-        let slow = !large && chance.once_in(12);
+        let slow = !large && rng.once_in(12);
         let hurry = if slow { 40 } else { 1 };
-        let changes = chance.once_in(2);
+        let changes = rng.once_in(2);
         Self {
             value_bytes: if large { 6_000 } else { 8 },
             ttl_seconds: if slow { (290, 700) } else { (2, 5) },
-            outage_max: [500 * MS, 5 * SECOND, 30 * SECOND][chance.place(3)],
+            outage_max: [500 * MS, 5 * SECOND, 30 * SECOND][rng.place(3)],
             members,
-            clients: chance.place(8) + 2,
-            watchers: chance.place(4) + 1,
-            safety: hurry * chance.between(10, 40) * SECOND,
-            fault_every: hurry * chance.between(200, 3_000) * MS,
+            clients: rng.place(8) + 2,
+            watchers: rng.place(4) + 1,
+            safety: hurry * rng.between(10, 40) * SECOND,
+            fault_every: hurry * rng.between(200, 3_000) * MS,
             kills,
             power_cuts,
             cuts_within,
@@ -128,30 +128,30 @@ impl Plan {
             slow_disks,
             full_disks,
             failed_syncs,
-            drop: if noisy { chance.below(50) } else { 0 },
-            double: if noisy { chance.below(50) } else { 0 },
+            drop: if noisy { rng.below(50) } else { 0 },
+            double: if noisy { rng.below(50) } else { 0 },
             overtake,
-            delay_max: [2, 10, 100, 400][chance.place(4)] * MS,
-            sync_max: [MS / 4, 2 * MS, 20 * MS][chance.place(3)],
-            skew: [0, 10, 100][chance.place(3)],
-            keys: chance.between(1, 12),
-            snapshot_count: chance.between(20, 400),
-            catch_up_entries: [0, 10, 100, 5_000][chance.place(4)],
+            delay_max: [2, 10, 100, 400][rng.place(4)] * MS,
+            sync_max: [MS / 4, 2 * MS, 20 * MS][rng.place(3)],
+            skew: [0, 10, 100][rng.place(3)],
+            keys: rng.between(1, 12),
+            snapshot_count: rng.between(20, 400),
+            catch_up_entries: [0, 10, 100, 5_000][rng.place(4)],
             segment_bytes: if large {
                 256 << 10
             } else {
-                [8, 16, 64][chance.place(3)] << 10
+                [8, 16, 64][rng.place(3)] << 10
             },
             change_every: if changes {
-                hurry * chance.between(100, 3_000) * MS
+                hurry * rng.between(100, 3_000) * MS
             } else {
                 0
             },
-            snapshot_part_bytes: [100, 1_000, 256 << 10][chance.place(3)],
-            losses: chance.once_in(2),
-            wipes: chance.once_in(2),
-            ruin: chance.once_in(8),
-            think_max: hurry * [5, 20, 100][chance.place(3)] * MS,
+            snapshot_part_bytes: [100, 1_000, 256 << 10][rng.place(3)],
+            losses: rng.once_in(2),
+            wipes: rng.once_in(2),
+            majority_loss: rng.once_in(8),
+            think_max: hurry * [5, 20, 100][rng.place(3)] * MS,
         }
     }
 }

@@ -8,23 +8,23 @@ use store_member::input::StreamEvent;
 use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
-use crate::agents::Happening;
+use crate::agents::AgentEvent;
 use crate::clock::Time;
 use crate::history::OpId;
 
-/// An event. `life` names the process it is meant for: a later process does not receive it.
+/// An event. `incarnation` names the process it is meant for: a later process does not receive it.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// The driver of a member takes its pending inputs.
-    Turn { host: usize, life: u64 },
+    Turn { host: usize, incarnation: u64 },
     /// A member asked to be woken.
-    Wake { host: usize, life: u64 },
+    Wake { host: usize, incarnation: u64 },
     /// A disk thread looks at its queue.
-    Disk { host: usize, life: u64 },
-    /// A sync is through.
-    SyncEnd { host: usize, life: u64 },
+    Disk { host: usize, incarnation: u64 },
+    /// A sync finishes.
+    SyncEnd { host: usize, incarnation: u64 },
     /// A snapshot thread writes its next chunk.
-    Snapshot { host: usize, life: u64 },
+    Snapshot { host: usize, incarnation: u64 },
     /// A message arrives at the host's current process.
     Deliver {
         from: u64,
@@ -39,14 +39,14 @@ pub(crate) enum Event {
         header: Header,
         outcome: Result<Body, Failure>,
     },
-    /// A client thinks of something to do.
+    /// A client picks its next request.
     Client { client: usize },
-    /// A client has waited long enough.
+    /// A client's request times out.
     Timeout { client: usize, op: OpId },
-    /// A stream event arrives at the process the stream is to.
+    /// A stream event arrives at the process that serves the stream.
     Stream {
         host: usize,
-        life: u64,
+        incarnation: u64,
         stream: StreamId,
         event: StreamEvent,
     },
@@ -58,28 +58,28 @@ pub(crate) enum Event {
     },
     /// A watcher's connection is gone.
     StreamEnd { watcher: usize, stream: StreamId },
-    /// A watcher thinks of something to do.
+    /// A watcher takes its next step.
     Watcher { watcher: usize },
-    /// The operator thinks of something to do.
+    /// The operator picks its next request.
     Operator,
     /// The operator's request arrives.
-    Wish { host: usize, order: usize },
-    /// A host is set up for a member to be.
+    AdminRequest { host: usize, order: usize },
+    /// A host is set up for a new member.
     Joins { host: usize },
     /// The next fault.
     Fault,
     /// A process starts.
     Start { host: usize },
-    /// A paused process goes on.
-    Resume { host: usize, life: u64 },
+    /// A paused process resumes.
+    Resume { host: usize, incarnation: u64 },
     /// A disk recovers.
-    DiskWell { host: usize },
-    /// A cut network is whole again.
+    DiskRecovers { host: usize },
+    /// A partition heals.
     Heal,
     /// An agent's request arrives at a member.
     Ask { host: usize, ask: usize },
-    /// Something happens to an agent or around it.
-    Agents(Happening),
+    /// An event of an agent or its environment.
+    Agents(AgentEvent),
 }
 
 struct Entry {
@@ -112,7 +112,7 @@ impl Ord for Entry {
     }
 }
 
-/// All that is going to happen.
+/// The pending events.
 #[derive(Default)]
 pub(crate) struct Queue {
     heap: BinaryHeap<Entry>,

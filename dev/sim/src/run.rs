@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use crate::bugs::Bug;
-use crate::promises::Violation;
+use crate::invariants::Violation;
 use crate::world::World;
 
 /// How to run a world.
@@ -24,7 +24,7 @@ pub struct Options {
 pub struct Outcome {
     /// The seed that repeats it.
     pub seed: u64,
-    /// The promise that was broken, if one was; the run ended there.
+    /// The violated invariant, if any; the run ended there.
     pub violation: Option<Violation>,
     /// Events that happened.
     pub steps: u64,
@@ -60,7 +60,7 @@ pub struct Outcome {
 const DETAIL_CHARS: usize = 2_000;
 
 impl Outcome {
-    /// The report of a run in which a promise was broken: seed, step, promise, and the line that replays it.
+    /// The report of a run in which an invariant was violated: seed, step, invariant, and the line that replays it.
     #[must_use]
     pub fn failure(&self, options: Options) -> Option<String> {
         let violation = self.violation.as_ref()?;
@@ -70,21 +70,21 @@ impl Outcome {
         let blind = if options.blind { " --blind" } else { "" };
         let (seed, steps) = (self.seed, self.steps);
         let seconds = self.simulated.as_secs_f64();
-        let mut what = violation.to_string();
-        if let Some((end, _)) = what.char_indices().nth(DETAIL_CHARS) {
-            what.truncate(end);
-            what.push('…');
+        let mut detail = violation.to_string();
+        if let Some((end, _)) = detail.char_indices().nth(DETAIL_CHARS) {
+            detail.truncate(end);
+            detail.push('…');
         }
         Some(format!(
-            "seed {seed} broke a promise at step {steps}, after {seconds:.3} s: {what}\n  \
+            "seed {seed} violated an invariant at step {steps}, after {seconds:.3} s: {detail}\n  \
              replay: simulate --seed {seed}{bug}{blind} --trace"
         ))
     }
 }
 
-/// Runs the world of a seed to its end, or to the first broken promise.
+/// Runs the world of a seed to its end, or to the first violated invariant.
 ///
-/// A panic inside is a broken promise like any other where panics unwind; where they abort, a panic hook
+/// A panic inside is a violated invariant like any other where panics unwind; where they abort, a panic hook
 /// can ask [`current_seed`].
 #[must_use]
 pub fn run(seed: u64, options: Options) -> Outcome {
@@ -94,7 +94,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     let violation = match lived {
         Ok(lived) => lived.err(),
         Err(panic) => Some(Violation {
-            promise: "no assertion fails",
+            invariant: "no assertion fails",
             detail: message(&*panic),
         }),
     };
@@ -106,7 +106,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         members: world.plan.members,
         faults: world.faults,
         leaders: world.elections.count(),
-        committed: world.canon.last(),
+        committed: world.reference.last(),
         requests: world.history.ops.len(),
         writes: world.history.done,
         transfers: world.transfers,
@@ -131,5 +131,5 @@ pub fn current_seed() -> u64 {
 fn message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-    text.unwrap_or_else(|| "a panic without words".to_owned())
+    text.unwrap_or_else(|| "a panic without a message".to_owned())
 }

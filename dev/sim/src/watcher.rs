@@ -7,15 +7,15 @@ use store_machine::revision::Revision;
 use store_watch::batch::{StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 
-use crate::chance::Chance;
 use crate::clock::Time;
-use crate::promises::watch::Shown;
+use crate::invariants::watch::Shown;
+use crate::rng::Rng;
 
 /// A connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Connection {
     pub(crate) host: usize,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) stream: StreamId,
     /// Responses the client has taken and not yet asked to be replaced.
     pub(crate) owed: usize,
@@ -24,7 +24,6 @@ pub(crate) struct Connection {
     pub(crate) down: Time,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub(crate) shown: Shown,
@@ -32,8 +31,8 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
-        let keys = match chance.below(3) {
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        let keys = match rng.below(3) {
             0 => KeyRange::single(Bytes::from_static(b"k0")),
             1 => KeyRange {
                 start: Bytes::from_static(b"k"),
@@ -49,10 +48,10 @@ impl Watcher {
                 keys,
                 start: Revision(0),
                 id: WatchId(0),
-                no_put: chance.once_in(8),
-                no_delete: chance.once_in(8),
-                prev_kv: chance.once_in(2),
-                progress_notify: chance.once_in(2),
+                no_put: rng.once_in(8),
+                no_delete: rng.once_in(8),
+                prev_kv: rng.once_in(2),
+                progress_notify: rng.once_in(2),
                 fragment: false,
             }),
             connection: None,

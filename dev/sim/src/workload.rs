@@ -10,10 +10,10 @@ use store_machine::request::{
 use store_machine::revision::{LeaseId, Revision};
 use store_member::response::Consistency;
 
-use crate::chance::Chance;
-use crate::history::{History, OpId, What};
+use crate::history::{History, OpId, OpKind};
 use crate::model::all;
 use crate::plan::Plan;
+use crate::rng::Rng;
 
 /// A client.
 #[derive(Debug)]
@@ -37,63 +37,57 @@ impl Workload {
     pub(crate) fn next(
         &mut self,
         plan: &Plan,
-        chance: &mut Chance,
+        rng: &mut Rng,
         history: &History,
         client: &mut Client,
         revision: i64,
-    ) -> What {
+    ) -> OpKind {
         let number = history.ops.len();
-        let key = key(chance.below(plan.keys));
-        let consistency = if chance.once_in(4) {
+        let key = key(rng.below(plan.keys));
+        let consistency = if rng.once_in(4) {
             Consistency::Serializable
         } else {
             Consistency::Linearizable
         };
-        match chance.below(100) {
+        match rng.below(100) {
             0..36 => {
-                let lease = client.lease.filter(|_| chance.once_in(3));
-                What::Write(Command::Put(put(
-                    plan,
-                    key,
-                    number,
-                    lease,
-                    chance.once_in(4),
-                )))
+                let lease = client.lease.filter(|_| rng.once_in(3));
+                OpKind::Write(Command::Put(put(plan, key, number, lease, rng.once_in(4))))
             }
-            36..44 => What::Write(Command::Delete(delete(key, number, chance.once_in(2)))),
-            44..54 => What::Write(Command::Txn(write_txn(plan, chance, key, number, revision))),
-            54..60 => What::Txn(read_txn(chance, key, revision), consistency),
-            60..80 => What::Range(range(chance, key, revision), consistency),
+            36..44 => OpKind::Write(Command::Delete(delete(key, number, rng.once_in(2)))),
+            44..54 => OpKind::Write(Command::Txn(write_txn(plan, rng, key, number, revision))),
+            54..60 => OpKind::Txn(read_txn(rng, key, revision), consistency),
+            60..80 => OpKind::Range(range(rng, key, revision), consistency),
             80..84 => {
-                let wanted = revision - i64::try_from(chance.below(30)).unwrap_or(0);
+                let wanted = revision - i64::try_from(rng.below(30)).unwrap_or(0);
                 if wanted <= self.compacted {
-                    return What::Range(RangeRequest::latest(all()), consistency);
+                    return OpKind::Range(RangeRequest::latest(all()), consistency);
                 }
                 self.compacted = wanted;
-                What::Write(Command::Compact {
+                OpKind::Write(Command::Compact {
                     revision: Revision(wanted),
                 })
             }
-            _ => self.lease(plan, chance, client),
+            _ => self.lease(plan, rng, client),
         }
     }
 
-    fn lease(&mut self, plan: &Plan, chance: &mut Chance, client: &mut Client) -> What {
+    fn lease(&mut self, plan: &Plan, rng: &mut Rng, client: &mut Client) -> OpKind {
         match client.lease {
-            Some(id) if chance.once_in(12) => {
+            Some(id) if rng.once_in(12) => {
                 client.lease = None;
-                What::Write(Command::LeaseRevoke { id, term: 0 })
+                OpKind::Write(Command::LeaseRevoke { id, term: 0 })
             }
-            Some(id) if !chance.once_in(12) => What::KeepAlive(id),
+            Some(id) if !rng.once_in(12) => OpKind::KeepAlive(id),
             _ => {
                 let (shortest, longest) = plan.ttl_seconds;
                 let span = (longest - shortest + 1).unsigned_abs();
                 self.leases += 1;
                 let id = LeaseId(self.leases);
                 client.lease = Some(id);
-                What::Write(Command::LeaseGrant {
+                OpKind::Write(Command::LeaseGrant {
                     id,
-                    ttl_seconds: shortest + i64::try_from(chance.below(span)).unwrap_or(0),
+                    ttl_seconds: shortest + i64::try_from(rng.below(span)).unwrap_or(0),
                 })
             }
         }
@@ -136,8 +130,8 @@ fn delete(key: Bytes, number: usize, prev_kv: bool) -> DeleteRequest {
     }
 }
 
-fn compare(chance: &mut Chance, key: Bytes, revision: i64) -> Compare {
-    let target = match chance.below(4) {
+fn compare(rng: &mut Rng, key: Bytes, revision: i64) -> Compare {
+    let target = match rng.below(4) {
         0 => CompareTarget::Version(0),
         1 => CompareTarget::Create(revision),
         2 => CompareTarget::Lease(0),
@@ -151,64 +145,58 @@ fn compare(chance: &mut Chance, key: Bytes, revision: i64) -> Compare {
     ];
     Compare {
         keys: KeyRange::single(key),
-        relation: relations[chance.place(4)],
+        relation: relations[rng.place(4)],
         target,
     }
 }
 
-fn write_txn(
-    plan: &Plan,
-    chance: &mut Chance,
-    key: Bytes,
-    number: usize,
-    revision: i64,
-) -> TxnRequest {
+fn write_txn(plan: &Plan, rng: &mut Rng, key: Bytes, number: usize, revision: i64) -> TxnRequest {
     let other = Bytes::from_static(b"k0");
     let mut success = vec![TxnOp::Put(put(
         plan,
         key.clone(),
         number,
         None,
-        chance.once_in(3),
+        rng.once_in(3),
     ))];
     if other != key {
         // Two keys in one revision, so that watchers can be shown half of it.
         success.push(TxnOp::Put(put(plan, other, number, None, false)));
     }
     success.push(TxnOp::Range(RangeRequest::latest(all())));
-    let failure = if chance.once_in(2) {
+    let failure = if rng.once_in(2) {
         vec![TxnOp::Delete(delete(key.clone(), number, true))]
     } else {
         vec![TxnOp::Put(put(plan, key.clone(), number, None, false))]
     };
     TxnRequest {
-        compare: vec![compare(chance, key, revision)],
+        compare: vec![compare(rng, key, revision)],
         success,
         failure,
     }
 }
 
-fn read_txn(chance: &mut Chance, key: Bytes, revision: i64) -> TxnRequest {
+fn read_txn(rng: &mut Rng, key: Bytes, revision: i64) -> TxnRequest {
     let one = TxnOp::Range(RangeRequest::latest(KeyRange::single(key.clone())));
     TxnRequest {
-        compare: vec![compare(chance, key, revision)],
+        compare: vec![compare(rng, key, revision)],
         success: vec![one.clone(), TxnOp::Range(RangeRequest::latest(all()))],
         failure: vec![one],
     }
 }
 
-fn range(chance: &mut Chance, key: Bytes, revision: i64) -> RangeRequest {
-    let keys = if chance.once_in(3) {
+fn range(rng: &mut Rng, key: Bytes, revision: i64) -> RangeRequest {
+    let keys = if rng.once_in(3) {
         all()
     } else {
         KeyRange::single(key)
     };
     let mut range = RangeRequest::latest(keys);
-    if chance.once_in(6) {
-        let back = i64::try_from(chance.below(20)).unwrap_or(0);
+    if rng.once_in(6) {
+        let back = i64::try_from(rng.below(20)).unwrap_or(0);
         range.revision = Revision((revision + 2 - back).max(1));
     }
-    if chance.once_in(6) {
+    if rng.once_in(6) {
         range.limit = 2;
     }
     range

@@ -2,43 +2,43 @@
 //!
 //! Handles one event after the other. A member's effects are in `world/perform.rs`, its applied entries in `world/applied.rs`, its
 //! disk in `world/disk.rs`, clients in `world/clients.rs`, membership changes in `world/operator.rs`, and the fault-free phase in
-//! `world/peace.rs`. One generator decides everything, so a seed determines a run.
+//! `world/phases.rs`. One generator decides everything, so a seed determines a run.
 
 mod agents;
 mod applied;
 mod clients;
 mod disk;
+mod message_bugs;
 mod operator;
-mod peace;
 mod perform;
-mod slips;
+mod phases;
 
 use std::collections::BTreeMap;
 
 use store_machine::{Limits, MemberRecord};
 use store_member::Config;
 use store_member::effects::{Effects, PeerMessage};
-use store_member::input::{Input, StreamEvent};
+use store_member::input::Input;
 use store_member::response::MemberInfo;
 use store_watch::batch::StreamId;
 
 use crate::agents::Agents;
 use crate::bugs::Bug;
-use crate::chance::Chance;
 use crate::clock::Time;
 use crate::history::History;
 use crate::host::open::{End, Refused};
-use crate::host::{Fate, Host};
+use crate::host::{Host, Lifecycle};
+use crate::invariants::election::Elections;
+use crate::invariants::lease;
+use crate::invariants::log_matching::Logs;
+use crate::invariants::membership::Memberships;
+use crate::invariants::state::States;
+use crate::invariants::{Check, Reference, broken};
 use crate::model::Members;
 use crate::net::Net;
 use crate::plan::{MS, Plan, SECOND};
-use crate::promises::election::Elections;
-use crate::promises::lease;
-use crate::promises::log_matching::Logs;
-use crate::promises::membership::Memberships;
-use crate::promises::state::States;
-use crate::promises::{Canon, Check, broken};
 use crate::queue::{Event, Queue};
+use crate::rng::Rng;
 use crate::run::Options;
 use crate::watcher::Watcher;
 use crate::workload::{Client, Workload};
@@ -46,10 +46,9 @@ use crate::workload::{Client, Workload};
 /// Ticks of work a driver takes between an arrival and its turn, at most, in microseconds.
 const TURN_DELAY_MAX: Time = 50;
 
-/// See the module.
 pub(crate) struct World {
     pub(crate) plan: Plan,
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     pub(crate) now: Time,
     /// Events that have happened.
     pub(crate) steps: u64,
@@ -63,13 +62,13 @@ pub(crate) struct World {
     streams_made: u64,
     workload: Workload,
     pub(crate) history: History,
-    pub(crate) canon: Canon,
+    pub(crate) reference: Reference,
     pub(crate) memberships: Memberships,
     pub(crate) elections: Elections,
     logs: Logs,
     states: States,
-    pub(crate) leases: lease::Promises,
-    /// Clients ask nothing new.
+    pub(crate) leases: lease::Renewals,
+    /// Clients send no new requests.
     quiet: bool,
     pub(crate) faults: u64,
     pub(crate) transfers: u64,
@@ -83,11 +82,11 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
         let Options { bug, trace, blind } = options;
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let plan = match bug {
-            Some(Bug::RoundConfirmedByOldAnswer) => Plan::of_pauses(&mut chance),
-            Some(Bug::WipedComesBack) => Plan::of_ruin(&mut chance),
-            _ => Plan::draw(&mut chance),
+            Some(Bug::RoundConfirmedByOldAnswer) => Plan::of_pauses(&mut rng),
+            Some(Bug::WipedComesBack) => Plan::with_majority_loss(&mut rng),
+            _ => Plan::draw(&mut rng),
         };
         let founders = (1..=plan.members).map(|id| MemberRecord {
             id,
@@ -102,10 +101,10 @@ impl World {
         });
         let founders = Members::founded(founders);
         let watchers = (0..plan.watchers)
-            .map(|_| Watcher::draw(&mut chance))
+            .map(|_| Watcher::draw(&mut rng))
             .collect();
         let clients = (0..plan.clients).map(|_| Client {
-            host: chance.place(usize::try_from(plan.members).unwrap_or(1)),
+            host: rng.place(usize::try_from(plan.members).unwrap_or(1)),
             waits_for: None,
             lease: None,
         });
@@ -121,12 +120,12 @@ impl World {
             streams_made: 0,
             workload: Workload::default(),
             history: History::default(),
-            canon: Canon::new(founders.clone()),
+            reference: Reference::new(founders.clone()),
             memberships: Memberships::new(founders),
             elections: Elections::default(),
             logs: Logs::default(),
             states: States::default(),
-            leases: lease::Promises::default(),
+            leases: lease::Renewals::default(),
             quiet: false,
             faults: 0,
             transfers: 0,
@@ -136,14 +135,14 @@ impl World {
             trace,
             blind,
             plan,
-            chance,
+            rng,
         };
         for id in 1..=world.plan.members {
             let mut config = world.config_of(id);
             config.members = (1..=world.plan.members).map(World::named).collect();
             world.hosts.push(world.new_host(id, config));
         }
-        world.say(|| String::from("a new world"));
+        world.trace_line(|| String::from("a new world"));
         world.begin();
         world
     }
@@ -181,15 +180,15 @@ impl World {
             eprintln!("{:#?}", self.plan);
         }
         for host in 0..self.hosts.len() {
-            let delay = self.chance.below(100 * MS);
+            let delay = self.rng.below(100 * MS);
             self.after(delay, Event::Start { host });
         }
         for client in 0..self.clients.len() {
-            let delay = self.chance.below(SECOND);
+            let delay = self.rng.below(SECOND);
             self.after(delay, Event::Client { client });
         }
         for watcher in 0..self.watchers.len() {
-            let delay = self.chance.below(3 * SECOND);
+            let delay = self.rng.below(3 * SECOND);
             self.after(delay, Event::Watcher { watcher });
         }
         let agents = self.agents.as_mut().map(Agents::begin);
@@ -203,7 +202,7 @@ impl World {
     }
 
     /// Adds a line to the trace.
-    pub(crate) fn say(&self, line: impl FnOnce() -> String) {
+    pub(crate) fn trace_line(&self, line: impl FnOnce() -> String) {
         if self.trace {
             eprintln!("{:>12} {:>8}  {}", self.now, self.steps, line());
         }
@@ -213,7 +212,7 @@ impl World {
         self.queue.push(self.now + delay, event);
     }
 
-    /// The member that leads in the highest term, by its own word.
+    /// The member that claims to lead in the highest term.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leading = self.hosts.iter().enumerate().filter_map(|(place, host)| {
             let member = host.member().filter(|member| member.is_leader())?;
@@ -222,7 +221,7 @@ impl World {
         leading.max().map(|(_, place)| place)
     }
 
-    /// Lets everything happen that happens before `until`.
+    /// Handles all events before `until`.
     pub(crate) fn run(&mut self, until: Time) -> Check {
         while self.now < until {
             let Some((at, event)) = self.queue.pop() else {
@@ -230,7 +229,7 @@ impl World {
             };
             self.now = at;
             self.steps += 1;
-            self.happen(event)?;
+            self.handle(event)?;
         }
         Ok(())
     }
@@ -238,30 +237,32 @@ impl World {
     /// An event for a paused process waits; an event for a dead process is dropped.
     fn meets(&mut self, host: usize, meant: Option<u64>, event: Event) -> Option<Event> {
         let host = &mut self.hosts[host];
-        let number = host.life;
-        let life = host.up.as_mut()?;
+        let number = host.incarnation;
+        let incarnation = host.up.as_mut()?;
         if meant.is_some_and(|meant| meant != number) {
             return None;
         }
-        if life.paused.is_some() {
-            life.deferred.push(event);
+        if incarnation.paused.is_some() {
+            incarnation.deferred.push(event);
             return None;
         }
         Some(event)
     }
 
-    fn happen(&mut self, event: Event) -> Check {
+    fn handle(&mut self, event: Event) -> Check {
         let (host, meant) = match &event {
-            Event::Turn { host, life }
-            | Event::Wake { host, life }
-            | Event::Disk { host, life }
-            | Event::SyncEnd { host, life }
-            | Event::Snapshot { host, life }
-            | Event::Stream { host, life, .. } => (*host, Some(*life)),
+            Event::Turn { host, incarnation }
+            | Event::Wake { host, incarnation }
+            | Event::Disk { host, incarnation }
+            | Event::SyncEnd { host, incarnation }
+            | Event::Snapshot { host, incarnation }
+            | Event::Stream {
+                host, incarnation, ..
+            } => (*host, Some(*incarnation)),
             Event::Deliver { host, .. }
             | Event::Request { host, .. }
             | Event::Ask { host, .. }
-            | Event::Wish { host, .. } => (*host, None),
+            | Event::AdminRequest { host, .. } => (*host, None),
             _ => return self.happen_outside(event),
         };
         let Some(event) = self.meets(host, meant, event) else {
@@ -280,15 +281,15 @@ impl World {
                 Ok(())
             }
             Event::Stream { stream, event, .. } => {
-                self.tell(host, Input::Watch { stream, event });
+                self.deliver(host, Input::Watch { stream, event });
                 Ok(())
             }
             Event::Deliver {
                 from, mut message, ..
             } => {
                 self.confuse_rounds(host, &mut message);
-                self.say(|| format!("{from} to {}: {}", host + 1, brief(&message)));
-                self.tell(host, Input::PeerMessage { from, message });
+                self.trace_line(|| format!("{from} to {}: {}", host + 1, brief(&message)));
+                self.deliver(host, Input::PeerMessage { from, message });
                 Ok(())
             }
             Event::Request { op, .. } => {
@@ -299,8 +300,8 @@ impl World {
                 self.ask(host, ask);
                 Ok(())
             }
-            Event::Wish { order, .. } => {
-                self.wish_arrives(host, order);
+            Event::AdminRequest { order, .. } => {
+                self.admin_request_arrives(host, order);
                 Ok(())
             }
             _ => Ok(()),
@@ -324,31 +325,39 @@ impl World {
             } => return self.shown(watcher, stream, &batch),
             Event::StreamEnd { watcher, stream } => self.stream_ended(watcher, stream),
             Event::Watcher { watcher } => self.watcher(watcher),
-            Event::Fault if !self.net.well => {
+            Event::Fault if !self.net.is_fault_free => {
                 self.faults += 1;
                 self.fault();
             }
             Event::Operator => self.operator(),
             Event::Start { host } | Event::Joins { host } => return self.start(host),
-            Event::Resume { host, life } if self.hosts[host].life == life => self.resume(host),
-            Event::DiskWell { host } => self.disk_well(host),
+            Event::Resume { host, incarnation } if self.hosts[host].incarnation == incarnation => {
+                self.resume(host);
+            }
+            Event::DiskRecovers { host } => self.recover_disk(host),
             Event::Heal => self.net.heal(),
-            Event::Agents(happening) => return self.agents_happen(happening),
+            Event::Agents(agent_event) => return self.handle_agent_event(agent_event),
             _ => {}
         }
         Ok(())
     }
 
     /// A fact arrives at a member; its driver takes it with all others in a moment.
-    fn tell(&mut self, host: usize, input: Input) {
-        let number = self.hosts[host].life;
-        let Some(life) = &mut self.hosts[host].up else {
+    fn deliver(&mut self, host: usize, input: Input) {
+        let number = self.hosts[host].incarnation;
+        let Some(incarnation) = &mut self.hosts[host].up else {
             return;
         };
-        life.inbox.push(input);
-        if !std::mem::replace(&mut life.turn_due, true) {
-            let delay = self.chance.between(1, TURN_DELAY_MAX);
-            self.after(delay, Event::Turn { host, life: number });
+        incarnation.inbox.push(input);
+        if !std::mem::replace(&mut incarnation.turn_due, true) {
+            let delay = self.rng.between(1, TURN_DELAY_MAX);
+            self.after(
+                delay,
+                Event::Turn {
+                    host,
+                    incarnation: number,
+                },
+            );
         }
     }
 
@@ -358,93 +367,105 @@ impl World {
         let Some(wanted) = self.hosts[host].next_wake(now) else {
             return;
         };
-        let number = self.hosts[host].life;
-        let Some(life) = &mut self.hosts[host].up else {
+        let number = self.hosts[host].incarnation;
+        let Some(incarnation) = &mut self.hosts[host].up else {
             return;
         };
-        if life.wake_at > now {
+        if incarnation.wake_at > now {
             // An earlier one took its place.
             return;
         }
-        life.wake_at = Time::MAX;
+        incarnation.wake_at = Time::MAX;
         if wanted > now {
             self.wake_later(host, wanted);
-        } else if !std::mem::replace(&mut life.turn_due, true) {
-            self.after(0, Event::Turn { host, life: number });
+        } else if !std::mem::replace(&mut incarnation.turn_due, true) {
+            self.after(
+                0,
+                Event::Turn {
+                    host,
+                    incarnation: number,
+                },
+            );
         }
     }
 
     fn wake_later(&mut self, host: usize, at: Time) {
-        let number = self.hosts[host].life;
-        if let Some(life) = &mut self.hosts[host].up
-            && at < life.wake_at
+        let number = self.hosts[host].incarnation;
+        if let Some(incarnation) = &mut self.hosts[host].up
+            && at < incarnation.wake_at
         {
-            life.wake_at = at;
-            self.queue.push(at, Event::Wake { host, life: number });
+            incarnation.wake_at = at;
+            self.queue.push(
+                at,
+                Event::Wake {
+                    host,
+                    incarnation: number,
+                },
+            );
         }
     }
 
     /// Ends a process; another starts in a while.
     pub(crate) fn end(&mut self, place: usize, end: End) {
-        let end = if std::mem::take(&mut self.hosts[place].power_going) {
+        let end = if std::mem::take(&mut self.hosts[place].is_power_failing) {
             self.power_cut()
         } else {
             end
         };
-        self.say(|| format!("member {} ends: {end:?}", place + 1));
+        self.trace_line(|| format!("member {} ends: {end:?}", place + 1));
         let host = &mut self.hosts[place];
         let ran = host.up.is_some();
-        let number = host.life;
+        let number = host.incarnation;
         host.end(end);
         self.cut_streams(place, number);
         if ran {
-            let longest = if self.net.well {
+            let longest = if self.net.is_fault_free {
                 100 * MS
             } else {
                 self.plan.outage_max
             };
-            let delay = self.chance.skewed(10 * MS, longest);
+            let delay = self.rng.skewed(10 * MS, longest);
             self.after(delay, Event::Start { host: place });
         }
     }
 
     fn start(&mut self, place: usize) -> Check {
-        if self.hosts[place].up.is_some() || self.hosts[place].fate != Fate::Runs {
+        if self.hosts[place].up.is_some() || self.hosts[place].lifecycle != Lifecycle::Runs {
             return Ok(());
         }
         self.list_members(place);
-        let seed = self.chance.next();
+        let seed = self.rng.next();
         let skew = self.plan.skew * 1_000;
-        let rate = self.chance.between(1_000_000 - skew, 1_000_000 + skew);
+        let rate = self.rng.between(1_000_000 - skew, 1_000_000 + skew);
         let now = self.now;
         match self.hosts[place].start(now, seed, rate) {
             Ok(()) => {
-                self.say(|| {
+                self.trace_line(|| {
                     let member = self.hosts[place].member();
                     format!("member {} starts: {member:?}", place + 1)
                 });
                 self.look(place)?;
-                if let Some(life) = &self.hosts[place].up {
+                if let Some(incarnation) = &self.hosts[place].up {
                     let elections = &self.elections;
                     self.logs
-                        .forget(life.shadow.last(), |term| elections.led(term));
+                        .forget(incarnation.shadow.last(), |term| elections.led(term));
                 }
-                self.tell(place, Input::DiskFree);
+                self.deliver(place, Input::DiskFree);
                 self.disk_after(place, 0);
                 Ok(())
             }
             Err(Refused::Io) => {
-                if std::mem::take(&mut self.hosts[place].power_going) {
+                if std::mem::take(&mut self.hosts[place].is_power_failing) {
                     let end = self.power_cut();
                     self.hosts[place].cut(end);
                 }
-                let delay = self.chance.between(10 * MS, SECOND);
+                let delay = self.rng.between(10 * MS, SECOND);
                 self.after(delay, Event::Start { host: place });
                 Ok(())
             }
-            Err(Refused::Damage(what)) => broken(
-                "what was synced is there after a restart",
-                format!("member {}: {what}", place + 1),
+            Err(Refused::Damage(detail)) => broken(
+                "synced data survives a restart",
+                format!("member {}: {detail}", place + 1),
             ),
         }
     }
@@ -453,7 +474,7 @@ impl World {
     fn list_members(&mut self, place: usize) {
         let host = &self.hosts[place];
         if host.config.joining {
-            let others = self.canon.model.members.records.values();
+            let others = self.reference.model.members.records.values();
             let others = others.filter(|member| member.id != host.id);
             let others = others.cloned().map(MemberInfo::from);
             let members = others.chain([World::named(host.id)]).collect();
@@ -464,21 +485,21 @@ impl World {
     /// Resumes a paused process and delivers its pending events.
     pub(crate) fn resume(&mut self, place: usize) {
         let now = self.now;
-        let Some(life) = &mut self.hosts[place].up else {
+        let Some(incarnation) = &mut self.hosts[place].up else {
             return;
         };
-        let Some(since) = life.paused.take() else {
+        let Some(since) = incarnation.paused.take() else {
             return;
         };
-        let deferred = std::mem::take(&mut life.deferred);
+        let deferred = std::mem::take(&mut incarnation.deferred);
         // Messages that the network held back arrive at its pace, in order per link; other events arrive at once.
-        let gap = self.chance.skewed(0, 20 * MS);
+        let gap = self.rng.skewed(0, 20 * MS);
         let mut links: BTreeMap<u64, Time> = BTreeMap::new();
         for event in deferred {
             match &event {
                 Event::Deliver { from, .. } => {
                     let last = links.entry(*from).or_insert(now);
-                    *last += self.chance.between(0, gap);
+                    *last += self.rng.between(0, gap);
                     let at = *last;
                     self.queue.push(at, event);
                 }
@@ -486,29 +507,10 @@ impl World {
                 _ => self.queue.push_ahead(now, event),
             }
         }
-        self.say(|| format!("member {} goes on after {} µs", place + 1, now - since));
+        self.trace_line(|| format!("member {} resumes after {} µs", place + 1, now - since));
         if self.bug == Some(Bug::OldLeaderRevokes) && now - since > 3 * SECOND {
             self.revoke_as_old_leader(place);
         }
-    }
-
-    /// A watch stream's event goes to the process it is to.
-    fn tell_stream(&mut self, watcher: usize, event: StreamEvent) {
-        let delay = self.chance.skewed(50, self.plan.delay_max);
-        let Some(connection) = &mut self.watchers[watcher].connection else {
-            return;
-        };
-        connection.up = connection.up.max(self.now + delay);
-        let (host, life, stream) = (connection.host, connection.life, connection.stream);
-        self.queue.push(
-            connection.up,
-            Event::Stream {
-                host,
-                life,
-                stream,
-                event,
-            },
-        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! The requests and responses of real clients, recorded as they happen and checked against the store's promises at the end
+//! The requests and responses of real clients, recorded as they happen and checked against the store's invariants at the end
 //! (`checker::recorded`, the checker of the simulated world).
 
 pub(crate) mod wire;
@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use checker::recorded::{
-    Account, Answer, Asked, Batch, Body, Event, Failure, Header, Recorded, WatchSpec, Watched, What,
+    Account, Answer, Asked, Batch, Body, Event, Failure, Header, OpKind, Recorded, WatchSpec,
+    Watched,
 };
 
 /// The record, shared by all clients of a trial. One clock for all of them.
@@ -46,10 +47,10 @@ impl History {
     }
 
     /// A client is about to ask; the number to answer it under. Call it before anything is sent.
-    pub(crate) fn ask(&self, what: What) -> usize {
+    pub(crate) fn ask(&self, kind: OpKind) -> usize {
         let mut record = self.record();
         record.recorded.asked.push(Asked {
-            what,
+            kind,
             asked: self.now(),
             answer: None,
         });
@@ -68,7 +69,7 @@ impl History {
         let at = self.now();
         record.known = record.known.max(header.revision.0);
         if outcome.is_ok() {
-            if matches!(record.recorded.asked[number].what, What::Write(_)) {
+            if matches!(record.recorded.asked[number].kind, OpKind::Write(_)) {
                 record.acknowledged.push(at);
             }
             if record.answers.len() <= member {
@@ -131,10 +132,10 @@ impl History {
         self.record().known
     }
 
-    /// Holds every promise against the record; `log` is everything that happened, from revision 1 on.
+    /// Checks every invariant against the record; `log` is everything that happened, from revision 1 on.
     ///
     /// # Errors
-    /// The promise that is broken, and how.
+    /// The violated invariant, with details.
     pub fn check(&self, log: Vec<Event>) -> Result<Account, String> {
         let mut record = self.record();
         record.recorded.log = log;

@@ -2,11 +2,11 @@
 //! their requests and responses. Half of them stay with their member through all its faults, so that a member cut off from the
 //! others is asked all along; half go elsewhere when they are failed.
 
-mod asker;
-mod asking;
-mod burning;
-mod reading;
-mod watching;
+mod padding;
+mod readers;
+mod requester;
+mod watchers;
+mod workers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 
 use crate::history::History;
 use crate::wait;
-use asking::Worker;
-use reading::Reader;
-use watching::Watcher;
+use readers::Reader;
+use watchers::Watcher;
+use workers::Worker;
 
 /// The prefix of the keys that clients compete for; there are few keys, so that conflicts occur.
 const KEYS: &str = "k";
@@ -56,7 +56,7 @@ pub struct Traffic {
 pub(crate) struct Stop {
     /// Ask nothing more.
     quiet: AtomicBool,
-    /// Watchers: end when shown everything up to this revision; 0 = go on.
+    /// Watchers: end when shown everything up to this revision; 0 = keep watching.
     last: AtomicI64,
 }
 
@@ -169,7 +169,7 @@ impl Traffic {
         self.runtime.block_on(async move {
             let mut member = 0;
             for _ in 0..megabytes {
-                if burning::burn(&mut clients, member).await.is_err() {
+                if padding::burn(&mut clients, member).await.is_err() {
                     member = (member + 1) % clients.members();
                 }
             }
@@ -179,7 +179,7 @@ impl Traffic {
     /// All faults are over: ends the clients, reads every member's state, and gives the verdict.
     ///
     /// # Panics
-    /// When a promise is broken, or the cluster does not come to rest.
+    /// When an invariant is violated, or the cluster does not come to rest.
     #[track_caller]
     pub fn judge(mut self) -> Account {
         self.stop.quiet.store(true, Ordering::Relaxed);
@@ -194,7 +194,7 @@ impl Traffic {
                 for worker in workers {
                     worker.await.map_err(|cause| cause.to_string())?;
                 }
-                let mut look = reading::Look::new(clients, history);
+                let mut look = readers::Look::new(clients, history);
                 look.until_leases_are_gone(LEASED).await;
                 let last = look.last_revision().await;
                 stop.last.store(last, Ordering::Relaxed);
@@ -216,7 +216,7 @@ impl Traffic {
 }
 
 /// 20 ms between two tries.
-async fn breathe() {
+async fn pause() {
     tokio::time::sleep(Duration::from_millis(20)).await;
 }
 

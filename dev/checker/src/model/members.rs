@@ -7,7 +7,6 @@ use store_machine::MemberRecord;
 use store_machine::command::MemberChange;
 use store_machine::error::Refusal;
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     /// By id.
@@ -25,13 +24,13 @@ impl Members {
         }
     }
 
-    /// Ids that vote.
+    /// Ids of the voters.
     pub fn voters(&self) -> Vec<u64> {
         let votes = self.records.values().filter(|record| !record.learner);
         votes.map(|record| record.id).collect()
     }
 
-    /// Ids that learn.
+    /// Ids of the learners.
     pub fn learners(&self) -> Vec<u64> {
         let learns = self.records.values().filter(|record| record.learner);
         learns.map(|record| record.id).collect()

@@ -13,12 +13,12 @@ use store_machine::revision::LeaseId;
 use store_member::response::Body;
 
 use super::{Asked, Moment, Recorded};
-use crate::history::{Place, What};
+use crate::history::{OpKind, Place};
+use crate::invariants::watch::same_event;
+use crate::invariants::{Check, Violation, broken};
 use crate::model::Model;
-use crate::promises::watch::same_event;
-use crate::promises::{Check, Violation, broken};
 
-/// See the module. Numbers are places in the record.
+/// Numbers are positions in the record.
 #[derive(Debug, Default)]
 pub(super) struct Order {
     pub(super) places: BTreeMap<usize, Place>,
@@ -34,13 +34,13 @@ impl Order {
     /// Finds the order and lets an empty model follow it.
     pub(super) fn find(recorded: &Recorded, model: &mut Model) -> Result<Self, Violation> {
         let mut order = Self::default();
-        let mut clues = Clues::gather(recorded);
+        let mut evidence = Evidence::gather(recorded);
         for asked in &recorded.asked {
-            if let What::Write(Command::LeaseRevoke { id, .. }) = &asked.what {
+            if let OpKind::Write(Command::LeaseRevoke { id, .. }) = &asked.kind {
                 order.revoked.insert(*id);
             }
         }
-        order.without_change(&mut clues, recorded, model)?;
+        order.without_change(&mut evidence, recorded, model)?;
         for events in recorded
             .log
             .chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision)
@@ -56,7 +56,7 @@ impl Order {
                     ),
                 );
             }
-            match clues.whose(recorded, model, events, revision)? {
+            match evidence.find_owner(recorded, model, events, revision)? {
                 Owner::Request(number) => order.apply(recorded, model, number)?,
                 Owner::Lease(id) => {
                     let _ = model.apply(&Command::LeaseRevoke { id, term: 0 });
@@ -64,9 +64,9 @@ impl Order {
                 }
             }
             compare(model, events, revision)?;
-            order.without_change(&mut clues, recorded, model)?;
+            order.without_change(&mut evidence, recorded, model)?;
         }
-        match clues.still.first_key_value() {
+        match evidence.still.first_key_value() {
             Some((revision, numbers)) => broken(
                 "acknowledged writes are kept",
                 format!(
@@ -82,12 +82,12 @@ impl Order {
     /// Writes that changed no key, at the revision the model has come to, as far as responses show them.
     fn without_change(
         &mut self,
-        clues: &mut Clues,
+        evidence: &mut Evidence,
         recorded: &Recorded,
         model: &mut Model,
     ) -> Check {
         let revision = model.revision();
-        for number in clues.still.remove(&revision).unwrap_or_default() {
+        for number in evidence.still.remove(&revision).unwrap_or_default() {
             if self.places.contains_key(&number) {
                 continue;
             }
@@ -98,7 +98,7 @@ impl Order {
                     format!(
                         "operation {number} is answered as if it had changed nothing at revision \
                          {revision}: {:?}",
-                        recorded.asked[number].what
+                        recorded.asked[number].kind
                     ),
                 );
             }
@@ -107,7 +107,7 @@ impl Order {
     }
 
     fn apply(&mut self, recorded: &Recorded, model: &mut Model, number: usize) -> Check {
-        let What::Write(command) = &recorded.asked[number].what else {
+        let OpKind::Write(command) = &recorded.asked[number].kind else {
             return Ok(());
         };
         self.steps += 1;
@@ -122,7 +122,7 @@ impl Order {
             Some(before) => broken(
                 "a write happens once",
                 format!(
-                    "operation {number} stands at revisions {} and {revision}: {command:?}",
+                    "operation {number} is at revisions {} and {revision}: {command:?}",
                     before.revision
                 ),
             ),
@@ -155,7 +155,7 @@ enum Owner {
 }
 
 /// The evidence that links a revision to its request.
-struct Clues {
+struct Evidence {
     /// Values that are put, each by one request.
     values: BTreeMap<Bytes, usize>,
     /// Requests that removed keys, by the revision in their response.
@@ -166,9 +166,9 @@ struct Clues {
     open: BTreeMap<usize, i64>,
 }
 
-impl Clues {
+impl Evidence {
     fn gather(recorded: &Recorded) -> Self {
-        let mut clues = Self {
+        let mut evidence = Self {
             values: BTreeMap::new(),
             removed: BTreeMap::new(),
             still: BTreeMap::new(),
@@ -177,7 +177,7 @@ impl Clues {
         let mut known = 1;
         for (_, moment) in recorded.moments() {
             match moment {
-                Moment::Asked(number) => clues.note(&recorded.asked[number], number, known),
+                Moment::Asked(number) => evidence.note(&recorded.asked[number], number, known),
                 Moment::Answered(number) => {
                     let answer = recorded.asked[number].answer.as_ref();
                     known = answer.map_or(known, |answer| known.max(answer.header.revision.0));
@@ -185,11 +185,11 @@ impl Clues {
                 Moment::Shown(revision) => known = known.max(revision),
             }
         }
-        clues
+        evidence
     }
 
     fn note(&mut self, asked: &Asked, number: usize, known: i64) {
-        let What::Write(command) = &asked.what else {
+        let OpKind::Write(command) = &asked.kind else {
             return;
         };
         for value in values(command) {
@@ -223,7 +223,7 @@ impl Clues {
         }
     }
 
-    fn whose(
+    fn find_owner(
         &mut self,
         recorded: &Recorded,
         model: &Model,
@@ -235,8 +235,8 @@ impl Clues {
             return match self.values.get(&put.kv.value) {
                 Some(number) => Ok(Owner::Request(*number)),
                 None => broken(
-                    "only what was asked for happens",
-                    format!("revision {revision} holds a value nobody wrote: {put:?}"),
+                    "every change has a request",
+                    format!("revision {revision} holds a value that no request wrote: {put:?}"),
                 ),
             };
         }
@@ -261,7 +261,7 @@ impl Clues {
             });
         }
         let open = self.open.iter().find(|(number, known)| {
-            let What::Write(Command::Delete(delete)) = &recorded.asked[**number].what else {
+            let OpKind::Write(Command::Delete(delete)) = &recorded.asked[**number].kind else {
                 return false;
             };
             let inside = RangeRequest::latest(delete.keys.clone());
@@ -277,8 +277,8 @@ impl Clues {
         });
         let Some(number) = open.map(|(number, _)| *number) else {
             return broken(
-                "only what was asked for happens",
-                format!("revision {revision} removes what nobody asked to: {keys:?}"),
+                "every change has a request",
+                format!("revision {revision} removes keys that no request deleted: {keys:?}"),
             );
         };
         self.open.remove(&number);
@@ -289,7 +289,7 @@ impl Clues {
 /// Whether a request has, or may have, ended a lease.
 fn ends(asked: &Asked, lease: LeaseId) -> bool {
     let wanted =
-        matches!(&asked.what, What::Write(Command::LeaseRevoke { id, .. }) if *id == lease);
+        matches!(&asked.kind, OpKind::Write(Command::LeaseRevoke { id, .. }) if *id == lease);
     wanted
         && asked
             .answer

@@ -7,13 +7,12 @@ use store_machine::request::{DeleteRequest, KeyRange, PutRequest, TxnOp, TxnRequ
 use store_machine::revision::LeaseId;
 use store_member::response::{Body, Failure};
 
-use super::Happening;
-use super::desk::{Caller, Desk, Wish};
+use super::AgentEvent;
+use super::context::{Caller, Context, StoreRequest};
 use super::renderer::PAIR;
+use crate::invariants::{Check, broken};
 use crate::plan::SECOND;
-use crate::promises::{Check, broken};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Editor {
     value: u64,
@@ -24,29 +23,29 @@ pub(super) struct Editor {
 }
 
 impl Editor {
-    /// Writes both keys; in peace the last value, until that is known to be there.
-    pub(super) fn edit(&mut self, desk: &mut Desk<'_>, quiet: bool) {
-        let plan = desk.plan;
-        let over = !plan.last_edit && (quiet || desk.now > plan.edits_until);
+    /// Writes both keys; after the faults, repeats the last value until it is acknowledged.
+    pub(super) fn edit(&mut self, context: &mut Context<'_>, quiet: bool) {
+        let plan = context.plan;
+        let over = !plan.last_edit && (quiet || context.now > plan.edits_until);
         if over || (quiet && self.settled) {
             return;
         }
         let again = if quiet {
             2 * SECOND
         } else {
-            desk.chance.between(1_000, 2 * desk.plan.edit_every)
+            context.rng.between(1_000, 2 * context.plan.edit_every)
         };
-        desk.after(again, Happening::Edit);
+        context.after(again, AgentEvent::Edit);
         if self.last.is_empty() {
             self.value += 1;
         }
-        let deletes = !quiet && desk.chance.once_in(10);
+        let deletes = !quiet && context.rng.once_in(10);
         let value = self.value;
         let write = |key: &'static str| match deletes {
             true => delete(key),
             false => put(key, value),
         };
-        let Some((host, _)) = desk.connect() else {
+        let Some((host, _)) = context.connect() else {
             return;
         };
         let txn = TxnRequest {
@@ -54,7 +53,7 @@ impl Editor {
             success: PAIR.map(write).to_vec(),
             failure: Vec::new(),
         };
-        let ask = desk.ask(host, Caller::Editor, Wish::Txn(txn));
+        let ask = context.ask(host, Caller::Editor, StoreRequest::Txn(txn));
         if quiet {
             self.last.push(ask);
         }
@@ -71,8 +70,8 @@ impl Editor {
             return Ok(());
         }
         broken(
-            "peace brings service",
-            String::from("the last edit of two keys is not known to be done"),
+            "the cluster serves after faults end",
+            String::from("the last edit of two keys was never acknowledged"),
         )
     }
 }

@@ -8,8 +8,8 @@ use registrator::decide::agent::{Action, Event, Input, Inspected, Summary};
 use registrator::rules::container::{Container, Health, Network, NetworkMode, Port, Run};
 use registrator::rules::desired::{Rules, evaluate};
 
-use super::Happening;
-use super::desk::Desk;
+use super::AgentEvent;
+use super::context::Context;
 use super::registrar::{Fact, Question};
 use crate::clock::Time;
 
@@ -25,33 +25,32 @@ const STABLE_NANOS: i64 = 15_000_000_000;
 /// The time on all wall clocks when a world begins, in nanoseconds since 1970.
 const EPOCH_NANOS: i64 = 1_700_000_000_000_000_000;
 
-/// Nanoseconds since 1970 on every machine's wall.
+/// Nanoseconds since 1970 on every machine's wall clock.
 pub(crate) fn wall_nanos(now: Time) -> i64 {
     EPOCH_NANOS + i64::try_from(now).unwrap_or(i64::MAX / 2_000) * 1_000
 }
 
 /// A container and its simulation state.
-struct Living {
+struct SimContainer {
     container: Container,
     /// It has received a stop signal.
     leaving: bool,
-    /// When it died of itself.
+    /// When it crashed.
     deaths: VecDeque<i64>,
 }
 
 /// Events on their way to the listener.
 struct Stream {
     number: u64,
-    life: u64,
+    incarnation: u64,
     /// When the last one arrives.
     arrives: Time,
 }
 
-/// See the module.
 pub(crate) struct Engine {
     site: usize,
     pub(crate) up: bool,
-    containers: BTreeMap<String, Living>,
+    containers: BTreeMap<String, SimContainer>,
     made: u16,
     ring: VecDeque<Event>,
     last_nanos: i64,
@@ -76,8 +75,8 @@ impl Engine {
     /// The keys and values that the running containers need, with each container that needs them.
     pub(crate) fn demanded(&self, rules: &Rules) -> BTreeMap<String, Vec<String>> {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for living in self.containers.values() {
-            for (key, value) in wanted(&living.container, rules, self.last_nanos) {
+        for simulated in self.containers.values() {
+            for (key, value) in wanted(&simulated.container, rules, self.last_nanos) {
                 all.entry(key).or_default().push(value);
             }
         }
@@ -86,103 +85,103 @@ impl Engine {
 
     // ---- container changes ------------------------------------------------------------------
 
-    /// Something happens to one of them.
-    pub(crate) fn churn(&mut self, desk: &mut Desk<'_>, rules: &Rules) {
+    /// Changes a random container.
+    pub(crate) fn churn(&mut self, context: &mut Context<'_>, rules: &Rules) {
         if !self.up {
             return;
         }
-        let place = desk.chance.place(CONTAINERS_MAX);
+        let place = context.rng.place(CONTAINERS_MAX);
         let Some(id) = self.containers.keys().nth(place).cloned() else {
-            self.create(desk, rules);
+            self.create(context, rules);
             return;
         };
-        let Some(living) = self.containers.get_mut(&id) else {
+        let Some(simulated) = self.containers.get_mut(&id) else {
             return;
         };
-        let run = living.container.run;
-        let started = living.container.started_nanos.unwrap_or(0);
-        match (desk.chance.below(9), run) {
+        let run = simulated.container.run;
+        let started = simulated.container.started_nanos.unwrap_or(0);
+        match (context.rng.below(9), run) {
             (0, Run::Stopped) => {
                 self.containers.remove(&id);
-                self.publish(desk, &id, Action::Destroy);
+                self.publish(context, &id, Action::Destroy);
             }
-            (_, Run::Stopped) => self.starts(desk, rules, &id),
+            (_, Run::Stopped) => self.starts(context, rules, &id),
             (0 | 1, _) => {
-                living.leaving = true;
-                self.publish(desk, &id, Action::Kill { signal: 15 });
-                self.demand(desk, rules, &id);
-                let grace = desk.chance.skewed(1_000, 9_000_000);
+                simulated.leaving = true;
+                self.publish(context, &id, Action::Kill { signal: 15 });
+                self.demand(context, rules, &id);
+                let grace = context.rng.skewed(1_000, 9_000_000);
                 let site = self.site;
-                desk.after(grace, Happening::Dies { site, id, started });
+                context.after(grace, AgentEvent::Exits { site, id, started });
             }
             (2, _) => {
-                self.dies(desk, rules, &id, started);
-                let pause = desk.chance.skewed(100, 3_000_000);
+                self.dies(context, rules, &id, started);
+                let pause = context.rng.skewed(100, 3_000_000);
                 let site = self.site;
-                desk.after(pause, Happening::Starts { site, id });
+                context.after(pause, AgentEvent::Starts { site, id });
             }
-            (3, _) => self.dies(desk, rules, &id, started),
+            (3, _) => self.dies(context, rules, &id, started),
             (4, Run::Running) => {
-                living.container.run = Run::Paused;
-                self.publish(desk, &id, Action::Pause);
-                self.demand(desk, rules, &id);
+                simulated.container.run = Run::Paused;
+                self.publish(context, &id, Action::Pause);
+                self.demand(context, rules, &id);
             }
             (_, Run::Paused) => {
-                living.container.run = Run::Running;
-                self.publish(desk, &id, Action::Unpause);
-                self.demand(desk, rules, &id);
+                simulated.container.run = Run::Running;
+                self.publish(context, &id, Action::Unpause);
+                self.demand(context, rules, &id);
             }
             (5, _) => {
-                living.container.name = format!("n{}", desk.chance.below(1_000));
-                self.publish(desk, &id, Action::Rename);
-                self.demand(desk, rules, &id);
+                simulated.container.name = format!("n{}", context.rng.below(1_000));
+                self.publish(context, &id, Action::Rename);
+                self.demand(context, rules, &id);
             }
-            (6, _) => self.publish(desk, &id, Action::Kill { signal: 1 }),
+            (6, _) => self.publish(context, &id, Action::Kill { signal: 1 }),
             _ => {
-                if let Some(health) = &mut living.container.health {
+                if let Some(health) = &mut simulated.container.health {
                     *health = match health {
                         Health::Healthy => Health::Unhealthy,
                         Health::Starting | Health::Unhealthy => Health::Healthy,
                     };
-                    self.publish(desk, &id, Action::Health);
-                    self.demand(desk, rules, &id);
+                    self.publish(context, &id, Action::Health);
+                    self.demand(context, rules, &id);
                 }
             }
         }
     }
 
-    fn create(&mut self, desk: &mut Desk<'_>, rules: &Rules) {
+    fn create(&mut self, context: &mut Context<'_>, rules: &Rules) {
         self.made += 1;
         let id = format!("c{:02}{:04}", self.site, self.made);
         let mut container = blank(&id, self.site, self.made);
-        if desk.chance.once_in(4) {
+        if context.rng.once_in(4) {
             container.health = Some(Health::Starting);
         }
-        if desk.chance.once_in(5) {
+        if context.rng.once_in(5) {
             // Several that are offered under one name.
             let id = format!("twin{}", self.site);
             container.labels.insert("SERVICE_ID".into(), id);
         }
-        let service = ["web", "api"][desk.chance.place(2)];
+        let service = ["web", "api"][context.rng.place(2)];
         container
             .labels
             .insert("SERVICE_NAME".into(), service.into());
-        let living = Living {
+        let simulated = SimContainer {
             container,
             leaving: false,
             deaths: VecDeque::new(),
         };
-        self.containers.insert(id.clone(), living);
-        self.starts(desk, rules, &id);
+        self.containers.insert(id.clone(), simulated);
+        self.starts(context, rules, &id);
     }
 
     /// A container starts, unless it runs.
-    pub(crate) fn starts(&mut self, desk: &mut Desk<'_>, rules: &Rules, id: &str) {
-        let nanos = self.tick(desk.now);
-        let Some(living) = self.containers.get_mut(id) else {
+    pub(crate) fn starts(&mut self, context: &mut Context<'_>, rules: &Rules, id: &str) {
+        let nanos = self.tick(context.now);
+        let Some(simulated) = self.containers.get_mut(id) else {
             return;
         };
-        let container = &mut living.container;
+        let container = &mut simulated.container;
         if container.run != Run::Stopped || !self.up {
             return;
         }
@@ -192,49 +191,55 @@ impl Engine {
         if let Some(health) = &mut container.health {
             *health = Health::Starting;
         }
-        living.leaving = false;
-        self.tell(desk, id, Action::Start, nanos);
-        self.demand(desk, rules, id);
+        simulated.leaving = false;
+        self.emit(context, id, Action::Start, nanos);
+        self.demand(context, rules, id);
     }
 
     /// The process of a container that started then ends.
-    pub(crate) fn dies(&mut self, desk: &mut Desk<'_>, rules: &Rules, id: &str, started: i64) {
-        let nanos = self.tick(desk.now);
-        let Some(living) = self.containers.get_mut(id) else {
+    pub(crate) fn dies(
+        &mut self,
+        context: &mut Context<'_>,
+        rules: &Rules,
+        id: &str,
+        started: i64,
+    ) {
+        let nanos = self.tick(context.now);
+        let Some(simulated) = self.containers.get_mut(id) else {
             return;
         };
-        let container = &mut living.container;
+        let container = &mut simulated.container;
         if container.run == Run::Stopped || container.started_nanos != Some(started) {
             return;
         }
         container.run = Run::Stopped;
-        living.deaths.push_back(nanos);
-        if living.deaths.len() > LOOP_DEATHS {
-            living.deaths.pop_front();
+        simulated.deaths.push_back(nanos);
+        if simulated.deaths.len() > LOOP_DEATHS {
+            simulated.deaths.pop_front();
         }
-        let told = living.leaving;
-        self.tell(desk, id, Action::Die, nanos);
-        if told {
-            self.publish(desk, id, Action::Stop);
+        let was_signalled = simulated.leaving;
+        self.emit(context, id, Action::Die, nanos);
+        if was_signalled {
+            self.publish(context, id, Action::Stop);
         }
-        self.demand(desk, rules, id);
+        self.demand(context, rules, id);
     }
 
     /// The engine restarts: it forgets its events, and its containers may go down with it.
-    pub(crate) fn restart(&mut self, desk: &mut Desk<'_>, rules: &Rules) {
-        let all = desk.chance.once_in(2);
+    pub(crate) fn restart(&mut self, context: &mut Context<'_>, rules: &Rules) {
+        let all = context.rng.once_in(2);
         let ids: Vec<(String, i64)> = self
             .containers
             .iter()
-            .map(|(id, living)| (id.clone(), living.container.started_nanos.unwrap_or(0)))
+            .map(|(id, simulated)| (id.clone(), simulated.container.started_nanos.unwrap_or(0)))
             .collect();
-        self.end_stream(desk);
+        self.end_stream(context);
         for (id, started) in ids {
             if all {
-                self.dies(desk, rules, &id, started);
-                if desk.chance.once_in(2) {
+                self.dies(context, rules, &id, started);
+                if context.rng.once_in(2) {
                     let site = self.site;
-                    desk.after(6_000_000, Happening::Starts { site, id });
+                    context.after(6_000_000, AgentEvent::Starts { site, id });
                 }
             }
         }
@@ -243,13 +248,14 @@ impl Engine {
     }
 
     /// Records the keys that a container needs from now on.
-    fn demand(&self, desk: &mut Desk<'_>, rules: &Rules, id: &str) {
-        let living = self.containers.get(id);
-        let demanded = living
-            .filter(|living| !living.leaving && !living.loops())
-            .map(|living| wanted(&living.container, rules, self.last_nanos));
-        desk.kept
-            .demanded(desk.now, id, &demanded.unwrap_or_default());
+    fn demand(&self, context: &mut Context<'_>, rules: &Rules, id: &str) {
+        let simulated = self.containers.get(id);
+        let demanded = simulated
+            .filter(|simulated| !simulated.leaving && !simulated.loops())
+            .map(|simulated| wanted(&simulated.container, rules, self.last_nanos));
+        context
+            .kept
+            .demanded(context.now, id, &demanded.unwrap_or_default());
     }
 
     // ---- events -----------------------------------------------------------------------------
@@ -260,74 +266,87 @@ impl Engine {
         self.last_nanos
     }
 
-    fn publish(&mut self, desk: &mut Desk<'_>, id: &str, action: Action) {
-        let nanos = self.tick(desk.now);
-        self.tell(desk, id, action, nanos);
+    fn publish(&mut self, context: &mut Context<'_>, id: &str, action: Action) {
+        let nanos = self.tick(context.now);
+        self.emit(context, id, action, nanos);
     }
 
-    fn tell(&mut self, desk: &mut Desk<'_>, id: &str, action: Action, time_nanos: i64) {
+    fn emit(&mut self, context: &mut Context<'_>, id: &str, action: Action, time_nanos: i64) {
         let event = Event {
             time_nanos,
             id: id.to_owned(),
             action,
         };
-        desk.world
-            .say(|| format!("site {}: {id} {action:?}", self.site));
+        context
+            .world
+            .trace_line(|| format!("site {}: {id} {action:?}", self.site));
         self.ring.push_back(event.clone());
         if self.ring.len() > RING_EVENTS {
             self.ring.pop_front();
         }
         // Only an event reveals that a container restarted instantly.
-        let may_be_lost = desk.plan.lossy && action != Action::Start;
-        if may_be_lost && !desk.well() && desk.chance.once_in(20) {
+        let may_be_lost = context.plan.lossy && action != Action::Start;
+        if may_be_lost && !context.is_fault_free() && context.rng.once_in(20) {
             return;
         }
-        self.send(desk, Input::Event(event));
+        self.send(context, Input::Event(event));
     }
 
-    fn send(&mut self, desk: &mut Desk<'_>, input: Input) {
-        let delay = engine_delay(desk);
+    fn send(&mut self, context: &mut Context<'_>, input: Input) {
+        let delay = engine_delay(context);
         let site = self.site;
         if let Some(stream) = &mut self.stream {
-            stream.arrives = stream.arrives.max(desk.now + delay);
+            stream.arrives = stream.arrives.max(context.now + delay);
             let fact = Fact::Streamed {
                 stream: stream.number,
                 input,
             };
-            let life = stream.life;
-            let delay = stream.arrives - desk.now;
-            desk.after(delay, Happening::Registrar { site, life, fact });
+            let incarnation = stream.incarnation;
+            let delay = stream.arrives - context.now;
+            context.after(
+                delay,
+                AgentEvent::Registrar {
+                    site,
+                    incarnation,
+                    fact,
+                },
+            );
         }
     }
 
     /// Opens a stream of events, those it remembers since then first.
-    pub(crate) fn follow(&mut self, desk: &mut Desk<'_>, life: u64, since: i64) -> Option<u64> {
+    pub(crate) fn follow(
+        &mut self,
+        context: &mut Context<'_>,
+        incarnation: u64,
+        since: i64,
+    ) -> Option<u64> {
         if !self.up {
             return None;
         }
         self.streams += 1;
         self.stream = Some(Stream {
             number: self.streams,
-            life,
-            arrives: desk.now,
+            incarnation,
+            arrives: context.now,
         });
-        self.send(desk, Input::EngineUp);
+        self.send(context, Input::EngineUp);
         let replayed: Vec<Event> = self.ring.iter().cloned().collect();
         for mut event in replayed {
             if event.time_nanos >= since {
-                if desk.bug == Some(crate::Bug::ReplaysLookNew) {
-                    event.time_nanos = self.tick(desk.now);
+                if context.bug == Some(crate::Bug::ReplaysLookNew) {
+                    event.time_nanos = self.tick(context.now);
                 }
-                self.send(desk, Input::Event(event));
+                self.send(context, Input::Event(event));
             }
         }
         Some(self.streams)
     }
 
     /// The stream ends, and the listener is notified.
-    pub(crate) fn end_stream(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn end_stream(&mut self, context: &mut Context<'_>) {
         let reason = "the stream ended".to_owned();
-        self.send(desk, Input::EngineDown { reason });
+        self.send(context, Input::EngineDown { reason });
         self.stream = None;
     }
 
@@ -337,8 +356,9 @@ impl Engine {
     }
 
     /// Answers as things are now.
-    pub(crate) fn answer(&self, desk: &mut Desk<'_>, question: Question) -> Input {
-        let failed = !self.up || (!desk.well() && desk.chance.per_mille(desk.plan.engine_faults));
+    pub(crate) fn answer(&self, context: &mut Context<'_>, question: Question) -> Input {
+        let failed = !self.up
+            || (!context.is_fault_free() && context.rng.per_mille(context.plan.engine_faults));
         let why = || "the engine does not answer".to_owned();
         match question {
             Question::List(token) if failed => Input::ListFailed {
@@ -352,12 +372,12 @@ impl Engine {
             Question::Inspect(token, id) => {
                 let found = self.containers.get(&id);
                 let result = match found {
-                    _ if failed && desk.bug == Some(crate::Bug::SilenceIsAbsence) => {
+                    _ if failed && context.bug == Some(crate::Bug::SilenceIsAbsence) => {
                         Inspected::NotFound
                     }
                     _ if failed => Inspected::Failed(why()),
                     None => Inspected::NotFound,
-                    Some(living) => Inspected::Found(Box::new(living.container.clone())),
+                    Some(simulated) => Inspected::Found(Box::new(simulated.container.clone())),
                 };
                 Input::Inspected { token, id, result }
             }
@@ -365,7 +385,10 @@ impl Engine {
     }
 
     fn list(&self) -> Vec<Summary> {
-        let runs = self.containers.values().map(|living| &living.container);
+        let runs = self
+            .containers
+            .values()
+            .map(|simulated| &simulated.container);
         runs.filter(|container| container.run != Run::Stopped)
             .map(|container| Summary {
                 id: container.id.clone(),
@@ -378,7 +401,7 @@ impl Engine {
     }
 }
 
-impl Living {
+impl SimContainer {
     /// Whether the registrator holds it back.
     fn loops(&self) -> bool {
         let last = self.container.started_nanos.unwrap_or(0);
@@ -391,13 +414,13 @@ impl Living {
 }
 
 /// Delay of an engine's responses and events.
-pub(crate) fn engine_delay(desk: &mut Desk<'_>) -> Time {
-    let longest = if desk.well() {
+pub(crate) fn engine_delay(context: &mut Context<'_>) -> Time {
+    let longest = if context.is_fault_free() {
         1_000
     } else {
-        desk.plan.engine_delay_max
+        context.plan.engine_delay_max
     };
-    desk.chance.skewed(100, longest)
+    context.rng.skewed(100, longest)
 }
 
 /// The keys that a container should have in the store, by the registrator's rules.

@@ -1,8 +1,8 @@
 //! The faults that a run applies to its agents: drawn before anything happens.
 
-use crate::chance::Chance;
 use crate::clock::Time;
 use crate::plan::{MS, SECOND};
+use crate::rng::Rng;
 
 /// One world in so many has agents: they cost more than clients do.
 const WORLDS: u64 = 3;
@@ -22,7 +22,7 @@ pub(crate) struct Plan {
     /// Mean time between two changes of containers.
     pub(crate) churn_every: Time,
     /// Mean time between two faults.
-    pub(crate) trouble_every: Time,
+    pub(crate) fault_interval: Time,
     /// Engines restart, with their containers or without.
     pub(crate) engine_restarts: bool,
     /// Event streams end.
@@ -40,7 +40,7 @@ pub(crate) struct Plan {
     pub(crate) engine_delay_max: Time,
     /// Mean time between two edits of the pair of keys.
     pub(crate) edit_every: Time,
-    /// The last edit is made in peace, so that every file changes once more.
+    /// The last edit is made after the faults, so that every file changes once more.
     pub(crate) last_edit: bool,
     /// Without it, when the last one is made.
     pub(crate) edits_until: Time,
@@ -58,44 +58,40 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// The agents of a world, where it has some. In a world of long leases time runs too fast for them.
-    pub(crate) fn draw(
-        chance: &mut Chance,
-        world: &crate::plan::Plan,
-        wanted: bool,
-    ) -> Option<Self> {
-        let has = chance.once_in(WORLDS) || wanted;
+    pub(crate) fn draw(rng: &mut Rng, world: &crate::plan::Plan, wanted: bool) -> Option<Self> {
+        let has = rng.once_in(WORLDS) || wanted;
         if !has || world.ttl_seconds.1 > 60 {
             return None;
         }
-        let mut often = |times: u64| !chance.once_in(times);
+        let mut often = |times: u64| !rng.once_in(times);
         let (engine_restarts, stream_ends, lossy) = (often(3), often(3), !often(3));
         let (crashes, pauses, breaks) = (often(3), often(3), often(3));
         let (reboots, hand_edits, disk_faults) = (!often(3), often(2), often(2));
         Some(Self {
-            sites: chance.place(2) + 1,
-            renderers: if wanted || chance.once_in(RENDERED) {
-                chance.place(2) + 1
+            sites: rng.place(2) + 1,
+            renderers: if wanted || rng.once_in(RENDERED) {
+                rng.place(2) + 1
             } else {
                 0
             },
-            ttl_seconds: i64::try_from(chance.between(4, 15)).unwrap_or(4),
-            churn_every: chance.between(50, 2_000) * MS,
-            trouble_every: chance.between(1, 8) * SECOND,
+            ttl_seconds: i64::try_from(rng.between(4, 15)).unwrap_or(4),
+            churn_every: rng.between(50, 2_000) * MS,
+            fault_interval: rng.between(1, 8) * SECOND,
             engine_restarts,
             stream_ends,
             lossy,
             crashes,
             pauses,
             breaks,
-            engine_faults: [0, 20, 200][chance.place(3)],
-            engine_delay_max: [1, 50, 2_000][chance.place(3)] * MS,
-            edit_every: chance.between(50, 2_000) * MS,
-            last_edit: chance.once_in(2),
-            edits_until: chance.below(world.safety),
+            engine_faults: [0, 20, 200][rng.place(3)],
+            engine_delay_max: [1, 50, 2_000][rng.place(3)] * MS,
+            edit_every: rng.between(50, 2_000) * MS,
+            last_edit: rng.once_in(2),
+            edits_until: rng.below(world.safety),
             reboots,
             hand_edits,
             disk_faults,
-            command_faults: [0, 50, 300][chance.place(3)],
+            command_faults: [0, 50, 300][rng.place(3)],
             skew: world.skew,
         })
     }

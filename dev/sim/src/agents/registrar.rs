@@ -13,20 +13,20 @@ use store_client::lease::lease_id;
 use store_member::Moment;
 use store_member::response::{Body, Failure};
 
-use super::Happening;
-use super::desk::Desk;
+use super::AgentEvent;
+use super::context::Context;
 use super::engine::{Engine, engine_delay, wall_nanos};
 use super::plan::Plan;
 use crate::bugs::Bug;
 use crate::clock::{Clock, Time};
-use crate::promises::{Check, registered};
+use crate::invariants::{Check, registered};
 use crate::world::World;
 use session::Session;
 
 /// The prefix of the records.
 pub(crate) const SERVICES: &str = "/services";
 
-/// Time between two lists of all containers: longer in real life, shorter here than the patience of peace.
+/// Time between two lists of all containers: longer in production; here shorter than the recovery timeout.
 const RESYNC_MS: u64 = 15_000;
 /// Waits between two tries to reach an engine, as the shell has them.
 const FOLLOW_FLOOR: Duration = Duration::from_millis(100);
@@ -52,11 +52,11 @@ pub(crate) enum Fact {
     /// A question arrives at the engine.
     AtEngine { asked: Time, question: Question },
     /// The engine's answer arrives, to a question of that moment.
-    EngineSaid { asked: Time, input: Input },
+    EngineAnswered { asked: Time, input: Input },
     /// It tries to begin a session with the store.
     Connect,
-    /// It has waited long enough for an answer.
-    Patience { ask: usize },
+    /// A request times out.
+    Timeout { ask: usize },
     /// The lease is to be kept alive.
     Beat { session: u64 },
     /// A member answers.
@@ -65,12 +65,12 @@ pub(crate) enum Fact {
         revision: i64,
         outcome: Result<Body, Failure>,
     },
-    /// The machine wants to be asked again.
+    /// The machine's deadline is due.
     Wake,
 }
 
 /// A process.
-struct Life {
+struct Incarnation {
     agent: Agent,
     clock: Clock,
     wake_at: Time,
@@ -81,7 +81,6 @@ struct Life {
     session: Session,
 }
 
-/// See the module.
 pub(crate) struct Registrar {
     pub(crate) site: usize,
     pub(crate) rules: Rules,
@@ -90,8 +89,8 @@ pub(crate) struct Registrar {
     /// The key that names the node's active agent.
     presence: String,
     pub(crate) paused: Time,
-    life: u64,
-    up: Option<Life>,
+    incarnation: u64,
+    up: Option<Incarnation>,
     bug: Option<Bug>,
 }
 
@@ -114,7 +113,7 @@ impl Registrar {
             ttl_seconds,
             presence: format!("/muster/agents/{node}"),
             paused: 0,
-            life: 0,
+            incarnation: 0,
             up: None,
             bug,
         }
@@ -125,30 +124,31 @@ impl Registrar {
     }
 
     /// A process starts, unless one runs.
-    pub(crate) fn start(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn start(&mut self, context: &mut Context<'_>) {
         if self.up.is_some() {
             return;
         }
-        self.life += 1;
+        self.incarnation += 1;
         let settings = Settings {
             resync_ms: RESYNC_MS,
-            seed: desk.chance.next(),
+            seed: context.rng.next(),
         };
-        let skew = desk.plan.skew * 1_000;
-        let rate = desk.chance.between(1_000_000 - skew, 1_000_000 + skew);
-        self.up = Some(Life {
+        let skew = context.plan.skew * 1_000;
+        let rate = context.rng.between(1_000_000 - skew, 1_000_000 + skew);
+        self.up = Some(Incarnation {
             agent: Agent::new(self.rules.clone(), settings),
-            clock: Clock::new(desk.now, rate),
+            clock: Clock::new(context.now, rate),
             wake_at: Time::MAX,
             stream: None,
-            follow_wait: Backoff::new(FOLLOW_FLOOR, FOLLOW_CEILING, desk.chance.next()),
-            since_nanos: wall_nanos(desk.now) - LOOK_BACK_NANOS,
-            session: Session::new(desk.chance.next()),
+            follow_wait: Backoff::new(FOLLOW_FLOOR, FOLLOW_CEILING, context.rng.next()),
+            since_nanos: wall_nanos(context.now) - LOOK_BACK_NANOS,
+            session: Session::new(context.rng.next()),
         });
-        desk.world
-            .say(|| format!("registrator {} starts", self.site));
-        self.later(desk, 1_000, Fact::Follow);
-        self.later(desk, 1_000, Fact::Connect);
+        context
+            .world
+            .trace_line(|| format!("registrator {} starts", self.site));
+        self.later(context, 1_000, Fact::Follow);
+        self.later(context, 1_000, Fact::Connect);
     }
 
     /// The process is gone.
@@ -157,160 +157,181 @@ impl Registrar {
         self.paused = 0;
     }
 
-    fn later(&self, desk: &mut Desk<'_>, delay: Time, fact: Fact) {
-        let (site, life) = (self.site, self.life);
-        desk.after(delay, Happening::Registrar { site, life, fact });
+    fn later(&self, context: &mut Context<'_>, delay: Time, fact: Fact) {
+        let (site, incarnation) = (self.site, self.incarnation);
+        context.after(
+            delay,
+            AgentEvent::Registrar {
+                site,
+                incarnation,
+                fact,
+            },
+        );
     }
 
-    /// Something happens to the process of that life.
-    pub(crate) fn tell(
+    /// Delivers an event to that incarnation of the process.
+    pub(crate) fn deliver(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         engine: &mut Engine,
         number: u64,
         fact: Fact,
     ) {
-        if number != self.life {
+        if number != self.incarnation {
             return;
         }
-        let Some(life) = &mut self.up else { return };
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
         match fact {
             Fact::Follow => {
-                let since = life.since_nanos;
-                life.since_nanos = wall_nanos(desk.now) - OVERLAP_NANOS;
-                match engine.follow(desk, number, since) {
-                    Some(stream) => life.stream = Some(stream),
+                let since = incarnation.since_nanos;
+                incarnation.since_nanos = wall_nanos(context.now) - OVERLAP_NANOS;
+                match engine.follow(context, number, since) {
+                    Some(stream) => incarnation.stream = Some(stream),
                     None => {
                         let reason = "cannot be reached".to_owned();
-                        self.follow_again(desk);
-                        self.step(desk, Input::EngineDown { reason });
+                        self.follow_again(context);
+                        self.step(context, Input::EngineDown { reason });
                     }
                 }
             }
-            Fact::Streamed { stream, input } if life.stream == Some(stream) => {
+            Fact::Streamed { stream, input } if incarnation.stream == Some(stream) => {
                 if matches!(input, Input::EngineDown { .. }) {
-                    life.stream = None;
-                    self.follow_again(desk);
+                    incarnation.stream = None;
+                    self.follow_again(context);
                 } else if let Input::Event(event) = &input {
-                    life.since_nanos = event.time_nanos - OVERLAP_NANOS;
-                    life.follow_wait.reset();
+                    incarnation.since_nanos = event.time_nanos - OVERLAP_NANOS;
+                    incarnation.follow_wait.reset();
                 }
-                self.step(desk, input);
+                self.step(context, input);
             }
             Fact::Streamed { .. } => {}
             Fact::AtEngine { asked, question } => {
-                let input = engine.answer(desk, question);
-                let delay = engine_delay(desk);
-                self.later(desk, delay, Fact::EngineSaid { asked, input });
+                let input = engine.answer(context, question);
+                let delay = engine_delay(context);
+                self.later(context, delay, Fact::EngineAnswered { asked, input });
             }
-            Fact::EngineSaid { asked, input } => {
+            Fact::EngineAnswered { asked, input } => {
                 if let Input::Inspected { id, .. } = &input {
-                    desk.kept.looked(desk.now, id, asked);
+                    context.kept.looked(context.now, id, asked);
                 }
-                self.step(desk, input);
+                self.step(context, input);
             }
-            Fact::Connect => self.connect(desk),
-            Fact::Patience { ask } => self.impatient(desk, ask),
-            Fact::Beat { session } => self.beat(desk, session),
+            Fact::Connect => self.connect(context),
+            Fact::Timeout { ask } => self.on_timeout(context, ask),
+            Fact::Beat { session } => self.beat(context, session),
             Fact::Answered {
                 ask,
                 revision,
                 outcome,
-            } => self.answered(desk, ask, revision, outcome),
-            Fact::Wake => self.wake(desk),
+            } => self.answered(context, ask, revision, outcome),
+            Fact::Wake => self.wake(context),
         }
     }
 
-    fn follow_again(&mut self, desk: &mut Desk<'_>) {
-        if let Some(life) = &mut self.up {
-            let delay = micros(life.follow_wait.delay());
-            self.later(desk, delay, Fact::Follow);
+    fn follow_again(&mut self, context: &mut Context<'_>) {
+        if let Some(incarnation) = &mut self.up {
+            let delay = micros(incarnation.follow_wait.delay());
+            self.later(context, delay, Fact::Follow);
         }
     }
 
     /// Gives the machine an input and performs its effects.
-    fn step(&mut self, desk: &mut Desk<'_>, input: Input) {
-        let Some(life) = &mut self.up else { return };
+    fn step(&mut self, context: &mut Context<'_>, input: Input) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
         let now = Now {
-            mono_ms: life.clock.moment(desk.now).0,
-            wall_nanos: wall_nanos(desk.now),
+            mono_ms: incarnation.clock.moment(context.now).0,
+            wall_nanos: wall_nanos(context.now),
         };
         let mut effects = Vec::new();
-        desk.world
-            .say(|| format!("registrator {} hears {input:?}", self.site));
-        life.agent.step(now, input, &mut effects);
+        context
+            .world
+            .trace_line(|| format!("registrator {} receives {input:?}", self.site));
+        incarnation.agent.step(now, input, &mut effects);
         for effect in effects {
-            desk.world
-                .say(|| format!("registrator {} orders {effect}", self.site));
-            self.perform(desk, effect);
+            context
+                .world
+                .trace_line(|| format!("registrator {} emits {effect}", self.site));
+            self.perform(context, effect);
         }
-        self.plan_wake(desk);
+        self.plan_wake(context);
     }
 
-    fn perform(&mut self, desk: &mut Desk<'_>, effect: Effect) {
+    fn perform(&mut self, context: &mut Context<'_>, effect: Effect) {
         match effect {
-            Effect::List { token } => self.ask_engine(desk, Question::List(token)),
-            Effect::Inspect { token, id } => self.ask_engine(desk, Question::Inspect(token, id)),
+            Effect::List { token } => self.ask_engine(context, Question::List(token)),
+            Effect::Inspect { token, id } => self.ask_engine(context, Question::Inspect(token, id)),
             Effect::Registry(RegistryRequest::Commit { token, txn }) => {
-                self.commit(desk, token, &txn);
+                self.commit(context, token, &txn);
             }
-            Effect::Registry(RegistryRequest::ListKeys) => self.check_lease(desk),
-            Effect::Registry(RegistryRequest::Reload) => self.reload(desk),
+            Effect::Registry(RegistryRequest::ListKeys) => self.check_lease(context),
+            Effect::Registry(RegistryRequest::Reload) => self.reload(context),
             Effect::Note(note) => {
-                desk.world
-                    .say(|| format!("registrator {}: {}: {}", self.site, note.subject, note.text));
+                context.world.trace_line(|| {
+                    format!("registrator {}: {}: {}", self.site, note.subject, note.text)
+                });
             }
             // No container here asks for checks.
             Effect::Probe { .. } => {}
         }
     }
 
-    fn ask_engine(&self, desk: &mut Desk<'_>, question: Question) {
-        let delay = engine_delay(desk);
-        let asked = desk.now;
-        self.later(desk, delay, Fact::AtEngine { asked, question });
+    fn ask_engine(&self, context: &mut Context<'_>, question: Question) {
+        let delay = engine_delay(context);
+        let asked = context.now;
+        self.later(context, delay, Fact::AtEngine { asked, question });
     }
 
-    fn plan_wake(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        let Some(deadline) = life.agent.next_deadline() else {
+    fn plan_wake(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
             return;
         };
-        let Some(at) = life.clock.time(Moment(deadline)) else {
+        let Some(deadline) = incarnation.agent.next_deadline() else {
             return;
         };
-        let at = at.max(desk.now + 1);
-        if at < life.wake_at {
-            life.wake_at = at;
-            self.later(desk, at - desk.now, Fact::Wake);
+        let Some(at) = incarnation.clock.time(Moment(deadline)) else {
+            return;
+        };
+        let at = at.max(context.now + 1);
+        if at < incarnation.wake_at {
+            incarnation.wake_at = at;
+            self.later(context, at - context.now, Fact::Wake);
         }
     }
 
-    fn wake(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        if life.wake_at > desk.now {
+    fn wake(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        if incarnation.wake_at > context.now {
             return;
         }
-        life.wake_at = Time::MAX;
-        let due = life.agent.next_deadline();
-        if due.is_some_and(|due| due <= life.clock.moment(desk.now).0) {
-            self.step(desk, Input::Tick);
+        incarnation.wake_at = Time::MAX;
+        let due = incarnation.agent.next_deadline();
+        if due.is_some_and(|due| due <= incarnation.clock.moment(context.now).0) {
+            self.step(context, Input::Tick);
         } else {
-            self.plan_wake(desk);
+            self.plan_wake(context);
         }
     }
 
     /// Checks that the store lists exactly the running containers, and will for as long as they run.
     pub(crate) fn unsettled(&self, world: &World, engine: &Engine) -> Check {
-        let kept = self.up.as_ref().is_some_and(|life| life.session.kept);
+        let kept = self
+            .up
+            .as_ref()
+            .is_some_and(|incarnation| incarnation.session.kept);
         registered::kept_alive(self.site, kept)?;
-        let model = &world.canon.model;
+        let model = &world.reference.model;
         let pairs = model.everything(model.revision());
-        let ours = pairs
+        let own = pairs
             .iter()
             .filter(|pair| pair.lease.0 == self.lease && pair.key != self.presence);
-        let ours = ours.map(|pair| (&pair.key[..], &pair.value[..]));
-        registered::converged(self.site, ours, &engine.demanded(&self.rules))
+        let own = own.map(|pair| (&pair.key[..], &pair.value[..]));
+        registered::converged(self.site, own, &engine.demanded(&self.rules))
     }
 }
 

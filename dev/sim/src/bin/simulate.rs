@@ -50,13 +50,13 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let say = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         println!(
             "seed {}: a panic\n  replay: simulate --seed {0} --trace",
             current_seed()
         );
-        say(panic);
+        default_hook(panic);
     }));
     if args.hunt {
         return hunt(args.seeds.unwrap_or(SEEDS));
@@ -82,7 +82,7 @@ fn main() -> ExitCode {
 /// The bug of a name.
 fn named(name: &str) -> Result<Bug, String> {
     let found = BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
-    found.ok_or_else(|| format!("no bug is called {name}\nhint: known are {BUGS:?}"))
+    found.ok_or_else(|| format!("unknown bug {name}\nhint: the known bugs are {BUGS:?}"))
 }
 
 /// A first seed from values that differ between two processes.
@@ -128,14 +128,16 @@ fn many(
     })
 }
 
-/// A table: for each bug the first seed that finds it, and by which promise; then the same
-/// with a blind eye for disks and logs.
+/// A table: for each bug the first seed that finds it, and by which invariant; then the same
+/// without the checks of disks and logs.
 ///
 /// Some bugs are found by an assertion of raft's: this needs a build in which a panic unwinds.
 fn hunt(seeds: u64) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let mut code = ExitCode::SUCCESS;
-    println!("| bug | seed | simulated time | promise | blind: seed | simulated time | promise |");
+    println!(
+        "| bug | seed | simulated time | invariant | blind: seed | simulated time | invariant |"
+    );
     println!("|---|---|---|---|---|---|---|");
     for bug in BUGS {
         let cells = [false, true].map(|blind| first(bug, blind, seeds));
@@ -162,7 +164,7 @@ fn first(bug: Bug, blind: bool, seeds: u64) -> (bool, String) {
             let seconds = simulated.as_secs_f64();
             return (
                 true,
-                format!("{seed} | {seconds:.0} s | {}", violation.promise),
+                format!("{seed} | {seconds:.0} s | {}", violation.invariant),
             );
         }
     }
@@ -195,7 +197,7 @@ fn report(outcomes: &[Outcome], took: Duration, threads: u64, options: Options) 
         sum(|outcome| outcome.registrations as u64),
         sum(|outcome| outcome.placed),
     );
-    #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+    #[expect(clippy::cast_precision_loss, reason = "a rate for display")]
     let rate = steps as f64 / took.as_secs_f64() / threads.min(outcomes.len() as u64).max(1) as f64;
     println!(
         "{:.0} s of simulated time in {:.1} s; {steps} events, {rate:.0} per second and thread",

@@ -69,7 +69,7 @@ pub(crate) struct Log {
     batch: Option<Batch>,
     /// A sync is under way.
     pub(crate) syncing: bool,
-    /// A look at the queue is on its way.
+    /// A check of the queue is scheduled.
     pub(crate) due: bool,
     snapshot: Option<Writing>,
     /// The last snapshot ordered could not be begun.
@@ -253,7 +253,7 @@ impl Log {
         }
     }
 
-    /// Lets go of the folder in order.
+    /// Closes the folder cleanly.
     pub(crate) fn close(self) -> Result<(), WalError> {
         self.wal.close()
     }

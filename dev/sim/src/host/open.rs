@@ -14,13 +14,13 @@ use store_wal::{Identity, OpenError, Wal, WalConfig};
 use crate::bugs::Bug;
 use crate::clock::{Clock, Time};
 use crate::host::log::{Log, kind};
-use crate::host::{Durable, Host, Life, Shadow, Slot};
-use crate::promises::durability;
+use crate::host::{Durable, Host, Incarnation, Shadow, Slot};
+use crate::invariants::durability;
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// In order.
+    /// A clean shutdown.
     Stopped,
     /// Killed: its writes stay with the operating system.
     Killed,
@@ -38,14 +38,14 @@ pub(crate) enum Refused {
 }
 
 impl From<&str> for Refused {
-    fn from(what: &str) -> Self {
-        Self::Damage(what.to_owned())
+    fn from(detail: &str) -> Self {
+        Self::Damage(detail.to_owned())
     }
 }
 
 impl From<String> for Refused {
-    fn from(what: String) -> Self {
-        Self::Damage(what)
+    fn from(detail: String) -> Self {
+        Self::Damage(detail)
     }
 }
 
@@ -61,7 +61,7 @@ impl From<OpenError> for Refused {
 impl Host {
     /// Opens the folder and the member.
     pub(crate) fn start(&mut self, now: Time, seed: u64, rate_ppm: u64) -> Result<(), Refused> {
-        self.life += 1;
+        self.incarnation += 1;
         let (wal, found) = self.open_log()?;
         let mut machine = Machine::new(self.config.limits);
         let mut mark = None;
@@ -142,7 +142,7 @@ impl Host {
         let moment = clock.moment(now);
         let member = Member::open(self.config.clone(), machine, recovered, moment);
         let member = member.map_err(|error| chain(&error))?;
-        self.up = Some(Life {
+        self.up = Some(Incarnation {
             applied: member.machine().applied().0,
             member,
             clock,
@@ -153,7 +153,7 @@ impl Host {
             shadow,
             round: Bytes::new(),
             received: None,
-            told: (0, 0),
+            last_header: (0, 0),
             idle_turns: 0,
             paused: None,
             deferred: Vec::new(),
@@ -161,7 +161,7 @@ impl Host {
         Ok(())
     }
 
-    /// The power goes while no process runs.
+    /// The power fails while no process runs.
     pub(crate) fn cut(&mut self, end: End) {
         if let End::PowerCut(tear, seed) = end {
             self.disk = self.disk.after_power_cut(tear, seed);
@@ -182,14 +182,14 @@ impl Host {
 
     /// Ends the process.
     pub(crate) fn end(&mut self, end: End) {
-        let Some(life) = self.up.take() else {
+        let Some(incarnation) = self.up.take() else {
             self.cut(end);
             return;
         };
         match end {
             End::Stopped => {
                 // A disk error here is ignored; the next start shows the disk's state.
-                let _ = life.log.close();
+                let _ = incarnation.log.close();
             }
             End::Killed => {}
             End::PowerCut(..) => self.cut(end),

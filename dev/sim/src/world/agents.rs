@@ -3,19 +3,19 @@
 use store_member::input::Token;
 use store_member::response::{Body, Failure, Header};
 
-use crate::agents::{Agents, Happening, ask_of};
-use crate::host::Fate;
-use crate::promises::Check;
+use crate::agents::{AgentEvent, Agents, ask_of};
+use crate::host::Lifecycle;
+use crate::invariants::Check;
 use crate::queue::Event;
 use crate::world::World;
 
 impl World {
-    /// Something happens to an agent or around it.
-    pub(super) fn agents_happen(&mut self, happening: Happening) -> Check {
+    /// An event of an agent or its environment.
+    pub(super) fn handle_agent_event(&mut self, agent_event: AgentEvent) -> Check {
         let Some(mut agents) = self.agents.take() else {
             return Ok(());
         };
-        let done = agents.happen(self, happening);
+        let done = agents.handle(self, agent_event);
         for (at, event) in agents.take_queue() {
             self.queue.push(at, event);
         }
@@ -27,7 +27,7 @@ impl World {
     pub(super) fn ask(&mut self, host: usize, ask: usize) {
         let input = self.agents.as_mut().and_then(|agents| agents.input(ask));
         if let Some(input) = input {
-            self.tell(host, input);
+            self.deliver(host, input);
         }
     }
 
@@ -52,11 +52,11 @@ impl World {
             _ => None,
         };
         if let (Some(seconds), Some((lease, asked))) = (alive, agents.lease_of(ask)) {
-            self.leases.told(lease, seconds, asked);
+            self.leases.on_answer(lease, seconds, asked);
         }
-        if self.net.well || !self.chance.per_mille(self.plan.drop) {
+        if self.net.is_fault_free || !self.rng.per_mille(self.plan.drop) {
             let delay = self.client_delay();
-            let answered = Happening::Answered {
+            let answered = AgentEvent::Answered {
                 ask,
                 header,
                 outcome: outcome.clone(),
@@ -67,7 +67,7 @@ impl World {
     }
 
     /// Stops injecting faults into agents and repairs the existing ones.
-    pub(crate) fn agents_in_peace(&mut self) {
+    pub(crate) fn end_agent_faults(&mut self) {
         let Some(agents) = &mut self.agents else {
             return;
         };
@@ -90,7 +90,8 @@ impl World {
     /// Hosts a client may try.
     pub(crate) fn used_hosts(&self) -> Vec<usize> {
         let used = |place: &usize| {
-            self.hosts[*place].fate == Fate::Runs && (!self.net.well || self.is_member(*place))
+            self.hosts[*place].lifecycle == Lifecycle::Runs
+                && (!self.net.is_fault_free || self.is_member(*place))
         };
         (0..self.hosts.len()).filter(used).collect()
     }

@@ -7,7 +7,7 @@ use store_member::record::EntryKind;
 
 use crate::history::{Place, command};
 use crate::host::Slot;
-use crate::promises::{Check, broken, durability, election, membership, state, writes};
+use crate::invariants::{Check, broken, durability, election, membership, state, writes};
 use crate::world::World;
 
 impl World {
@@ -17,34 +17,35 @@ impl World {
         let Some(member) = host.member() else {
             return Ok(());
         };
-        if member.machine().applied().0 > self.canon.last() {
+        if member.machine().applied().0 > self.reference.last() {
             return broken(
                 "state machine safety",
                 format!(
-                    "member {} starts behind entry {}, but nobody has applied more than {}",
+                    "member {} starts behind entry {}, but no member has applied more than {}",
                     host.id,
                     member.machine().applied(),
-                    self.canon.last()
+                    self.reference.last()
                 ),
             );
         }
         let members = self.memberships.at(member.machine().applied().0);
         self.states
-            .look(&self.canon, members, host.id, member.machine())
+            .look(&self.reference, members, host.id, member.machine())
     }
 
     pub(super) fn appended(&mut self, place: usize, append: &Append) -> Check {
         let host = &mut self.hosts[place];
-        let Some(life) = &mut host.up else {
+        let Some(incarnation) = &mut host.up else {
             return Ok(());
         };
         for entry in &append.entries {
-            let own = life.member.is_leader() && life.member.header().term == entry.term;
+            let own =
+                incarnation.member.is_leader() && incarnation.member.header().term == entry.term;
             if own && entry.kind == EntryKind::MembersJoint && !self.blind {
                 let place = (entry.index, entry.term);
-                membership::proposed(host.id, &life.shadow, life.applied, place)?;
+                membership::proposed(host.id, &incarnation.shadow, incarnation.applied, place)?;
             }
-            let before = life.shadow.term(entry.index - 1);
+            let before = incarnation.shadow.term(entry.index - 1);
             let matches = self.logs.appended(self.now, host.id, entry, before);
             if !self.blind {
                 matches?;
@@ -54,7 +55,7 @@ impl World {
                 kind: entry.kind,
                 body: entry.body.clone(),
             };
-            life.shadow.push(entry.index, slot);
+            incarnation.shadow.push(entry.index, slot);
         }
         Ok(())
     }
@@ -62,21 +63,22 @@ impl World {
     /// Whether the member's state has become that of a snapshot it had received.
     pub(super) fn installed(&mut self, place: usize) -> Check {
         let host = &mut self.hosts[place];
-        let Some(life) = &mut host.up else {
+        let Some(incarnation) = &mut host.up else {
             return Ok(());
         };
-        let applied = life.member.machine().applied().0;
-        let jumped = |(index, _): &mut (u64, u64)| life.applied < *index && *index <= applied;
-        let Some((index, term)) = life.received.take_if(jumped) else {
+        let applied = incarnation.member.machine().applied().0;
+        let jumped =
+            |(index, _): &mut (u64, u64)| incarnation.applied < *index && *index <= applied;
+        let Some((index, term)) = incarnation.received.take_if(jumped) else {
             return Ok(());
         };
-        if life.shadow.term(index) == Some(term) {
+        if incarnation.shadow.term(index) == Some(term) {
             // The log has come after all.
             return Ok(());
         }
-        life.shadow.restart(index, term);
-        life.applied = index;
-        let committed = self.canon.slot(index).map(|slot| slot.term);
+        incarnation.shadow.restart(index, term);
+        incarnation.applied = index;
+        let committed = self.reference.slot(index).map(|slot| slot.term);
         if committed != Some(term) {
             return broken(
                 "state machine safety",
@@ -87,7 +89,7 @@ impl World {
             );
         }
         self.transfers += 1;
-        self.say(|| format!("member {} takes a snapshot at entry {index}", place + 1));
+        self.trace_line(|| format!("member {} takes a snapshot at entry {index}", place + 1));
         if applied == index {
             self.look(place)?;
         }
@@ -95,7 +97,7 @@ impl World {
     }
 
     pub(super) fn noticed(&mut self, place: usize, notice: &Notice) -> Check {
-        self.say(|| format!("member {}: {notice:?}", place + 1));
+        self.trace_line(|| format!("member {}: {notice:?}", place + 1));
         if let Notice::Leads { term } = *notice
             && self.hosts[place].durable.vote.term >= term
         {
@@ -107,17 +109,21 @@ impl World {
     /// A member leads, and others may learn of it.
     fn leads(&mut self, place: usize, term: u64) -> Check {
         let host = &self.hosts[place];
-        let who = (host.id, host.life);
-        let Some(life) = &host.up else { return Ok(()) };
+        let who = (host.id, host.incarnation);
+        let Some(incarnation) = &host.up else {
+            return Ok(());
+        };
         if self.elections.known(term, who) {
             return Ok(());
         }
-        let elected = self.elections.leads(term, who, &life.shadow, &self.canon);
+        let elected = self
+            .elections
+            .leads(term, who, &incarnation.shadow, &self.reference);
         if self.blind { Ok(()) } else { elected }
     }
 
     /// A member sends a message to another.
-    pub(super) fn said(&mut self, place: usize, message: &PeerMessage) -> Check {
+    pub(super) fn check_sent(&mut self, place: usize, message: &PeerMessage) -> Check {
         let PeerMessage::Raft(raft) = message else {
             return Ok(());
         };
@@ -131,24 +137,27 @@ impl World {
             return Ok(());
         }
         let host = &self.hosts[place];
-        election::said(host.id, raft.term, host.durable.vote.term)
+        election::check_sent(host.id, raft.term, host.durable.vote.term)
     }
 
     /// Checks the entries that the member applied in this turn.
-    pub(super) fn applied(&mut self, place: usize, told_members: bool) -> Check {
-        let Some(life) = &mut self.hosts[place].up else {
+    pub(super) fn applied(&mut self, place: usize, reported_members: bool) -> Check {
+        let Some(incarnation) = &mut self.hosts[place].up else {
             return Ok(());
         };
-        let applied = life.member.machine().applied().0;
-        let before = std::mem::replace(&mut life.applied, applied);
+        let applied = incarnation.member.machine().applied().0;
+        let before = std::mem::replace(&mut incarnation.applied, applied);
         if applied == before {
             return Ok(());
         }
         for index in before + 1..=applied {
             let host = &self.hosts[place];
-            let slot = host.up.as_ref().and_then(|life| life.shadow.get(index));
-            if index <= self.canon.last() {
-                state::same_entry(&self.canon, host.id, index, slot)?;
+            let slot = host
+                .up
+                .as_ref()
+                .and_then(|incarnation| incarnation.shadow.get(index));
+            if index <= self.reference.last() {
+                state::same_entry(&self.reference, host.id, index, slot)?;
                 continue;
             }
             let Some(slot) = slot.cloned() else {
@@ -175,17 +184,17 @@ impl World {
             self.committed(index, slot, term)?;
         }
         let host = &self.hosts[place];
-        if self.memberships.changed_within(before, applied) && !told_members {
+        if self.memberships.changed_within(before, applied) && !reported_members {
             return broken(
-                "a shell is told when members change",
+                "a member reports membership changes",
                 format!(
-                    "member {} has applied a change in {before}..={applied} and says nothing",
+                    "member {} has applied a change in {before}..={applied} without reporting it",
                     host.id
                 ),
             );
         }
         match host.member() {
-            Some(member) => state::same_point(&self.canon, host.id, member.machine()),
+            Some(member) => state::same_point(&self.reference, host.id, member.machine()),
             None => Ok(()),
         }
     }
@@ -195,15 +204,15 @@ impl World {
         if let Some(command) = command_of(&slot) {
             if decided_in(&command).is_some_and(|term| term != slot.term) {
                 // Decided in another term: no member carries it out.
-                self.canon.push(slot, term);
+                self.reference.push(slot, term);
                 return Ok(());
             }
-            let before = self.canon.model.revision();
-            let (reply, revision) = self.canon.model.apply(&command);
+            let before = self.reference.model.revision();
+            let (reply, revision) = self.reference.model.apply(&command);
             if let (Some(agents), Ok(Reply::Txn(_))) = (&mut self.agents, &reply) {
                 // A transaction that changes nothing has no revision of its own.
                 let own = if revision > before { revision } else { 0 };
-                let events = self.canon.model.events(own);
+                let events = self.reference.model.events(own);
                 agents.committed(&command, events)?;
             }
             let asked = self.history.of_body(&slot.body);
@@ -214,11 +223,11 @@ impl World {
                 }
                 Command::LeaseGrant { id, .. } if reply.is_ok() => self.leases.granted(*id, index),
                 Command::Members(change) if reply.is_ok() => {
-                    let members = &self.canon.model.members;
+                    let members = &self.reference.model.members;
                     self.memberships.changed(index, members, Some(change))?;
                 }
                 Command::MemberPublish { .. } if reply.is_ok() => {
-                    let members = &self.canon.model.members;
+                    let members = &self.reference.model.members;
                     self.memberships.changed(index, members, None)?;
                 }
                 _ => {}
@@ -232,7 +241,7 @@ impl World {
                 writes::placed(&mut self.history, op, place)?;
             }
         }
-        self.canon.push(slot, term);
+        self.reference.push(slot, term);
         Ok(())
     }
 }

@@ -5,12 +5,12 @@ use store_member::input::StreamEvent;
 use store_member::response::{Body, Consistency, Failure};
 use store_watch::batch::{Batch, StreamId};
 
-use crate::agents::Happening;
+use crate::agents::AgentEvent;
 use crate::bugs::Bug;
 use crate::clock::Time;
-use crate::history::{OpId, What};
+use crate::history::{OpId, OpKind};
+use crate::invariants::Check;
 use crate::plan::{MS, SECOND};
-use crate::promises::Check;
 use crate::queue::Event;
 use crate::watcher::Connection;
 use crate::world::World;
@@ -22,55 +22,51 @@ const CREDIT: usize = 4;
 impl World {
     /// Delay between a client and a member.
     pub(super) fn client_delay(&mut self) -> Time {
-        let longest = if self.net.well {
+        let longest = if self.net.is_fault_free {
             MS
         } else {
             self.plan.delay_max
         };
-        self.chance.skewed(50, longest)
+        self.rng.skewed(50, longest)
     }
 
-    /// A client asks its next question.
+    /// A client sends its next request.
     pub(super) fn client(&mut self, number: usize) {
         if self.quiet || self.clients[number].waits_for.is_some() {
             return;
         }
-        let revision = self.canon.model.revision();
+        let revision = self.reference.model.revision();
         let client = &mut self.clients[number];
-        let what = self.workload.next(
-            &self.plan,
-            &mut self.chance,
-            &self.history,
-            client,
-            revision,
-        );
-        let op = self.history.ask(self.now, number, what);
+        let kind = self
+            .workload
+            .next(&self.plan, &mut self.rng, &self.history, client, revision);
+        let op = self.history.ask(self.now, number, kind);
         client.waits_for = Some(op);
         let host = client.host;
-        if self.net.well || !self.chance.per_mille(self.plan.drop) {
+        if self.net.is_fault_free || !self.rng.per_mille(self.plan.drop) {
             let delay = self.client_delay();
             self.after(delay, Event::Request { host, op });
         }
-        // Shorter than the members' own patience most of the time, so that answers come too late.
-        let patience = self.chance.between(300 * MS, 8 * SECOND);
-        self.after(patience, Event::Timeout { client: number, op });
+        // Shorter than the members' own timeout most of the time, so that answers come too late.
+        let timeout = self.rng.between(300 * MS, 8 * SECOND);
+        self.after(timeout, Event::Timeout { client: number, op });
     }
 
     /// A request arrives at a member.
     pub(super) fn request(&mut self, host: usize, op: OpId) {
-        let mut what = self.history.ops[op.0].what.clone();
+        let mut kind = self.history.ops[op.0].kind.clone();
         let leads = self.hosts[host].member().is_some_and(Member::is_leader);
         let careless = match self.bug {
             Some(Bug::ReadWithoutRound) => leads,
             Some(Bug::ReadFromFollower) => !leads,
             _ => false,
         };
-        if careless && let What::Range(_, consistency) | What::Txn(_, consistency) = &mut what {
+        if careless && let OpKind::Range(_, consistency) | OpKind::Txn(_, consistency) = &mut kind {
             *consistency = Consistency::Serializable;
         }
-        let asked_of = (host, self.hosts[host].life);
-        self.history.ops[op.0].asked_of = Some(asked_of);
-        self.tell(host, what.input(op));
+        let sent_to = (host, self.hosts[host].incarnation);
+        self.history.ops[op.0].sent_to = Some(sent_to);
+        self.deliver(host, kind.input(op));
     }
 
     /// An answer arrives, perhaps too late for its client to wait for it.
@@ -86,32 +82,32 @@ impl World {
         self.clients[client].waits_for = None;
         match outcome {
             Ok(Body::KeepAlive(0)) => self.clients[client].lease = None,
-            Err(failure) if !matches!(failure, Failure::Refused(_)) => self.go_elsewhere(client),
+            Err(failure) if !matches!(failure, Failure::Refused(_)) => self.switch_member(client),
             _ => {}
         }
-        self.think(client);
+        self.schedule_next(client);
     }
 
     pub(super) fn timeout(&mut self, client: usize, op: OpId) {
         if self.clients[client].waits_for == Some(op) {
             self.clients[client].waits_for = None;
-            self.go_elsewhere(client);
-            self.think(client);
+            self.switch_member(client);
+            self.schedule_next(client);
         }
     }
 
-    fn go_elsewhere(&mut self, client: usize) {
+    fn switch_member(&mut self, client: usize) {
         self.clients[client].host = self.some_host();
     }
 
-    fn think(&mut self, client: usize) {
-        let delay = self.chance.skewed(100, self.plan.think_max);
+    fn schedule_next(&mut self, client: usize) {
+        let delay = self.rng.skewed(100, self.plan.think_max);
         self.after(delay, Event::Client { client });
     }
 
-    /// A watcher looks after its connection.
+    /// A watcher checks its connection.
     pub(super) fn watcher(&mut self, number: usize) {
-        let delay = self.chance.between(50 * MS, 2 * SECOND);
+        let delay = self.rng.between(50 * MS, 2 * SECOND);
         self.after(delay, Event::Watcher { watcher: number });
         let Some(connection) = &mut self.watchers[number].connection else {
             self.connect(number);
@@ -120,17 +116,17 @@ impl World {
         let owed = std::mem::take(&mut connection.owed);
         let host = connection.host;
         if owed > 0 {
-            self.tell_stream(number, StreamEvent::Credit(owed));
+            self.send_to_stream(number, StreamEvent::Credit(owed));
         }
         // A member that does not know of its removal delivers no new events.
-        let leaves = self.net.well && !self.is_member(host);
-        match self.chance.below(10) {
+        let leaves = self.net.is_fault_free && !self.is_member(host);
+        match self.rng.below(10) {
             draw if leaves || (draw == 0 && !self.quiet) => {
-                self.tell_stream(number, StreamEvent::Closed);
+                self.send_to_stream(number, StreamEvent::Closed);
                 self.watchers[number].connection = None;
                 self.connect(number);
             }
-            1..4 => self.tell_stream(number, StreamEvent::Progress),
+            1..4 => self.send_to_stream(number, StreamEvent::Progress),
             _ => {}
         }
     }
@@ -145,7 +141,7 @@ impl World {
         self.streams.insert(stream, number);
         self.watchers[number].connection = Some(Connection {
             host,
-            life: self.hosts[host].life,
+            incarnation: self.hosts[host].incarnation,
             stream,
             owed: 0,
             up: self.now,
@@ -155,8 +151,8 @@ impl World {
         if self.bug == Some(Bug::ResumeSkipsOne) && spec.start.0 > 0 {
             spec.start = spec.start.next();
         }
-        self.tell_stream(number, StreamEvent::Opened { credit: CREDIT });
-        self.tell_stream(number, StreamEvent::Create(spec));
+        self.send_to_stream(number, StreamEvent::Opened { credit: CREDIT });
+        self.send_to_stream(number, StreamEvent::Create(spec));
     }
 
     /// Events shown to all watchers.
@@ -168,14 +164,14 @@ impl World {
     }
 
     /// A process is gone, and its streams with it.
-    pub(super) fn cut_streams(&mut self, host: usize, life: u64) {
-        let gone = Happening::Gone { host, life };
+    pub(super) fn cut_streams(&mut self, host: usize, incarnation: u64) {
+        let gone = AgentEvent::Gone { host, incarnation };
         self.after(MS, Event::Agents(gone));
         for watcher in 0..self.watchers.len() {
             let Some(connection) = self.watchers[watcher].connection else {
                 continue;
             };
-            if connection.host == host && connection.life == life {
+            if connection.host == host && connection.incarnation == incarnation {
                 let at = connection.down.max(self.now + MS);
                 let stream = connection.stream;
                 self.queue.push(at, Event::StreamEnd { watcher, stream });
@@ -201,18 +197,38 @@ impl World {
         if connection.stream != stream {
             return Ok(());
         }
-        watcher.shown.take(&self.canon.model, batch)?;
+        watcher.shown.take(&self.reference.model, batch)?;
         connection.owed += 1;
         let ended = matches!(batch, Batch::Compacted { .. } | Batch::Refused { .. });
-        let starves = self.chance.once_in(3);
+        let starves = self.rng.once_in(3);
         if ended {
-            self.tell_stream(number, StreamEvent::Closed);
+            self.send_to_stream(number, StreamEvent::Closed);
             self.watchers[number].connection = None;
             self.connect(number);
         } else if !starves {
             let owed = std::mem::take(&mut connection.owed);
-            self.tell_stream(number, StreamEvent::Credit(owed));
+            self.send_to_stream(number, StreamEvent::Credit(owed));
         }
         Ok(())
+    }
+
+    /// Sends a watch stream's event to the process that serves the stream.
+    pub(super) fn send_to_stream(&mut self, watcher: usize, event: StreamEvent) {
+        let delay = self.rng.skewed(50, self.plan.delay_max);
+        let Some(connection) = &mut self.watchers[watcher].connection else {
+            return;
+        };
+        connection.up = connection.up.max(self.now + delay);
+        let (host, incarnation, stream) =
+            (connection.host, connection.incarnation, connection.stream);
+        self.queue.push(
+            connection.up,
+            Event::Stream {
+                host,
+                incarnation,
+                stream,
+                event,
+            },
+        );
     }
 }

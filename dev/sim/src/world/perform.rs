@@ -9,12 +9,12 @@ use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::bugs::Bug;
-use crate::history::{OpId, What};
-use crate::host::Fate;
+use crate::history::{OpId, OpKind};
+use crate::host::Lifecycle;
 use crate::host::open::End;
+use crate::invariants::reads::Seen;
+use crate::invariants::{Check, answers, broken, reads, rest, writes};
 use crate::plan::MS;
-use crate::promises::reads::Seen;
-use crate::promises::{Check, answers, broken, reads, rest, writes};
 use crate::queue::Event;
 use crate::world::World;
 use crate::world::operator::{order_of, place_of};
@@ -27,8 +27,8 @@ impl World {
     pub(super) fn turn(&mut self, place: usize) -> Check {
         let mut effects = std::mem::take(&mut self.effects);
         let host = &mut self.hosts[place];
-        if let Some(life) = &mut host.up {
-            life.turn_due = false;
+        if let Some(incarnation) = &mut host.up {
+            incarnation.turn_due = false;
         }
         host.turn(self.now, &mut effects);
         let done = self.perform(place, &mut effects);
@@ -43,7 +43,7 @@ impl World {
     fn perform(&mut self, place: usize, effects: &mut Effects) -> Check {
         let ends = match effects.fatal.take() {
             Some(Fatal::Removed { .. }) => {
-                if self.chance.once_in(2) {
+                if self.rng.once_in(2) {
                     // The process exits before its last messages are sent.
                     effects.sends.clear();
                 }
@@ -52,20 +52,21 @@ impl World {
             Some(Fatal::DiskLost { .. } | Fatal::LogLost { .. })
                 if self.hosts[place].wiped.is_some() =>
             {
-                self.say(|| format!("member {} refuses: its disk was emptied", place + 1));
-                self.hosts[place].fate = Fate::Lost;
+                self.trace_line(|| format!("member {} refuses: its disk was emptied", place + 1));
+                self.hosts[place].lifecycle = Lifecycle::Lost;
                 self.end(place, End::Killed);
                 *effects = Effects::default();
                 return Ok(());
             }
-            Some(fatal) => return broken("no member ends by itself", fatal.to_string()),
+            Some(fatal) => return broken("no member exits unexpectedly", fatal.to_string()),
             None => false,
         };
         self.installed(place)?;
-        if let (Some(snapshot), Some(life)) = (&effects.snapshot, &mut self.hosts[place].up) {
+        if let (Some(snapshot), Some(incarnation)) = (&effects.snapshot, &mut self.hosts[place].up)
+        {
             let mark = &snapshot.mark;
-            let foreign = mark.index > life.member.machine().applied().0;
-            life.received = foreign.then_some((mark.index, mark.term));
+            let foreign = mark.index > incarnation.member.machine().applied().0;
+            incarnation.received = foreign.then_some((mark.index, mark.term));
         }
         for append in &effects.appends {
             self.appended(place, append)?;
@@ -74,21 +75,32 @@ impl World {
             self.noticed(place, &notice)?;
         }
         let host = &self.hosts[place];
-        rest::turned(host.id, host.up.as_ref().map_or(0, |life| life.idle_turns))?;
-        let before = self.hosts[place].up.as_ref().map_or(0, |life| life.applied);
+        rest::turned(
+            host.id,
+            host.up
+                .as_ref()
+                .map_or(0, |incarnation| incarnation.idle_turns),
+        )?;
+        let before = self.hosts[place]
+            .up
+            .as_ref()
+            .map_or(0, |incarnation| incarnation.applied);
         self.applied(place, effects.members_changed)?;
         effects.members_changed = false;
         if let Some(snapshot) = &effects.snapshot {
             self.memberships
                 .marked(self.hosts[place].id, &snapshot.mark)?;
         }
-        if effects.snapshot.is_some() || self.chance.once_in(LOOK_EVERY) {
+        if effects.snapshot.is_some() || self.rng.once_in(LOOK_EVERY) {
             self.look(place)?;
         }
-        let after = self.hosts[place].up.as_ref().map_or(0, |life| life.applied);
+        let after = self.hosts[place]
+            .up
+            .as_ref()
+            .map_or(0, |incarnation| incarnation.applied);
         let seen = Seen {
-            compacted_before: self.canon.point(before).compacted,
-            compacted_after: self.canon.point(after).compacted,
+            compacted_before: self.reference.point(before).compacted,
+            compacted_after: self.reference.point(after).compacted,
         };
         for reply in effects.replies.drain(..) {
             self.replied(place, reply.token, reply.header, reply.outcome, seen)?;
@@ -115,7 +127,7 @@ impl World {
         seen: Seen,
     ) -> Check {
         if let Some(order) = order_of(token) {
-            return self.wish_answered(order, &outcome);
+            return self.admin_request_answered(order, &outcome);
         }
         if self.agent_answered(token, header, &outcome) {
             return Ok(());
@@ -125,7 +137,7 @@ impl World {
             return Ok(());
         };
         if let Err(Failure::LeaderChanged | Failure::TimedOut) = outcome
-            && matches!(op.what, What::Write(_))
+            && matches!(op.kind, OpKind::Write(_))
         {
             match self.bug {
                 Some(Bug::UnknownAsAbsent) => outcome = Err(Failure::NoLeader),
@@ -142,31 +154,31 @@ impl World {
                 _ => {}
             }
         }
-        if let Some(life) = &mut self.hosts[place].up {
-            answers::answered(op, id, &mut life.told, &header)?;
+        if let Some(incarnation) = &mut self.hosts[place].up {
+            answers::answered(op, id, &mut incarnation.last_header, &header)?;
         }
-        match &op.what {
-            What::Write(command) => {
+        match &op.kind {
+            OpKind::Write(command) => {
                 if let (Command::LeaseGrant { id, ttl_seconds }, Ok(_)) = (command, &outcome) {
-                    self.leases.told(*id, *ttl_seconds, op.asked);
+                    self.leases.on_answer(*id, *ttl_seconds, op.asked);
                 }
                 writes::answered(op, id, &header, &outcome)?;
             }
-            What::KeepAlive(lease) => match outcome {
+            OpKind::KeepAlive(lease) => match outcome {
                 Ok(Body::KeepAlive(0)) => {
                     self.leases
-                        .missed(&self.canon.model, *lease, op.floor_index)?;
+                        .missed(&self.reference.model, *lease, op.floor_index)?;
                 }
                 Ok(Body::KeepAlive(ttl_seconds)) => {
-                    self.leases.told(*lease, ttl_seconds, op.asked);
+                    self.leases.on_answer(*lease, ttl_seconds, op.asked);
                 }
                 _ => {}
             },
-            What::Range(..) | What::Txn(..) => {
-                reads::answered(&self.canon.model, op, id, &header, &outcome, seen)?;
+            OpKind::Range(..) | OpKind::Txn(..) => {
+                reads::answered(&self.reference.model, op, id, &header, &outcome, seen)?;
             }
         }
-        if !self.net.well && self.chance.per_mille(self.plan.drop) {
+        if !self.net.is_fault_free && self.rng.per_mille(self.plan.drop) {
             return Ok(());
         }
         let delay = self.client_delay();
@@ -236,8 +248,8 @@ impl World {
     pub(super) fn send(&mut self, place: usize, envelopes: Vec<Envelope>) -> Check {
         let from = self.hosts[place].id;
         for Envelope { to, message } in envelopes {
-            self.said(place, &message)?;
-            if self.slips(place, to, &message) {
+            self.check_sent(place, &message)?;
+            if self.inject_message_bugs(place, to, &message) {
                 continue;
             }
             let host = place_of(to);
@@ -245,7 +257,7 @@ impl World {
                 continue;
             }
             let link = (place, host);
-            let [first, second] = self.net.send(self.now, link, &self.plan, &mut self.chance);
+            let [first, second] = self.net.send(self.now, link, &self.plan, &mut self.rng);
             if let Some(at) = second {
                 let message = message.clone();
                 self.queue.push(
@@ -272,21 +284,21 @@ impl World {
     }
 
     fn order_disk(&mut self, place: usize, effects: &mut Effects) {
-        let number = self.hosts[place].life;
-        let Some(life) = &mut self.hosts[place].up else {
+        let number = self.hosts[place].incarnation;
+        let Some(incarnation) = &mut self.hosts[place].up else {
             return;
         };
         let work = !effects.appends.is_empty() || effects.purge.is_some();
-        life.log.order(self.bug, &mut effects.appends);
+        incarnation.log.order(self.bug, &mut effects.appends);
         if let Some(index) = effects.purge.take() {
-            life.log.order_purge(index);
+            incarnation.log.order_purge(index);
         }
         let snapshot = effects.snapshot.take();
         if let Some(snapshot) = snapshot {
-            if life.log.order_snapshot(self.bug, snapshot) {
+            if incarnation.log.order_snapshot(self.bug, snapshot) {
                 let event = Event::Snapshot {
                     host: place,
-                    life: number,
+                    incarnation: number,
                 };
                 self.after(MS, event);
             } else {
@@ -295,7 +307,7 @@ impl World {
             }
         }
         if work {
-            let delay = self.chance.between(1, 30);
+            let delay = self.rng.between(1, 30);
             self.disk_after(place, delay);
         }
     }

@@ -19,7 +19,7 @@ use store_member::input::Read;
 use store_member::response::{Body, Failure};
 
 use super::{Fact, Registrar, micros};
-use crate::agents::desk::{Caller, Desk, Wish};
+use crate::agents::context::{Caller, Context, StoreRequest};
 use crate::bugs::Bug;
 use crate::clock::Time;
 use crate::plan::SECOND;
@@ -37,8 +37,8 @@ enum Call {
     /// Grants the lease again.
     Grant { settled: bool },
     /// Reads which agent is active for the node.
-    Who,
-    /// To speak for it.
+    ActiveAgent,
+    /// Claims the node.
     Claim,
     /// Values of the lease's keys.
     Values { adopted: bool },
@@ -50,15 +50,14 @@ enum Call {
     Check,
 }
 
-/// See the module.
 pub(super) struct Session {
     number: u64,
-    /// The member it is with, by place and life.
+    /// The member it is with, by place and incarnation.
     with: Option<(usize, u64)>,
     /// Revision of the presence's key.
     present: i64,
     /// The machine has been notified of the lease.
-    told: bool,
+    is_reported: bool,
     /// The lease has been kept alive.
     pub(super) kept: bool,
     calls: BTreeMap<usize, Call>,
@@ -71,7 +70,7 @@ impl Session {
             number: 0,
             with: None,
             present: 0,
-            told: false,
+            is_reported: false,
             kept: false,
             calls: BTreeMap::new(),
             wait: Backoff::new(RETRY_FLOOR, RETRY_CEILING, seed),
@@ -81,34 +80,38 @@ impl Session {
 
 impl Registrar {
     /// A session begins, if a member can be reached.
-    pub(super) fn connect(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        if life.session.with.is_some() {
+    pub(super) fn connect(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        if incarnation.session.with.is_some() {
             return;
         }
-        life.session.number += 1;
-        life.session.told = false;
-        life.session.kept = false;
-        match desk.connect() {
+        incarnation.session.number += 1;
+        incarnation.session.is_reported = false;
+        incarnation.session.kept = false;
+        match context.connect() {
             Some(with) => {
-                life.session.with = Some(with);
-                self.look(desk, false);
+                incarnation.session.with = Some(with);
+                self.look(context, false);
             }
-            None => self.over(desk, "no member answers"),
+            None => self.over(context, "no member answers"),
         }
     }
 
     /// The session is over; another one follows.
-    fn over(&mut self, desk: &mut Desk<'_>, reason: &str) {
-        let Some(life) = &mut self.up else { return };
-        life.session.with = None;
-        life.session.kept = false;
-        life.session.calls.clear();
-        let delay = micros(life.session.wait.delay());
-        self.later(desk, delay, Fact::Connect);
+    fn over(&mut self, context: &mut Context<'_>, reason: &str) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        incarnation.session.with = None;
+        incarnation.session.kept = false;
+        incarnation.session.calls.clear();
+        let delay = micros(incarnation.session.wait.delay());
+        self.later(context, delay, Fact::Connect);
         let reason = reason.to_owned();
         self.step(
-            desk,
+            context,
             Input::StoreDown {
                 reason,
                 standby: false,
@@ -117,85 +120,107 @@ impl Registrar {
     }
 
     /// A member's process is gone.
-    pub(crate) fn gone(&mut self, desk: &mut Desk<'_>, host: usize, number: u64) {
-        let session = self.up.as_ref().map(|life| &life.session);
+    pub(crate) fn gone(&mut self, context: &mut Context<'_>, host: usize, number: u64) {
+        let session = self.up.as_ref().map(|incarnation| &incarnation.session);
         if session.is_some_and(|session| session.with == Some((host, number))) {
-            self.over(desk, "the connection broke");
+            self.over(context, "the connection broke");
         }
     }
 
     /// The connection breaks.
-    pub(crate) fn disconnect(&mut self, desk: &mut Desk<'_>) {
-        let session = self.up.as_ref().map(|life| &life.session);
+    pub(crate) fn disconnect(&mut self, context: &mut Context<'_>) {
+        let session = self.up.as_ref().map(|incarnation| &incarnation.session);
         if session.is_some_and(|session| session.with.is_some()) {
-            self.over(desk, "the connection broke");
+            self.over(context, "the connection broke");
         }
     }
 
-    fn call(&mut self, desk: &mut Desk<'_>, call: Call, patience: Time, wish: Wish) {
-        let (site, number) = (self.site, self.life);
-        let Some(life) = &mut self.up else { return };
-        let Some((host, _)) = life.session.with else {
+    fn call(
+        &mut self,
+        context: &mut Context<'_>,
+        call: Call,
+        timeout: Time,
+        request: StoreRequest,
+    ) {
+        let (site, number) = (self.site, self.incarnation);
+        let Some(incarnation) = &mut self.up else {
             return;
         };
-        let from = Caller::Registrar { site, life: number };
-        let ask = desk.ask(host, from, wish);
-        life.session.calls.insert(ask, call);
-        self.later(desk, patience, Fact::Patience { ask });
+        let Some((host, _)) = incarnation.session.with else {
+            return;
+        };
+        let from = Caller::Registrar {
+            site,
+            incarnation: number,
+        };
+        let ask = context.ask(host, from, request);
+        incarnation.session.calls.insert(ask, call);
+        self.later(context, timeout, Fact::Timeout { ask });
     }
 
-    /// An answer has not come.
-    pub(super) fn impatient(&mut self, desk: &mut Desk<'_>, ask: usize) {
-        let session = self.up.as_ref().map(|life| &life.session);
+    /// A request timed out.
+    pub(super) fn on_timeout(&mut self, context: &mut Context<'_>, ask: usize) {
+        let session = self.up.as_ref().map(|incarnation| &incarnation.session);
         if session.is_some_and(|session| session.calls.contains_key(&ask)) {
-            self.over(desk, "no answer");
+            self.over(context, "no answer");
         }
     }
 
     // ---- the lease --------------------------------------------------------------------------
 
-    fn look(&mut self, desk: &mut Desk<'_>, settled: bool) {
+    fn look(&mut self, context: &mut Context<'_>, settled: bool) {
         let read = Read::LeaseTtl {
             id: LeaseId(self.lease),
             keys: true,
         };
         let call = Call::Look { settled };
-        self.call(desk, call, CALL_TIMEOUT, Wish::Read(read));
+        self.call(context, call, CALL_TIMEOUT, StoreRequest::Read(read));
     }
 
     /// The machine requests the lease's keys, with values.
-    pub(super) fn reload(&mut self, desk: &mut Desk<'_>) {
-        self.look(desk, true);
+    pub(super) fn reload(&mut self, context: &mut Context<'_>) {
+        self.look(context, true);
     }
 
     /// The machine requests the lease's keys.
-    pub(super) fn check_lease(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn check_lease(&mut self, context: &mut Context<'_>) {
         let read = Read::LeaseTtl {
             id: LeaseId(self.lease),
             keys: true,
         };
-        self.call(desk, Call::Check, CALL_TIMEOUT, Wish::Read(read));
+        self.call(context, Call::Check, CALL_TIMEOUT, StoreRequest::Read(read));
     }
 
-    fn grant(&mut self, desk: &mut Desk<'_>, settled: bool) {
-        let wish = Wish::Grant {
+    fn grant(&mut self, context: &mut Context<'_>, settled: bool) {
+        let request = StoreRequest::Grant {
             id: LeaseId(self.lease),
             ttl_seconds: self.ttl_seconds,
         };
-        self.call(desk, Call::Grant { settled }, CALL_TIMEOUT, wish);
+        self.call(context, Call::Grant { settled }, CALL_TIMEOUT, request);
     }
 
     /// The lease is there, with these keys.
-    fn leased(&mut self, desk: &mut Desk<'_>, settled: bool, adopted: bool, mut keys: Vec<Bytes>) {
+    fn leased(
+        &mut self,
+        context: &mut Context<'_>,
+        settled: bool,
+        adopted: bool,
+        mut keys: Vec<Bytes>,
+    ) {
         if !settled {
             let get = RangeRequest::latest(self.presence_key());
-            self.call(desk, Call::Who, CALL_TIMEOUT, Wish::Read(Read::Range(get)));
+            self.call(
+                context,
+                Call::ActiveAgent,
+                CALL_TIMEOUT,
+                StoreRequest::Read(Read::Range(get)),
+            );
             return;
         }
         keys.retain(|key| *key != self.presence);
         keys.sort();
         if keys.is_empty() || self.bug == Some(Bug::LeaseNotRead) {
-            self.tell_leased(desk, adopted, Vec::new());
+            self.report_lease(context, adopted, Vec::new());
             return;
         }
         let get = |key| TxnOp::Range(RangeRequest::latest(KeyRange::single(key)));
@@ -205,22 +230,29 @@ impl Registrar {
             failure: Vec::new(),
         };
         let call = Call::Values { adopted };
-        self.call(desk, call, CALL_TIMEOUT, Wish::Read(Read::Txn(txn)));
+        self.call(
+            context,
+            call,
+            CALL_TIMEOUT,
+            StoreRequest::Read(Read::Txn(txn)),
+        );
     }
 
-    fn tell_leased(
+    fn report_lease(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         adopted: bool,
         stored: Vec<(String, StoredKey)>,
     ) {
         let lease = self.lease;
-        let Some(life) = &mut self.up else { return };
-        life.session.wait.reset();
-        let session = life.session.number;
-        let first = !std::mem::replace(&mut life.session.told, true);
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        incarnation.session.wait.reset();
+        let session = incarnation.session.number;
+        let first = !std::mem::replace(&mut incarnation.session.is_reported, true);
         self.step(
-            desk,
+            context,
             Input::Leased {
                 lease,
                 adopted,
@@ -229,32 +261,31 @@ impl Registrar {
         );
         if first {
             // A lease that was found alive may have little of its TTL left.
-            let patience = CALL_TIMEOUT.min(self.ttl_seconds.unsigned_abs() * SECOND);
-            self.keep_alive(desk, session, patience);
+            let timeout = CALL_TIMEOUT.min(self.ttl_seconds.unsigned_abs() * SECOND);
+            self.keep_alive(context, session, timeout);
         }
     }
 
     /// Three keep-alives fit into one TTL, by the process's own clock.
     fn period(&self) -> Time {
         let third = self.ttl_seconds.unsigned_abs() * 1_000 / 3;
-        let clock = self.up.as_ref().map(|life| life.clock);
+        let clock = self.up.as_ref().map(|incarnation| incarnation.clock);
         let scaled = clock.and_then(|clock| clock.length(third));
         scaled.unwrap_or(third * 1_000)
     }
 
-    pub(super) fn beat(&mut self, desk: &mut Desk<'_>, session: u64) {
+    pub(super) fn beat(&mut self, context: &mut Context<'_>, session: u64) {
         let period = self.period();
-        self.keep_alive(desk, session, period);
+        self.keep_alive(context, session, period);
     }
 
-    fn keep_alive(&mut self, desk: &mut Desk<'_>, session: u64, patience: Time) {
-        let held = self
-            .up
-            .as_ref()
-            .is_some_and(|life| life.session.number == session && life.session.with.is_some());
+    fn keep_alive(&mut self, context: &mut Context<'_>, session: u64, timeout: Time) {
+        let held = self.up.as_ref().is_some_and(|incarnation| {
+            incarnation.session.number == session && incarnation.session.with.is_some()
+        });
         if held {
-            let read = Wish::Read(Read::KeepAlive(LeaseId(self.lease)));
-            self.call(desk, Call::Beat, patience, read);
+            let read = StoreRequest::Read(Read::KeepAlive(LeaseId(self.lease)));
+            self.call(context, Call::Beat, timeout, read);
         }
     }
 
@@ -265,10 +296,10 @@ impl Registrar {
     }
 
     /// Claims the node, unless another client has written its key since `guard`. An earlier process of this node is known to have ended.
-    fn claim(&mut self, desk: &mut Desk<'_>, guard: i64) {
+    fn claim(&mut self, context: &mut Context<'_>, guard: i64) {
         let put = PutRequest {
             key: Bytes::from(self.presence.clone()),
-            value: Bytes::from(format!("process {}", self.life)),
+            value: Bytes::from(format!("process {}", self.incarnation)),
             lease: LeaseId(self.lease),
             prev_kv: false,
             ignore_value: false,
@@ -279,12 +310,12 @@ impl Registrar {
             success: vec![TxnOp::Put(put)],
             failure: Vec::new(),
         };
-        self.call(desk, Call::Claim, CALL_TIMEOUT, Wish::Txn(txn));
+        self.call(context, Call::Claim, CALL_TIMEOUT, StoreRequest::Txn(txn));
     }
 
     // ---- the machine's writes ---------------------------------------------------------------
 
-    pub(super) fn commit(&mut self, desk: &mut Desk<'_>, token: Token, txn: &Txn) {
+    pub(super) fn commit(&mut self, context: &mut Context<'_>, token: Token, txn: &Txn) {
         let mut compare = Vec::new();
         let mut success = Vec::new();
         let mut failure = Vec::new();
@@ -311,105 +342,115 @@ impl Registrar {
                 }),
             });
         }
-        let present = self.up.as_ref().map_or(0, |life| life.session.present);
+        let present = self
+            .up
+            .as_ref()
+            .map_or(0, |incarnation| incarnation.session.present);
         compare.push(unchanged(self.presence_key(), present));
         failure.push(TxnOp::Range(RangeRequest::latest(self.presence_key())));
         let keys = txn.writes.iter().map(|write| write.key.clone()).collect();
-        let wish = Wish::Txn(TxnRequest {
+        let request = StoreRequest::Txn(TxnRequest {
             compare,
             success,
             failure,
         });
-        self.call(desk, Call::Commit { token, keys }, CALL_TIMEOUT, wish);
+        self.call(context, Call::Commit { token, keys }, CALL_TIMEOUT, request);
     }
 
     // ---- member responses -------------------------------------------------------------------
 
     pub(super) fn answered(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         ask: usize,
         revision: i64,
         outcome: Result<Body, Failure>,
     ) {
-        let session = self.up.as_mut().map(|life| &mut life.session);
+        let session = self.up.as_mut().map(|incarnation| &mut incarnation.session);
         let Some(call) = session.and_then(|session| session.calls.remove(&ask)) else {
             return;
         };
         let body = match outcome {
             Ok(body) => body,
-            Err(failure) => return self.failed(desk, &call, failure),
+            Err(failure) => return self.failed(context, &call, failure),
         };
         match (call, body) {
-            (Call::Look { settled }, Body::LeaseTtl(life)) => {
-                match life.filter(|life| life.remaining_seconds > 0) {
-                    Some(life) => self.leased(desk, settled, true, life.keys),
-                    None => self.grant(desk, settled),
+            (Call::Look { settled }, Body::LeaseTtl(incarnation)) => {
+                match incarnation.filter(|incarnation| incarnation.remaining_seconds > 0) {
+                    Some(incarnation) => self.leased(context, settled, true, incarnation.keys),
+                    None => self.grant(context, settled),
                 }
             }
             (Call::Grant { settled }, Body::Applied(Reply::LeaseGrant { .. })) => {
-                self.leased(desk, settled, false, Vec::new());
+                self.leased(context, settled, false, Vec::new());
             }
-            (Call::Who, Body::Range(found)) => {
+            (Call::ActiveAgent, Body::Range(found)) => {
                 let guard = found.kvs.first().map_or(0, |kv| kv.mod_revision.0);
-                self.claim(desk, guard);
+                self.claim(context, guard);
             }
             (Call::Claim, Body::Applied(Reply::Txn(reply))) if reply.succeeded => {
-                if let Some(life) = &mut self.up {
-                    life.session.present = reply.revision.0;
+                if let Some(incarnation) = &mut self.up {
+                    incarnation.session.present = reply.revision.0;
                 }
-                self.look(desk, true);
+                self.look(context, true);
             }
             // Another client wrote in between.
             (Call::Claim, Body::Applied(Reply::Txn(_))) => {
-                self.leased(desk, false, true, Vec::new());
+                self.leased(context, false, true, Vec::new());
             }
             (Call::Values { adopted }, Body::Txn(reply)) => {
                 let held = reply.replies.iter().filter_map(|reply| self.held(reply));
                 let held = held.collect();
-                self.tell_leased(desk, adopted, held);
+                self.report_lease(context, adopted, held);
             }
-            (Call::Beat, Body::KeepAlive(0)) => self.over(desk, "the lease expired"),
+            (Call::Beat, Body::KeepAlive(0)) => self.over(context, "the lease expired"),
             (Call::Beat, Body::KeepAlive(_)) => {
-                let Some(life) = &mut self.up else { return };
-                life.session.kept = true;
-                let session = life.session.number;
+                let Some(incarnation) = &mut self.up else {
+                    return;
+                };
+                incarnation.session.kept = true;
+                let session = incarnation.session.number;
                 let period = self.period();
-                self.later(desk, period, Fact::Beat { session });
+                self.later(context, period, Fact::Beat { session });
             }
             (Call::Commit { token, keys }, Body::Applied(Reply::Txn(reply))) => {
-                self.committed(desk, token, keys, &reply);
+                self.committed(context, token, keys, &reply);
             }
-            (Call::Check, Body::LeaseTtl(Some(life))) if life.remaining_seconds > 0 => {
+            (Call::Check, Body::LeaseTtl(Some(incarnation)))
+                if incarnation.remaining_seconds > 0 =>
+            {
                 let text = |key: &Bytes| String::from_utf8(key.to_vec()).ok();
-                let keys = life.keys.iter().filter(|key| **key != self.presence);
+                let keys = incarnation.keys.iter().filter(|key| **key != self.presence);
                 let keys = keys.filter_map(text).collect();
-                self.step(desk, Input::LeaseKeys(keys));
+                self.step(context, Input::LeaseKeys(keys));
             }
-            (Call::Check, _) => self.over(desk, "the lease expired"),
+            (Call::Check, _) => self.over(context, "the lease expired"),
             (call, body) => {
                 let why = format!("{body:?} to {call:?} at {revision}");
-                self.over(desk, &why);
+                self.over(context, &why);
             }
         }
     }
 
     fn committed(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         token: Token,
         keys: Vec<String>,
         reply: &TxnReply,
     ) {
         if reply.succeeded {
             let revision = reply.revision.0;
-            self.step(desk, Input::Committed { token, revision });
+            self.step(context, Input::Committed { token, revision });
             return;
         }
-        let present = self.up.as_ref().map_or(0, |life| life.session.present);
+        let present = self
+            .up
+            .as_ref()
+            .map_or(0, |incarnation| incarnation.session.present);
         let found = reply.replies.last().and_then(found);
         if found.is_none_or(|kv| kv.mod_revision.0 != present) {
-            self.over(desk, "another agent has taken over this node");
+            self.over(context, "another agent has taken over this node");
             return;
         }
         let actual = keys
@@ -417,11 +458,11 @@ impl Registrar {
             .zip(&reply.replies)
             .map(|(key, reply)| (key, self.held(reply).map(|(_, held)| held)))
             .collect();
-        self.step(desk, Input::Conflicted { token, actual });
+        self.step(context, Input::Conflicted { token, actual });
     }
 
     /// Handles a failure of this call, classified as in `store/client/src/failure.rs`.
-    fn failed(&mut self, desk: &mut Desk<'_>, call: &Call, failure: Failure) {
+    fn failed(&mut self, context: &mut Context<'_>, call: &Call, failure: Failure) {
         let busy = matches!(
             failure,
             Failure::TooManyRequests | Failure::Refused(Refusal::NoSpace)
@@ -431,9 +472,9 @@ impl Registrar {
         match call {
             Call::Commit { token, .. } if busy || refused => {
                 let (token, reason) = (*token, format!("{failure:?}"));
-                self.step(desk, Input::CommitFailed { token, reason });
+                self.step(context, Input::CommitFailed { token, reason });
             }
-            _ => self.over(desk, &format!("{failure:?}")),
+            _ => self.over(context, &format!("{failure:?}")),
         }
     }
 

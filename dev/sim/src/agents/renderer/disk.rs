@@ -17,7 +17,7 @@ struct State {
     dead: bool,
 }
 
-/// See the module. Operations that are atomic on a real disk are atomic here.
+/// Operations that are atomic on a real disk are atomic here.
 #[derive(Debug, Default)]
 pub(super) struct MemoryDisk(Mutex<State>);
 
@@ -139,7 +139,7 @@ impl Disk for MemoryDisk {
                 Ok(true)
             }
             Err(error) => {
-                // Half of it is there.
+                // Half of it is written.
                 self.state().files.insert(path.to_owned(), part);
                 Err(error)
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_client::backoff::Backoff;
 use store_client::mirror::{
-    Effect, Event as Told, Header, Input, KeyEvent, KeyRange, KeyState, Mirror,
+    Effect, Event as MirrorEvent, Header, Input, KeyEvent, KeyRange, KeyState, Mirror,
 };
 use store_machine::error::Refusal;
 use store_machine::reply::{EventKind, KeyValue};
@@ -20,7 +20,7 @@ use store_watch::batch::{Batch, StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 
 use super::{Fact, Renderer, resources};
-use crate::agents::desk::{Caller, Desk, Wish};
+use crate::agents::context::{Caller, Context, StoreRequest};
 use crate::agents::registrar::micros;
 use crate::bugs::Bug;
 use crate::clock::{Clock, Time};
@@ -35,13 +35,13 @@ const REQUEST_TIMEOUT: Time = 10 * SECOND;
 const PAGE_KEYS: i64 = 3;
 /// Responses a stream can take at first.
 const CREDIT: usize = 4;
-/// The one cluster there is.
+/// The id of the only cluster.
 const CLUSTER: u64 = 7;
 
 /// A connection.
 struct Link {
     host: usize,
-    life: u64,
+    incarnation: u64,
     stream: Option<StreamId>,
     /// When the last message up arrives: a stream keeps its order.
     up: Time,
@@ -49,7 +49,6 @@ struct Link {
     owed: usize,
 }
 
-/// See the module.
 pub(super) struct Feed {
     mirror: Mirror,
     link: Option<Link>,
@@ -58,7 +57,7 @@ pub(super) struct Feed {
     wake_at: Time,
     /// The mirror publishes a snapshot that may be incomplete: no fence came in time, which it counts.
     doubtful: bool,
-    /// Revisions it has shown so.
+    /// Revisions that it has published in that way.
     pub(super) doubted: BTreeSet<i64>,
 }
 
@@ -76,24 +75,24 @@ impl Feed {
     }
 
     /// The stream is closed with its connection.
-    pub(super) fn hang_up(&mut self, desk: &mut Desk<'_>) {
-        self.say(desk, StreamEvent::Closed);
+    pub(super) fn hang_up(&mut self, context: &mut Context<'_>) {
+        self.send_event(context, StreamEvent::Closed);
         self.link = None;
         self.reading = None;
     }
 
     /// Sends an event on the stream.
-    fn say(&mut self, desk: &mut Desk<'_>, event: StreamEvent) {
-        let delay = desk.delay();
+    fn send_event(&mut self, context: &mut Context<'_>, event: StreamEvent) {
+        let delay = context.delay();
         let Some(link) = &mut self.link else { return };
         let Some(stream) = link.stream else { return };
-        link.up = link.up.max(desk.now + delay);
-        let (host, life) = (link.host, link.life);
-        desk.queue.push((
+        link.up = link.up.max(context.now + delay);
+        let (host, incarnation) = (link.host, link.incarnation);
+        context.queue.push((
             link.up,
             Event::Stream {
                 host,
-                life,
+                incarnation,
                 stream,
                 event,
             },
@@ -102,85 +101,96 @@ impl Feed {
 }
 
 impl Renderer {
-    pub(super) fn connect(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        if life.feed.link.is_some() {
+    pub(super) fn connect(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        if incarnation.feed.link.is_some() {
             return;
         }
-        match desk.connect() {
+        match context.connect() {
             Some((host, number)) => {
-                life.feed.link = Some(Link {
+                incarnation.feed.link = Some(Link {
                     host,
-                    life: number,
+                    incarnation: number,
                     stream: None,
-                    up: desk.now,
+                    up: context.now,
                     owed: 0,
                 });
-                self.feed(desk, Input::Connected);
+                self.feed(context, Input::Connected);
             }
-            None => self.lost(desk),
+            None => self.lost(context),
         }
     }
 
     /// The connection is given up; another one follows.
-    fn lost(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        life.feed.hang_up(desk);
-        let delay = micros(life.feed.wait.delay());
-        self.later(desk, delay, Fact::Connect);
-        self.feed(desk, Input::Lost);
+    fn lost(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        incarnation.feed.hang_up(context);
+        let delay = micros(incarnation.feed.wait.delay());
+        self.later(context, delay, Fact::Connect);
+        self.feed(context, Input::Lost);
     }
 
     /// A member's process is gone.
-    pub(crate) fn gone(&mut self, desk: &mut Desk<'_>, host: usize, number: u64) {
-        let link = self.up.as_ref().and_then(|life| life.feed.link.as_ref());
-        if link.is_some_and(|link| (link.host, link.life) == (host, number)) {
-            self.lost(desk);
+    pub(crate) fn gone(&mut self, context: &mut Context<'_>, host: usize, number: u64) {
+        let link = self
+            .up
+            .as_ref()
+            .and_then(|incarnation| incarnation.feed.link.as_ref());
+        if link.is_some_and(|link| (link.host, link.incarnation) == (host, number)) {
+            self.lost(context);
         }
     }
 
     /// The connection breaks, or the member thinks that it is too slow.
-    pub(crate) fn disconnect(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn disconnect(&mut self, context: &mut Context<'_>) {
         if self
             .up
             .as_ref()
-            .is_some_and(|life| life.feed.link.is_some())
+            .is_some_and(|incarnation| incarnation.feed.link.is_some())
         {
-            self.lost(desk);
+            self.lost(context);
         }
     }
 
-    pub(super) fn impatient(&mut self, desk: &mut Desk<'_>, ask: usize) {
+    pub(super) fn on_timeout(&mut self, context: &mut Context<'_>, ask: usize) {
         if self
             .up
             .as_ref()
-            .is_some_and(|life| life.feed.reading == Some(ask))
+            .is_some_and(|incarnation| incarnation.feed.reading == Some(ask))
         {
-            self.lost(desk);
+            self.lost(context);
         }
     }
 
     /// Gives the mirror an input and performs its effects.
-    fn feed(&mut self, desk: &mut Desk<'_>, input: Input) {
-        let Some(life) = &mut self.up else { return };
-        let now = Duration::from_millis(life.clock.moment(desk.now).0);
+    fn feed(&mut self, context: &mut Context<'_>, input: Input) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        let now = Duration::from_millis(incarnation.clock.moment(context.now).0);
         let mut effects = Vec::new();
-        let missed = life.feed.mirror.stats().fences_missed;
+        let missed = incarnation.feed.mirror.stats().fences_missed;
         if matches!(input, Input::Progress { watch: None, .. }) {
-            life.feed.doubtful = false;
+            incarnation.feed.doubtful = false;
         }
-        life.feed.mirror.step(now, input, &mut effects);
-        life.feed.doubtful |= life.feed.mirror.stats().fences_missed > missed;
+        incarnation.feed.mirror.step(now, input, &mut effects);
+        incarnation.feed.doubtful |= incarnation.feed.mirror.stats().fences_missed > missed;
         for effect in effects {
-            self.perform_feed(desk, effect);
+            self.perform_feed(context, effect);
         }
-        self.plan_feed_wake(desk);
+        self.plan_feed_wake(context);
     }
 
-    fn perform_feed(&mut self, desk: &mut Desk<'_>, effect: Effect) {
-        let (renderer, number) = (self.number, self.life);
-        let Some(life) = &mut self.up else { return };
-        let feed = &mut life.feed;
+    fn perform_feed(&mut self, context: &mut Context<'_>, effect: Effect) {
+        let (renderer, number) = (self.number, self.incarnation);
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        let feed = &mut incarnation.feed;
         match effect {
             Effect::Read { range, at, limit } => {
                 let Some(link) = &feed.link else { return };
@@ -192,19 +202,19 @@ impl Renderer {
                 };
                 let from = Caller::Renderer {
                     renderer,
-                    life: number,
+                    incarnation: number,
                 };
-                let ask = desk.ask(link.host, from, Wish::Read(Read::Range(read)));
+                let ask = context.ask(link.host, from, StoreRequest::Read(Read::Range(read)));
                 feed.reading = Some(ask);
-                self.later(desk, REQUEST_TIMEOUT, Fact::Patience { ask });
+                self.later(context, REQUEST_TIMEOUT, Fact::Timeout { ask });
             }
             Effect::Watch { watch, range, from } => {
                 let Some(link) = &mut feed.link else { return };
                 if link.stream.is_none() {
-                    let stream = desk.new_stream(renderer, number);
+                    let stream = context.new_stream(renderer, number);
                     link.stream = Some(stream);
                     link.owed = 0;
-                    feed.say(desk, StreamEvent::Opened { credit: CREDIT });
+                    feed.send_event(context, StreamEvent::Opened { credit: CREDIT });
                 }
                 let start = match self.bug {
                     Some(Bug::WatchFromNow) => 0,
@@ -220,36 +230,39 @@ impl Renderer {
                     progress_notify: true,
                     fragment: true,
                 };
-                feed.say(desk, StreamEvent::Create(spec));
+                feed.send_event(context, StreamEvent::Create(spec));
             }
-            Effect::RequestProgress => feed.say(desk, StreamEvent::Progress),
+            Effect::RequestProgress => feed.send_event(context, StreamEvent::Progress),
             Effect::CloseStream => {
-                feed.say(desk, StreamEvent::Closed);
+                feed.send_event(context, StreamEvent::Closed);
                 if let Some(link) = &mut feed.link {
                     link.stream = None;
                 }
             }
             Effect::Emit(event) => {
                 feed.wait.reset();
-                let (Told::Listed { snapshot, .. } | Told::Advanced { snapshot, .. }) = &event;
-                feed.doubtful &= !matches!(event, Told::Listed { .. });
+                let (MirrorEvent::Listed { snapshot, .. } | MirrorEvent::Advanced { snapshot, .. }) =
+                    &event;
+                feed.doubtful &= !matches!(event, MirrorEvent::Listed { .. });
                 if feed.doubtful {
                     feed.doubted.insert(snapshot.revision());
                 }
-                self.step(desk, confd::decide::agent::Input::Store(event));
+                self.step(context, confd::decide::agent::Input::Store(event));
             }
         }
     }
 
     pub(super) fn answered(
         &mut self,
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         ask: usize,
         revision: i64,
         outcome: Result<Body, Failure>,
     ) {
-        let Some(life) = &mut self.up else { return };
-        if life
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        if incarnation
             .feed
             .reading
             .take_if(|reading| *reading == ask)
@@ -271,17 +284,19 @@ impl Renderer {
                         .collect(),
                     more: page.more,
                 };
-                self.feed(desk, input);
+                self.feed(context, input);
             }
-            Err(Failure::Refused(Refusal::Compacted)) => self.feed(desk, Input::PageCompacted),
-            _ => self.lost(desk),
+            Err(Failure::Refused(Refusal::Compacted)) => self.feed(context, Input::PageCompacted),
+            _ => self.lost(context),
         }
     }
 
     /// Something arrives on the stream.
-    pub(super) fn shown(&mut self, desk: &mut Desk<'_>, stream: StreamId, batch: &Batch) {
-        let Some(life) = &mut self.up else { return };
-        let Some(link) = life
+    pub(super) fn shown(&mut self, context: &mut Context<'_>, stream: StreamId, batch: &Batch) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        let Some(link) = incarnation
             .feed
             .link
             .as_mut()
@@ -290,9 +305,11 @@ impl Renderer {
             return;
         };
         link.owed += 1;
-        if !desk.chance.once_in(4) {
+        if !context.rng.once_in(4) {
             let owed = std::mem::take(&mut link.owed);
-            life.feed.say(desk, StreamEvent::Credit(owed));
+            incarnation
+                .feed
+                .send_event(context, StreamEvent::Credit(owed));
         }
         let watch = |id: &WatchId| usize::try_from(id.0 - 1).ok();
         match batch {
@@ -302,7 +319,7 @@ impl Renderer {
                     revision: revision.0,
                 };
                 if let Some(watch) = watch(id) {
-                    self.feed(desk, Input::Created { watch, header });
+                    self.feed(context, Input::Created { watch, header });
                 }
             }
             Batch::Events { id, events, .. } => {
@@ -314,11 +331,11 @@ impl Renderer {
                 let mut events: Vec<KeyEvent> = events.collect();
                 let Some(watch) = watch(id) else { return };
                 // A message may be cut, also within a revision.
-                let rest = desk.chance.once_in(4).then(|| {
-                    let at = desk.chance.place(events.len() + 1);
+                let rest = context.rng.once_in(4).then(|| {
+                    let at = context.rng.place(events.len() + 1);
                     events.split_off(at)
                 });
-                let may_continue = rest.is_some() || desk.chance.once_in(8);
+                let may_continue = rest.is_some() || context.rng.once_in(8);
                 for (events, may_continue) in [(events, may_continue)]
                     .into_iter()
                     .chain(rest.map(|rest| (rest, false)))
@@ -329,7 +346,7 @@ impl Renderer {
                         may_continue,
                         events,
                     };
-                    self.feed(desk, input);
+                    self.feed(context, input);
                 }
             }
             Batch::Progress { id, revision } => {
@@ -337,60 +354,68 @@ impl Renderer {
                     watch: watch(id),
                     revision: revision.0,
                 };
-                self.feed(desk, progress);
+                self.feed(context, progress);
             }
-            Batch::Compacted { .. } => self.feed(desk, Input::WatchCompacted),
-            Batch::Refused { .. } | Batch::Canceled { .. } => self.lost(desk),
+            Batch::Compacted { .. } => self.feed(context, Input::WatchCompacted),
+            Batch::Refused { .. } | Batch::Canceled { .. } => self.lost(context),
         }
     }
 
     /// Gives a starved stream its credit, and disconnects from a removed member.
-    pub(super) fn look(&mut self, desk: &mut Desk<'_>) {
-        let again = desk.chance.between(50_000, 2_000_000);
-        self.later(desk, again, Fact::Look);
-        let Some(life) = &mut self.up else { return };
-        let Some(link) = &mut life.feed.link else {
+    pub(super) fn look(&mut self, context: &mut Context<'_>) {
+        let again = context.rng.between(50_000, 2_000_000);
+        self.later(context, again, Fact::Look);
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        let Some(link) = &mut incarnation.feed.link else {
             return;
         };
         let host = link.host;
         let owed = std::mem::take(&mut link.owed);
         if owed > 0 {
-            life.feed.say(desk, StreamEvent::Credit(owed));
+            incarnation
+                .feed
+                .send_event(context, StreamEvent::Credit(owed));
         }
-        if desk.well() && !desk.world.used_hosts().contains(&host) {
-            self.lost(desk);
+        if context.is_fault_free() && !context.world.used_hosts().contains(&host) {
+            self.lost(context);
         }
     }
 
-    fn plan_feed_wake(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        let due = life.feed.mirror.next_deadline();
-        let Some(at) = due.and_then(|due| clock_time(life.clock, due)) else {
+    fn plan_feed_wake(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
             return;
         };
-        let at = at.max(desk.now + 1);
-        if at < life.feed.wake_at {
-            life.feed.wake_at = at;
-            self.later(desk, at - desk.now, Fact::FeedWake);
+        let due = incarnation.feed.mirror.next_deadline();
+        let Some(at) = due.and_then(|due| clock_time(incarnation.clock, due)) else {
+            return;
+        };
+        let at = at.max(context.now + 1);
+        if at < incarnation.feed.wake_at {
+            incarnation.feed.wake_at = at;
+            self.later(context, at - context.now, Fact::FeedWake);
         }
     }
 
-    pub(super) fn feed_wake(&mut self, desk: &mut Desk<'_>) {
-        let Some(life) = &mut self.up else { return };
-        if life.feed.wake_at > desk.now {
+    pub(super) fn feed_wake(&mut self, context: &mut Context<'_>) {
+        let Some(incarnation) = &mut self.up else {
+            return;
+        };
+        if incarnation.feed.wake_at > context.now {
             return;
         }
-        life.feed.wake_at = Time::MAX;
-        let now = Duration::from_millis(life.clock.moment(desk.now).0);
-        if life
+        incarnation.feed.wake_at = Time::MAX;
+        let now = Duration::from_millis(incarnation.clock.moment(context.now).0);
+        if incarnation
             .feed
             .mirror
             .next_deadline()
             .is_some_and(|due| due <= now)
         {
-            self.feed(desk, Input::Tick);
+            self.feed(context, Input::Tick);
         } else {
-            self.plan_feed_wake(desk);
+            self.plan_feed_wake(context);
         }
     }
 }

@@ -1,9 +1,8 @@
 //! A program that reads a configuration file: it runs on the content that it loaded last, and rejects some contents.
 
-/// Every configuration with this in it is refused while things go wrong.
+/// Every configuration with this in it is refused until the faults end.
 const POISON: &[u8] = b"3;";
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Service {
     runs: Option<Vec<u8>>,
@@ -21,10 +20,14 @@ impl Service {
     }
 
     /// Reloads the file. If the service rejects it, the previous content stays loaded.
-    pub(super) fn reload(&mut self, content: Option<Vec<u8>>, well: bool) -> Result<(), String> {
+    pub(super) fn reload(
+        &mut self,
+        content: Option<Vec<u8>>,
+        succeeds: bool,
+    ) -> Result<(), String> {
         let poisoned = |content: &Vec<u8>| content.windows(POISON.len()).any(|it| it == POISON);
-        if !well && content.as_ref().is_some_and(poisoned) {
-            return Err("the service does not take it".to_owned());
+        if !succeeds && content.as_ref().is_some_and(poisoned) {
+            return Err("the service rejects the file".to_owned());
         }
         self.runs = content;
         Ok(())
