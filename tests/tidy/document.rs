@@ -70,7 +70,7 @@ pub(crate) fn book_faults(tree: &Tree) -> Vec<String> {
 /// from a folder (or its `src`) named on the same line or in the heading above.
 pub(crate) fn path_faults(tree: &Tree, path: &str) -> Vec<String> {
     let mut faults = Vec::new();
-    let mut room = Vec::new();
+    let mut heading_folders = Vec::new();
     for (number, line) in prose(tree.text(path)) {
         let quoted: Vec<&str> = line
             .split('`')
@@ -83,13 +83,13 @@ pub(crate) fn path_faults(tree: &Tree, path: &str) -> Vec<String> {
             .filter(|quoted| quoted.ends_with('/') && tree.has(quoted));
         let folders: Vec<&str> = folders.copied().collect();
         if line.starts_with('#') {
-            room = folders.clone();
+            heading_folders = folders.clone();
         }
         for quoted in quoted {
             let below = |folder: &&str| {
                 tree.has(&format!("{folder}{quoted}")) || tree.has(&format!("{folder}src/{quoted}"))
             };
-            if !tree.has(quoted) && !folders.iter().chain(&room).any(below) {
+            if !tree.has(quoted) && !folders.iter().chain(&heading_folders).any(below) {
                 faults.push(format!("{path}:{number}: there is no {quoted}"));
             }
         }
@@ -263,8 +263,8 @@ fn paths_that_do_not_exist_are_faults() {
 #[test]
 fn places_on_a_machine_are_faults() {
     let home = format!("run {}home/me/x", '/');
-    let ours = format!("see tests{}work/x and $HOME{}root/y", '/', '/');
-    let tree = Tree::of(&[("a.txt", &home), ("b.txt", &ours), ("Cargo.lock", &home)]);
+    let own = format!("see tests{}work/x and $HOME{}root/y", '/', '/');
+    let tree = Tree::of(&[("a.txt", &home), ("b.txt", &own), ("Cargo.lock", &home)]);
     let faults = machine_faults(&tree);
     assert_eq!(faults.len(), 1, "{faults:?}");
     assert!(faults[0].starts_with("a.txt:1:"));

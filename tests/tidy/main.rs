@@ -8,16 +8,16 @@
     reason = "all of this is a test: a panic is how it fails"
 )]
 
+mod architecture;
 mod document;
 mod layers;
 mod manifest;
-mod map;
 mod purity;
 mod source;
 mod tree;
 
+use crate::architecture::Architecture;
 use crate::manifest::Manifest;
-use crate::map::Map;
 use crate::source::Source;
 use crate::tree::Tree;
 
@@ -31,37 +31,41 @@ const LONGER: &[(&str, usize, &str)] = &[];
 const IMPURE: &[(&str, &str, &str)] = &[];
 
 /// Names that do not describe their content: shared code needs a specific noun and an owner first.
-const DRAWERS: [&str; 9] = [
+const VAGUE_NAMES: [&str; 9] = [
     "util", "utils", "common", "core", "types", "helper", "helpers", "misc", "shared",
 ];
 
 #[test]
-fn the_map_matches_the_manifests() {
+fn the_architecture_matches_the_manifests() {
     let tree = Tree::read();
-    let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();
-    expect_none(&map.faults(&manifests(&tree)));
+    let architecture = Architecture::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    expect_none(&architecture.faults(&manifests(&tree)));
 }
 
 #[test]
 fn no_top_level_folder_imports_one_above_it() {
     let tree = Tree::read();
-    let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();
-    expect_none(&map.upward_imports(&manifests(&tree)));
+    let architecture = Architecture::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    expect_none(&architecture.upward_imports(&manifests(&tree)));
 }
 
 #[test]
 fn modules_marked_pure_use_no_impure_api() {
     let tree = Tree::read();
-    let map = Map::parse(tree.text("ARCHITECTURE.md")).unwrap();
-    let mut faults = purity_faults(&Source::all(&tree), |path| map.is_pure(path), IMPURE);
-    for file in map.pure_files_missing(&tree) {
+    let architecture = Architecture::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    let mut faults = purity_faults(
+        &Source::all(&tree),
+        |path| architecture.is_pure(path),
+        IMPURE,
+    );
+    for file in architecture.pure_files_missing(&tree) {
         faults.push(format!(
-            "ARCHITECTURE.md calls {file} pure, but there is none: correct the table"
+            "ARCHITECTURE.md lists {file} as pure, but it does not exist: correct the table"
         ));
     }
-    for file in map.pure_files_undrawn(&tree) {
+    for file in architecture.pure_files_unlisted(&tree) {
         faults.push(format!(
-            "{file} calls itself pure, but the map in ARCHITECTURE.md does not: draw it"
+            "{file} is marked pure, but ARCHITECTURE.md does not list it: add it to the table of pure files"
         ));
     }
     expect_none(&faults);
@@ -127,7 +131,7 @@ fn manifests(tree: &Tree) -> Vec<Manifest> {
     manifests
 }
 
-/// Forbidden words in pure sources, and permissions that are not needed any more.
+/// Forbidden words in pure sources, and exemptions that are no longer needed.
 fn purity_faults(
     sources: &[Source],
     is_pure: impl Fn(&str) -> bool,
@@ -146,7 +150,7 @@ fn purity_faults(
             {
                 Some(permission) => needed[permission] = true,
                 None => faults.push(format!(
-                    "{}:{}: {} in a pure room: {}",
+                    "{}:{}: {} in pure code: {}",
                     source.path, word.line, word.text, word.instead
                 )),
             }
@@ -154,13 +158,13 @@ fn purity_faults(
     }
     for ((path, what, _), _) in impure.iter().zip(needed).filter(|(_, needed)| !needed) {
         faults.push(format!(
-            "{path}: permitted to say {what}, but does not: take it off the list"
+            "{path}: is exempt for {what}, but does not use it: remove the exemption"
         ));
     }
     faults
 }
 
-/// Sources longer than they may be, and permissions that are not needed any more.
+/// Sources longer than they may be, and exemptions that are no longer needed.
 fn length_faults(sources: &[Source], longer: &[(&str, usize, &str)]) -> Vec<String> {
     let mut faults = Vec::new();
     for source in sources.iter().filter(|source| !source.test_only) {
@@ -169,12 +173,12 @@ fn length_faults(sources: &[Source], longer: &[(&str, usize, &str)]) -> Vec<Stri
         let max = permitted.map_or(CODE_LINES_MAX, |(_, max, _)| *max);
         if lines > max {
             faults.push(format!(
-                "{}: {lines} lines of code, {max} at most: which second noun is in it?",
+                "{}: {lines} lines of code, {max} at most: split the file by job",
                 source.path
             ));
         } else if permitted.is_some() && lines <= CODE_LINES_MAX {
             faults.push(format!(
-                "{}: {lines} lines of code need no permission: take it off the list",
+                "{}: {lines} lines of code need no exemption: remove it",
                 source.path
             ));
         }
@@ -182,21 +186,21 @@ fn length_faults(sources: &[Source], longer: &[(&str, usize, &str)]) -> Vec<Stri
     for (path, ..) in longer {
         if !sources.iter().any(|source| source.path == *path) {
             faults.push(format!(
-                "{path}: permitted to be long, but there is no such file"
+                "{path}: is exempt from the length limit, but does not exist"
             ));
         }
     }
     faults
 }
 
-/// Modules named after drawers.
+/// Modules with a vague name.
 fn name_faults<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut faults = Vec::new();
     for path in paths.filter(|path| path.ends_with(".rs")) {
         let names = path.trim_end_matches(".rs").split('/');
-        if let Some(drawer) = names.into_iter().find(|name| DRAWERS.contains(name)) {
+        if let Some(vague) = names.into_iter().find(|name| VAGUE_NAMES.contains(name)) {
             faults.push(format!(
-                "{path}: {drawer} is a drawer, not a noun: name what is inside"
+                "{path}: {vague} is too vague: name the module after its job"
             ));
         }
     }
@@ -238,7 +242,7 @@ fn an_impure_word_and_a_stale_exemption_are_faults() {
         "{faults:?}"
     );
     assert!(
-        faults[1].starts_with("pure/a.rs: permitted to say tokio"),
+        faults[1].starts_with("pure/a.rs: is exempt for tokio"),
         "{faults:?}"
     );
 }

@@ -47,7 +47,7 @@ pub(crate) fn forbidden_words(code: &str) -> Vec<Word> {
     let mut words = Vec::new();
     for (number, line) in code.lines().enumerate() {
         for (text, instead) in FORBIDDEN {
-            if says(line, text) {
+            if contains_path(line, text) {
                 words.push(Word {
                     line: number + 1,
                     text,
@@ -60,7 +60,7 @@ pub(crate) fn forbidden_words(code: &str) -> Vec<Word> {
 }
 
 /// Whether `line` holds `path` with no identifier running into it on either side.
-fn says(line: &str, path: &str) -> bool {
+fn contains_path(line: &str, path: &str) -> bool {
     let is_name = |char: char| char.is_alphanumeric() || char == '_';
     line.match_indices(path).any(|(at, _)| {
         let before = line[..at].chars().next_back();

@@ -1,7 +1,7 @@
-//! The map in `ARCHITECTURE.md`: which crate may use which, and which code is pure.
+//! The tables in `ARCHITECTURE.md`: which crate may use which, and which code is pure.
 //!
-//! Three Markdown tables, found by the first cell of their heads. The map and the manifests must agree in both directions: an
-//! arrow that is not drawn is a fault, and so is a drawn one that does not exist.
+//! Three Markdown tables, found by the first cell of their heads. They must agree with the manifests in both directions:
+//! an unlisted dependency is a fault, and so is a listed one that does not exist.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ const CRATES: &str = "crate";
 const PURE_FILES: &str = "pure in";
 const FOLDERS: &str = "folders";
 
-/// The whole map.
+/// The content of the tables.
 #[derive(Debug)]
-pub(crate) struct Map {
-    rooms: Vec<Room>,
+pub(crate) struct Architecture {
+    crates: Vec<Crate>,
     /// Files and folders (with a slash at the end) that are pure, from the root.
     pure_files: Vec<String>,
     /// Top-level folders, with a slash at the end. The first row is the highest.
@@ -24,39 +24,43 @@ pub(crate) struct Map {
 }
 
 #[derive(Debug)]
-struct Room {
+struct Crate {
     name: String,
     folder: String,
-    ours: BTreeSet<String>,
+    internal: BTreeSet<String>,
     /// The external dependencies of a pure crate; `None` for a shell, which may use any.
-    others: Option<BTreeSet<String>>,
+    external: Option<BTreeSet<String>>,
 }
 
-impl Map {
+impl Architecture {
     /// Reads the tables in `document`.
-    pub(crate) fn parse(document: &str) -> Result<Map, String> {
-        let mut rooms = Vec::new();
+    pub(crate) fn parse(document: &str) -> Result<Architecture, String> {
+        let mut crates = Vec::new();
         for row in table(document, CRATES)? {
-            let [name, folder, _job, ours, kind] = &row[..] else {
+            let [name, folder, _job, internal, kind] = &row[..] else {
                 return Err(format!(
                     "a row of crates has {} cells, not 5: {row:?}",
                     row.len()
                 ));
             };
-            let others = match kind.split_once(':').unwrap_or((kind, "")) {
-                ("pure", others) => Some(names(others)),
+            let external = match kind.split_once(':').unwrap_or((kind, "")) {
+                ("pure", external) => Some(names(external)),
                 ("shell", "") => None,
-                _ => return Err(format!("{name} is {kind}: pure or shell?")),
+                _ => {
+                    return Err(format!(
+                        "{name} has the kind {kind}: expected pure or shell"
+                    ));
+                }
             };
-            if rooms.iter().any(|room: &Room| room.name == *name) {
-                return Err(format!("{name} stands on the map twice"));
+            if crates.iter().any(|entry: &Crate| entry.name == *name) {
+                return Err(format!("{name} is listed twice"));
             }
             let folder = folder.trim_matches('/').trim_matches('.').to_owned();
-            rooms.push(Room {
+            crates.push(Crate {
                 name: name.clone(),
                 folder,
-                ours: names(ours),
-                others,
+                internal: names(internal),
+                external,
             });
         }
         let mut pure_files = Vec::new();
@@ -75,8 +79,8 @@ impl Map {
         }
         let rows = table(document, FOLDERS)?;
         let rows = rows.iter().map(|row| names(&row[0])).collect();
-        Ok(Map {
-            rooms,
+        Ok(Architecture {
+            crates,
             pure_files,
             rows,
         })
@@ -111,28 +115,28 @@ impl Map {
         faults
     }
 
-    /// Differences between the map and `manifests`.
+    /// Differences between the tables and `manifests`.
     pub(crate) fn faults(&self, manifests: &[Manifest]) -> Vec<String> {
         let mut faults = Vec::new();
-        let ours: BTreeSet<&str> = manifests
+        let internal: BTreeSet<&str> = manifests
             .iter()
             .map(|manifest| manifest.name.as_str())
             .collect();
-        for room in &self.rooms {
-            if !ours.contains(room.name.as_str()) {
+        for entry in &self.crates {
+            if !internal.contains(entry.name.as_str()) {
                 faults.push(format!(
-                    "the map has {}, the workspace has not: take it off the map",
-                    room.name
+                    "ARCHITECTURE.md lists {}, which is not in the workspace: remove its row",
+                    entry.name
                 ));
             }
         }
         for manifest in manifests {
-            match self.rooms.iter().find(|room| room.name == manifest.name) {
+            match self.crates.iter().find(|entry| entry.name == manifest.name) {
                 None => faults.push(format!(
-                    "{} is not on the map: what may it use, what must it never know?",
+                    "{} is not in ARCHITECTURE.md: add a row with its job and dependencies",
                     manifest.name
                 )),
-                Some(room) => room.compare(manifest, &ours, &mut faults),
+                Some(entry) => entry.compare(manifest, &internal, &mut faults),
             }
         }
         faults
@@ -140,33 +144,33 @@ impl Map {
 
     /// Whether the source at `path` must be pure.
     pub(crate) fn is_pure(&self, path: &str) -> bool {
-        let in_room = |room: &Room| {
-            path.strip_prefix(&room.folder)
+        let in_crate = |entry: &Crate| {
+            path.strip_prefix(&entry.folder)
                 .is_some_and(|rest| rest.starts_with("/src/"))
         };
         let is_file = |file: &String| {
             path == file || (file.ends_with('/') && path.starts_with(file.as_str()))
         };
-        self.rooms
+        self.crates
             .iter()
-            .any(|room| room.others.is_some() && in_room(room))
+            .any(|entry| entry.external.is_some() && in_crate(entry))
             || self.pure_files.iter().any(is_file)
     }
 
-    /// Sources that call themselves pure in their first line, but are not on the map.
-    pub(crate) fn pure_files_undrawn<'a>(&self, tree: &'a Tree) -> Vec<&'a str> {
-        let calls_itself_pure = |text: &str| {
+    /// Sources that are marked pure in their first line, but are not listed.
+    pub(crate) fn pure_files_unlisted<'a>(&self, tree: &'a Tree) -> Vec<&'a str> {
+        let is_marked_pure = |text: &str| {
             text.lines()
                 .next()
                 .is_some_and(|line| line.starts_with("//! [pure]") || line.starts_with("//! Pure:"))
         };
-        let undrawn = tree
+        let unlisted = tree
             .ending(".rs")
-            .filter(|(path, text)| calls_itself_pure(text) && !self.is_pure(path));
-        undrawn.map(|(path, _)| path).collect()
+            .filter(|(path, text)| is_marked_pure(text) && !self.is_pure(path));
+        unlisted.map(|(path, _)| path).collect()
     }
 
-    /// Pure files on the map that are not in the tree.
+    /// Listed pure files that are not in the tree.
     pub(crate) fn pure_files_missing<'a>(&'a self, tree: &Tree) -> Vec<&'a str> {
         self.pure_files
             .iter()
@@ -176,36 +180,36 @@ impl Map {
     }
 }
 
-impl Room {
-    fn compare(&self, manifest: &Manifest, ours: &BTreeSet<&str>, faults: &mut Vec<String>) {
+impl Crate {
+    fn compare(&self, manifest: &Manifest, internal: &BTreeSet<&str>, faults: &mut Vec<String>) {
         let name = &self.name;
         if self.folder != manifest.folder {
             faults.push(format!(
-                "{name} is in {}, not in {} as the map has it",
+                "{name} is in {}, but ARCHITECTURE.md lists {}",
                 manifest.folder, self.folder
             ));
         }
         for used in &manifest.uses {
-            if ours.contains(used.as_str()) {
-                if !self.ours.contains(used) {
+            if internal.contains(used.as_str()) {
+                if !self.internal.contains(used) {
                     faults.push(format!(
-                        "{name} → {used}: the map has no such arrow; may {name} know {used}?"
+                        "{name} → {used}: ARCHITECTURE.md does not allow this dependency: remove it, or list it"
                     ));
                 }
             } else if self
-                .others
+                .external
                 .as_ref()
-                .is_some_and(|others| !others.contains(used))
+                .is_some_and(|external| !external.contains(used))
             {
                 faults.push(format!(
-                    "{name} uses {used}: not among what the map allows it from outside"
+                    "{name} uses {used}: ARCHITECTURE.md does not list this external dependency"
                 ));
             }
         }
-        let drawn = self.ours.iter().chain(self.others.iter().flatten());
-        for arrow in drawn.filter(|arrow| !manifest.uses.contains(*arrow)) {
+        let listed = self.internal.iter().chain(self.external.iter().flatten());
+        for dependency in listed.filter(|dependency| !manifest.uses.contains(*dependency)) {
             faults.push(format!(
-                "{name} → {arrow}: on the map, but not in the manifest: take it off the map"
+                "{name} → {dependency}: listed in ARCHITECTURE.md, but not in the manifest: remove it from the table"
             ));
         }
     }
@@ -278,10 +282,10 @@ fn manifest(path: &str, name: &str, uses: &[&str]) -> Manifest {
 
 #[test]
 fn every_difference_is_a_fault() {
-    let map = Map::parse(EXAMPLE).unwrap();
+    let architecture = Architecture::parse(EXAMPLE).unwrap();
     let low = || manifest("a/low/Cargo.toml", "low", &["bytes"]);
     let high = || manifest("high/Cargo.toml", "high", &["low", "anything"]);
-    assert_eq!(map.faults(&[low(), high()]), Vec::<String>::new());
+    assert_eq!(architecture.faults(&[low(), high()]), Vec::<String>::new());
     let upward = manifest("a/low/Cargo.toml", "low", &["bytes", "high"]);
     let impure = manifest("a/low/Cargo.toml", "low", &["bytes", "tokio"]);
     let lighter = manifest("a/low/Cargo.toml", "low", &[]);
@@ -294,10 +298,10 @@ fn every_difference_is_a_fault() {
         (vec![lighter, high()], "low → bytes"),
         (vec![moved, high()], "low is in b/low"),
         (vec![low(), stale], "high → low"),
-        (vec![low(), high(), new], "new is not on the map"),
-        (vec![low()], "the map has high"),
+        (vec![low(), high(), new], "new is not in ARCHITECTURE.md"),
+        (vec![low()], "ARCHITECTURE.md lists high"),
     ] {
-        let faults = map.faults(&manifests);
+        let faults = architecture.faults(&manifests);
         assert_eq!(faults.len(), 1, "{faults:?}");
         assert!(faults[0].starts_with(words), "{faults:?}");
     }
@@ -305,8 +309,8 @@ fn every_difference_is_a_fault() {
 
 #[test]
 fn an_import_from_a_higher_folder_is_a_fault() {
-    let map = Map::parse(EXAMPLE).unwrap();
-    let faults = map.upward_imports(&[
+    let architecture = Architecture::parse(EXAMPLE).unwrap();
+    let faults = architecture.upward_imports(&[
         manifest("Cargo.toml", "root", &["high", "low"]),
         manifest("high/Cargo.toml", "high", &["low"]),
         manifest("a/low/Cargo.toml", "low", &["bytes", "root"]),
@@ -318,8 +322,8 @@ fn an_import_from_a_higher_folder_is_a_fault() {
 }
 
 #[test]
-fn purity_follows_the_map() {
-    let map = Map::parse(EXAMPLE).unwrap();
+fn purity_follows_the_tables() {
+    let architecture = Architecture::parse(EXAMPLE).unwrap();
     for (path, pure) in [
         ("a/low/src/lib.rs", true),
         ("a/low/build.rs", false),
@@ -329,23 +333,23 @@ fn purity_follows_the_map() {
         ("high/src/planner.rs", false),
         ("high/src/run.rs", false),
     ] {
-        assert_eq!(map.is_pure(path), pure, "{path}");
+        assert_eq!(architecture.is_pure(path), pure, "{path}");
     }
     let tree = Tree::of(&[("high/src/agent/input.rs", "")]);
-    assert_eq!(map.pure_files_missing(&tree), ["high/src/plan.rs"]);
+    assert_eq!(architecture.pure_files_missing(&tree), ["high/src/plan.rs"]);
     let pure = "//! [pure] Yes.";
     let tree = Tree::of(&[
         ("high/src/plan.rs", pure),
         ("high/src/x.rs", pure),
         ("high/src/y.rs", "//! Not [pure]."),
     ]);
-    assert_eq!(map.pure_files_undrawn(&tree), ["high/src/x.rs"]);
+    assert_eq!(architecture.pure_files_unlisted(&tree), ["high/src/x.rs"]);
 }
 
 #[test]
-fn a_map_that_cannot_be_read_is_an_error() {
+fn a_table_that_cannot_be_read_is_an_error() {
     for (from, to) in [
-        ("| crate |", "| room |"),
+        ("| crate |", "| package |"),
         ("| pure in |", "| clean |"),
         ("| folders |", "| rows |"),
         ("| pure: bytes |", "| maybe |"),
@@ -356,7 +360,7 @@ fn a_map_that_cannot_be_read_is_an_error() {
     ] {
         assert!(EXAMPLE.contains(from));
         assert!(
-            Map::parse(&EXAMPLE.replace(from, to)).is_err(),
+            Architecture::parse(&EXAMPLE.replace(from, to)).is_err(),
             "{from} → {to}"
         );
     }
