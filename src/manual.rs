@@ -267,9 +267,9 @@ mod tests {
                     command.get_bin_name()
                 );
                 for flag in command.get_opts().chain(command.get_arguments()) {
-                    let says = flag.get_help().is_some() || flag.is_hide_set();
+                    let is_documented = flag.get_help().is_some() || flag.is_hide_set();
                     assert!(
-                        says || flag.is_positional(),
+                        is_documented || flag.is_positional(),
                         "{:?} {} has no help text",
                         command.get_bin_name(),
                         flag.get_id()

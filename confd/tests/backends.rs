@@ -114,7 +114,7 @@ impl Drop for Scene {
     }
 }
 
-/// An authority, a server's certificate and ours, in a folder of their own.
+/// An authority, a server certificate and a client certificate, in a folder of their own.
 struct Certificates {
     folder: tempfile::TempDir,
     server: Pair,

@@ -320,8 +320,8 @@ mod tests {
             ),
         ];
         for (change, text, wanted) in cases {
-            let told = resolved(|args| change(args, Some(text.to_owned())));
-            assert_eq!(told.map(|_| ()), Err(wanted.to_owned()));
+            let result = resolved(|args| change(args, Some(text.to_owned())));
+            assert_eq!(result.map(|_| ()), Err(wanted.to_owned()));
         }
     }
 }

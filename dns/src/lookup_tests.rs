@@ -125,7 +125,7 @@ fn table(entries: &[Entry]) -> Table {
 
 /// The answer as lines: the code if it is not a plain success, then records without class, sorted; those of the authority section
 /// begin with a star, additional ones with a plus.
-fn told(table: &Table, question: &str) -> Vec<String> {
+fn records_of(table: &Table, question: &str) -> Vec<String> {
     let (kind, name) = question.split_once(' ').unwrap();
     let name = Name::from_ascii(format!("{name}.")).unwrap();
     let question = Question {
@@ -403,7 +403,7 @@ fn questions_and_answers() {
                 "*2.0.0.10.in-addr.arpa SOA 2.0.0.10.in-addr.arpa. hostmaster.2.0.0.10.in-addr.arpa. 42 10800 3600 1209600 1",
             ],
         ),
-        // Not ours: also the address of a service that is only listed here.
+        // Outside the zone: also the address of a service that is only listed here.
         ("PTR 7.2.0.192.in-addr.arpa", &["foreign"]),
         ("PTR 0.0.10.in-addr.arpa", &["foreign"]),
         ("PTR x.in-addr.arpa", &["foreign"]),
@@ -411,7 +411,7 @@ fn questions_and_answers() {
         ("A muster.internal.example.com", &["foreign"]),
         ("A notmuster.internal", &["foreign"]),
     ] {
-        assert_eq!(told(&table, question), wanted, "{question}");
+        assert_eq!(records_of(&table, question), wanted, "{question}");
     }
 }
 
@@ -419,15 +419,15 @@ fn questions_and_answers() {
 fn overrides_hold_at_once_and_end() {
     let mut table = some();
     let drain = br#"{"state":"draining","until":"1970-01-01T00:00:10.000Z"}"#;
-    let addresses = |table: &Table| told(table, "A shop.muster.internal").len();
+    let addresses = |table: &Table| records_of(table, "A shop.muster.internal").len();
     assert_eq!(addresses(&table), 2);
     table.record_change(b"/muster/overrides/node/n2", Some(drain));
     assert_eq!(table.apply_pending(4_000), Some(6_000));
     assert_eq!(
-        told(&table, "A shop.muster.internal"),
+        records_of(&table, "A shop.muster.internal"),
         ["shop.muster.internal A 10.0.0.1"]
     );
-    assert_eq!(told(&table, "A v2.shop.muster.internal"), [SOA]);
+    assert_eq!(records_of(&table, "A v2.shop.muster.internal"), [SOA]);
     assert_eq!(table.apply_pending(9_000), Some(1_000));
     assert_eq!(addresses(&table), 1);
     assert_eq!(table.apply_pending(10_000), None);
@@ -436,12 +436,12 @@ fn overrides_hold_at_once_and_end() {
     table.record_change(b"/muster/overrides/container/n2/c-b", Some(weight));
     table.apply_pending(11_000);
     assert_eq!(
-        told(&table, "SRV v2.shop.muster.internal")[0],
+        records_of(&table, "SRV v2.shop.muster.internal")[0],
         "v2.shop.muster.internal SRV 10 7 80 b.shop.muster.internal."
     );
     table.record_change(b"/muster/overrides/container/n2/c-b", None);
     table.apply_pending(12_000);
-    assert!(told(&table, "SRV v2.shop.muster.internal")[0].contains("SRV 10 50 80"));
+    assert!(records_of(&table, "SRV v2.shop.muster.internal")[0].contains("SRV 10 50 80"));
 }
 
 #[test]
@@ -465,10 +465,14 @@ fn a_deleted_instance_leaves_no_records() {
         "A n1.node.muster.internal",
         "A node.muster.internal",
     ] {
-        assert_eq!(told(&table, question), ["NXDomain", SOA], "{question}");
+        assert_eq!(
+            records_of(&table, question),
+            ["NXDomain", SOA],
+            "{question}"
+        );
     }
     for question in ["PTR 1.0.0.10.in-addr.arpa", "PTR 9.0.0.10.in-addr.arpa"] {
-        assert_eq!(told(&table, question), ["foreign"], "{question}");
+        assert_eq!(records_of(&table, question), ["foreign"], "{question}");
     }
     assert_eq!(table.counts(), crate::table::Counts::default());
 }
@@ -490,11 +494,11 @@ fn the_closest_name_has_the_label() {
     ];
     let mut table = table(&entries);
     assert_eq!(
-        told(&table, "A my-app.muster.internal"),
+        records_of(&table, "A my-app.muster.internal"),
         ["my-app.muster.internal A 10.0.0.1"]
     );
     assert_eq!(
-        told(&table, "A my_app.muster.internal"),
+        records_of(&table, "A my_app.muster.internal"),
         ["my_app.muster.internal A 10.0.0.2"]
     );
     assert_eq!(table.counts().nameless, ["My App", long]);
@@ -502,7 +506,7 @@ fn the_closest_name_has_the_label() {
     table.record_change(b"/services/my-app/a", None);
     table.apply_pending(0);
     assert_eq!(
-        told(&table, "A my-app.muster.internal"),
+        records_of(&table, "A my-app.muster.internal"),
         ["my-app.muster.internal A 10.0.0.3"]
     );
 }
@@ -532,14 +536,14 @@ fn the_nearest_instances_are_returned_first() {
             records_max,
         };
         let answer = table.answer(question, &mut rng).unwrap();
-        let told: Vec<String> = answer
+        let actual: Vec<String> = answer
             .answers
             .iter()
             .map(|one| one.data.to_string())
             .collect();
-        assert_eq!(told.len(), records_max);
+        assert_eq!(actual.len(), records_max);
         assert_eq!(
-            told[..records_max.min(2)],
+            actual[..records_max.min(2)],
             ["10.0.0.3", "10.0.0.2"][..records_max.min(2)]
         );
     }
@@ -554,7 +558,10 @@ fn ten_thousand_instances_are_a_bounded_answer() {
         table.record_change(key.as_bytes(), Some(value.as_bytes()));
     }
     table.apply_pending(0);
-    assert_eq!(told(&table, "A big.muster.internal").len(), RECORDS_MAX);
+    assert_eq!(
+        records_of(&table, "A big.muster.internal").len(),
+        RECORDS_MAX
+    );
     assert_eq!(table.counts().instances, 10_000);
 }
 
@@ -606,7 +613,7 @@ fn a_name_is_explained_up_to_the_step_that_fails() {
 ",
         ),
     ] {
-        let told = table.explain(&Name::from_ascii(name).unwrap());
-        assert_eq!((told.text.as_str(), told.answers), (wanted, answers));
+        let actual = table.explain(&Name::from_ascii(name).unwrap());
+        assert_eq!((actual.text.as_str(), actual.answers), (wanted, answers));
     }
 }

@@ -95,7 +95,10 @@ mod tests {
             "muster_dns_ready 0",
             "muster_dns_mirror_age_seconds 0",
         ] {
-            assert!(page.lines().any(|told| told == line), "{line} in\n{page}");
+            assert!(
+                page.lines().any(|actual| actual == line),
+                "{line} in\n{page}"
+            );
         }
     }
 }

@@ -58,9 +58,9 @@ mod tests {
         ];
         let mut heavy = 0;
         for _ in 0..10_000 {
-            let told = first(all.into_iter(), 4, &mut rng);
-            assert_eq!(told[2..], ["zone", "far"]);
-            heavy += i32::from(told[0] == "heavy");
+            let actual = first(all.into_iter(), 4, &mut rng);
+            assert_eq!(actual[2..], ["zone", "far"]);
+            heavy += i32::from(actual[0] == "heavy");
         }
         assert!((7_200..7_800).contains(&heavy), "{heavy}");
         for count in [0, 1, 3] {

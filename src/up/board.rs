@@ -289,9 +289,9 @@ wrong
             message: "reload failed".into(),
             hint: None,
         });
-        let told = changes(&before, &now);
+        let actual = changes(&before, &now);
         assert_eq!(
-            told,
+            actual,
             [
                 "service web: 2 instance(s), + 10.0.0.4:80 (starting), - 10.0.0.3:80",
                 "resource nginx: reload failed",

@@ -21,7 +21,7 @@ const VARIABLES: [&str; 6] = [
     "MUSTER_TLS_KEY",
 ];
 
-struct Scene {
+struct Fixture {
     /// The values of [`VARIABLES`].
     values: [String; 6],
     engine: FakeEngine,
@@ -30,7 +30,7 @@ struct Scene {
     folder: tempfile::TempDir,
 }
 
-impl Scene {
+impl Fixture {
     fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let file = |name: &str| folder.path().join(name).display().to_string();
@@ -56,7 +56,7 @@ impl Scene {
             ])
             .args(["--trusted-ca-file", &file("ca.pem"), "--client-cert-auth"]);
         let store = Process::spawn("muster store", &mut command);
-        let scene = Self {
+        let fixture = Self {
             values: [
                 url,
                 "root".into(),
@@ -70,18 +70,18 @@ impl Scene {
             _store: store,
             folder,
         };
-        scene.wait_for("ctl put /greeting hello", "OK");
+        fixture.wait_for("ctl put /greeting hello", "OK");
         for line in ["ctl user add root:secret", "ctl auth enable"] {
-            let output = scene.output(line, &[]);
+            let output = fixture.output(line, &[]);
             assert!(output.status.success(), "{line}: {output:?}");
         }
-        scene
+        fixture
             .engine
             .put(container(&"a".repeat(64), "shop", "10.0.0.7", None));
-        scene
+        fixture
             .confdir
             .add("greeting", "/greeting", "{{ getv(key='/greeting') }}", "");
-        scene
+        fixture
     }
 
     /// The program with nothing but the shared variables and the engine in its environment.
@@ -129,19 +129,19 @@ impl Scene {
 
 #[test]
 fn every_part_and_command_reaches_the_store_through_the_variables() {
-    let scene = Scene::start();
-    let _registrator = scene.spawn("registrator --internal --node host-1");
-    let confdir = scene.confdir.path().display();
-    let _confd = scene.spawn(&format!("confd --confdir {confdir} --state-dir state"));
-    let mut dns = scene.spawn(&format!(
+    let fixture = Fixture::start();
+    let _registrator = fixture.spawn("registrator --internal --node host-1");
+    let confdir = fixture.confdir.path().display();
+    let _confd = fixture.spawn(&format!("confd --confdir {confdir} --state-dir state"));
+    let mut dns = fixture.spawn(&format!(
         "dns --listen 127.0.0.1:{} --forward off",
         port::free()
     ));
-    scene.confdir.becomes("greeting", "hello");
+    fixture.confdir.becomes("greeting", "hello");
     dns.wait_line("keys read", wait::LONG);
-    scene.spawn("ui").wait_line("/ui/?key=", wait::LONG);
-    scene.wait_for("services", "10.0.0.7");
-    let endpoint = scene.values[0].as_str();
+    fixture.spawn("ui").wait_line("/ui/?key=", wait::LONG);
+    fixture.wait_for("services", "10.0.0.7");
+    let endpoint = fixture.values[0].as_str();
     for (line, text) in [
         ("ctl get /greeting", "hello"),
         ("ctl lock --try deploy -- /bin/echo held", "held"),
@@ -150,7 +150,7 @@ fn every_part_and_command_reaches_the_store_through_the_variables() {
         ("status", endpoint),
         ("registrator list --internal --node host-1", "10.0.0.7"),
     ] {
-        scene.wait_for(line, text);
+        fixture.wait_for(line, text);
     }
     // Their exit statuses also depend on this machine and on the size of the cluster.
     for (line, text) in [
@@ -158,7 +158,7 @@ fn every_part_and_command_reaches_the_store_through_the_variables() {
         ("upgrade --check", "1 of 1 voters answer"),
         ("explain shop.muster.internal", "muster.internal"),
     ] {
-        let output = scene.output(line, &[]);
+        let output = fixture.output(line, &[]);
         assert!(
             String::from_utf8_lossy(&output.stdout).contains(text),
             "{line}: {output:?}"
@@ -168,14 +168,14 @@ fn every_part_and_command_reaches_the_store_through_the_variables() {
 
 #[test]
 fn flags_and_a_program_s_own_variables_win_over_the_shared_ones() {
-    let scene = Scene::start();
-    let endpoint = scene.values[0].as_str();
+    let fixture = Fixture::start();
+    let endpoint = fixture.values[0].as_str();
     let closed = format!("http://127.0.0.1:{}", port::free());
     let elsewhere = ("MUSTER_ENDPOINTS", closed.as_str());
     let other_user = [("MUSTER_USER", "other"), ("MUSTER_PASSWORD", "wrong")];
     let confd = format!(
         "confd --onetime --state-dir state --confdir {}",
-        scene.confdir.path().display()
+        fixture.confdir.path().display()
     );
     let cases: [(&str, &[(&str, &str)]); 8] = [
         (&format!("status --endpoints {endpoint}"), &[elsewhere]),
@@ -212,31 +212,31 @@ fn flags_and_a_program_s_own_variables_win_over_the_shared_ones() {
         ("ctl get /greeting", &[("MUSTER_KEY", "/greeting")]),
     ];
     for (line, variables) in cases {
-        let output = scene.output(line, variables);
+        let output = fixture.output(line, variables);
         assert!(
             output.status.success(),
             "{line} with {variables:?}: {output:?}"
         );
     }
-    let explained = scene.output(
+    let explained = fixture.output(
         "explain shop.muster.internal",
         &[elsewhere, ("MUSTER_DNS_ENDPOINTS", endpoint)],
     );
     assert!(!explained.stdout.is_empty(), "{explained:?}");
     for variables in [&other_user[..], &[("MUSTER_USER", "")]] {
-        let output = scene.output("ctl get /greeting", variables);
+        let output = fixture.output("ctl get /greeting", variables);
         assert!(!output.status.success(), "{variables:?}: {output:?}");
     }
 }
 
 #[test]
 fn an_endpoint_without_a_scheme_uses_tls_when_it_is_asked_for() {
-    let scene = Scene::start();
-    let bare = scene.values[0].trim_start_matches("https://");
-    let confdir = scene.confdir.path().display();
+    let fixture = Fixture::start();
+    let bare = fixture.values[0].trim_start_matches("https://");
+    let confdir = fixture.confdir.path().display();
     let confd = format!("confd --onetime --state-dir state --confdir {confdir}");
     for line in ["ctl get /greeting", "registrator overrides", &confd] {
-        let output = scene.output(line, &[("MUSTER_ENDPOINTS", bare)]);
+        let output = fixture.output(line, &[("MUSTER_ENDPOINTS", bare)]);
         assert!(output.status.success(), "{line}: {output:?}");
     }
     let plain = Store::start(Maker::Muster(MUSTER.into()));
@@ -253,17 +253,17 @@ fn an_endpoint_without_a_scheme_uses_tls_when_it_is_asked_for() {
 
 #[test]
 fn up_keeps_its_embedded_store_unless_it_runs_without_one() {
-    let scene = Scene::start();
+    let fixture = Fixture::start();
     let embedded = format!("http://127.0.0.1:{}", port::free());
-    let mut up = scene.up(&format!("--listen-client-urls {embedded}"));
+    let mut up = fixture.up(&format!("--listen-client-urls {embedded}"));
     up.wait_line("MUSTER_ENDPOINTS is ignored", wait::LONG);
-    scene.wait_for(&format!("services --endpoints {embedded}"), "10.0.0.7");
-    assert_eq!(scene.output("services --json", &[]).stdout, b"[]\n");
+    fixture.wait_for(&format!("services --endpoints {embedded}"), "10.0.0.7");
+    assert_eq!(fixture.output("services --json", &[]).stdout, b"[]\n");
     up.kill();
 
-    let _up = scene.up("--without store");
-    scene.wait_for("services", "10.0.0.7");
-    scene.confdir.becomes("greeting", "hello");
+    let _up = fixture.up("--without store");
+    fixture.wait_for("services", "10.0.0.7");
+    fixture.confdir.becomes("greeting", "hello");
 }
 
 #[test]

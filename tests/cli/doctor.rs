@@ -1,4 +1,4 @@
-//! `muster doctor` against real stores, ours and an etcd: its findings, their wording, and its exit status.
+//! `muster doctor` against real stores, muster and etcd: its findings, their wording, and its exit status.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -178,8 +178,11 @@ fn upgrade(endpoint: &str, words: &[&str]) -> (Option<i32>, String) {
         .env_clear()
         .args(["upgrade", "--endpoints", endpoint]);
     let output = command.args(words).output().expect("muster runs");
-    let told = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&told).into())
+    let printed = [output.stdout, output.stderr].concat();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&printed).into(),
+    )
 }
 
 #[test]
@@ -187,17 +190,20 @@ fn upgrade_check_queries_the_members() {
     let own = env!("CARGO_PKG_VERSION");
     let store = Store::start(Maker::Muster(MUSTER.into()));
     // One voter alone: it can, but nothing is served meanwhile.
-    let (status, told) = upgrade(&store.endpoint(), &["--check"]);
-    assert_eq!(status, Some(1), "{told}");
-    assert!(told.contains(&format!("{own} to {own}")), "{told}");
-    assert!(told.contains("WARN   majority     1 of 1 voters"), "{told}");
-    let (status, told) = upgrade(&store.endpoint(), &["--check", "--to", "9.0.0"]);
-    assert_eq!(status, Some(3), "{told}");
-    assert!(told.contains("one minor version at a time"), "{told}");
+    let (status, output) = upgrade(&store.endpoint(), &["--check"]);
+    assert_eq!(status, Some(1), "{output}");
+    assert!(output.contains(&format!("{own} to {own}")), "{output}");
+    assert!(
+        output.contains("WARN   majority     1 of 1 voters"),
+        "{output}"
+    );
+    let (status, output) = upgrade(&store.endpoint(), &["--check", "--to", "9.0.0"]);
+    assert_eq!(status, Some(3), "{output}");
+    assert!(output.contains("one minor version at a time"), "{output}");
     let etcd = Store::start(Maker::Etcd);
-    let (status, told) = upgrade(&etcd.endpoint(), &["--check", "--json"]);
-    assert_eq!(status, Some(3), "{told}");
-    assert!(told.contains("cannot share a cluster"), "{told}");
+    let (status, output) = upgrade(&etcd.endpoint(), &["--check", "--json"]);
+    assert_eq!(status, Some(3), "{output}");
+    assert!(output.contains("cannot share a cluster"), "{output}");
     for words in [&[][..], &["--check", "--to", "soon"]] {
         assert_eq!(upgrade(&store.endpoint(), words).0, Some(2), "{words:?}");
     }
@@ -244,16 +250,16 @@ fn common_problems_of_the_local_machine_are_found() {
         ("address", "already by", "choose another port"),
         ("address", "cannot listen on", "no IPv6"),
     ] {
-        let told = |one: &&Value| {
-            let says =
+        let printed = |one: &&Value| {
+            let mentions =
                 |key: &str, text: &str| one[key].as_str().is_some_and(|had| had.contains(text));
             one["what"] == what
                 && one["state"] == "wrong"
-                && says("detail", detail)
-                && says("advice", advice)
+                && mentions("detail", detail)
+                && mentions("advice", advice)
         };
         assert!(
-            found.iter().any(|one| told(&one)),
+            found.iter().any(|one| printed(&one)),
             "{what} {detail}: {found:?}"
         );
     }
@@ -272,7 +278,7 @@ fn found_here(command: &mut Command, what: &str, flags: &[String]) -> Value {
 }
 
 #[track_caller]
-fn says(found: &Value, state: &str, detail: &str, advice: &str) {
+fn assert_finding(found: &Value, state: &str, detail: &str, advice: &str) {
     let text = |key: &str| found[key].as_str().unwrap_or_default().to_owned();
     assert!(
         text("state") == state
@@ -288,7 +294,7 @@ fn a_read_only_disk_is_found() {
     disk.forbid_writing();
     let flags = [format!("--data-dir={}", disk.mount().display())];
     let found = found_here(&mut Command::new(MUSTER), "disk", &flags);
-    says(
+    assert_finding(
         &found,
         "wrong",
         "Read-only file system",
@@ -301,20 +307,20 @@ fn an_old_engine_and_an_inaccessible_socket_are_found() {
     let engine = FakeEngine::start();
     let host = format!("--docker-host={}", engine.address());
     let look = |command: &mut Command| found_here(command, "engine", std::slice::from_ref(&host));
-    says(&look(&mut Command::new(MUSTER)), "ok", "version 29", "");
+    assert_finding(&look(&mut Command::new(MUSTER)), "ok", "version 29", "");
     engine.grow_old();
     let found = look(&mut Command::new(MUSTER));
-    says(
+    assert_finding(
         &found,
         "warning",
         "version 17.03.2-ce",
         "upgrade the engine",
     );
     let socket = engine.address().replace("unix://", "");
-    let nobody = std::os::unix::fs::PermissionsExt::from_mode(0o000);
-    std::fs::set_permissions(socket, nobody).expect("its mode");
+    let no_access = std::os::unix::fs::PermissionsExt::from_mode(0o000);
+    std::fs::set_permissions(socket, no_access).expect("its mode");
     let found = look(&mut without_privileges());
-    says(&found, "wrong", "Permission denied", "add this user to it");
+    assert_finding(&found, "wrong", "Permission denied", "add this user to it");
 }
 
 /// A way to a store whose clock seems to be half an hour off.
@@ -367,17 +373,17 @@ fn a_clock_that_is_off_is_found() {
     let clocks: Vec<&Value> = found.iter().filter(|one| one["what"] == "clock").collect();
     let off = clocks.iter().find(|one| one["state"] == "wrong");
     let off = off.unwrap_or_else(|| panic!("{found:?}"));
-    says(off, "wrong", " s ", "synchronize the clocks");
+    assert_finding(off, "wrong", " s ", "synchronize the clocks");
 }
 
 /// The line `build NAME` of `muster version`.
 fn own_build() -> String {
     let output = Command::new(MUSTER).arg("version").output();
-    let told = String::from_utf8(output.expect("muster runs").stdout).expect("text");
+    let stdout = String::from_utf8(output.expect("muster runs").stdout).expect("text");
     let first = format!("muster {}\netcd ", env!("CARGO_PKG_VERSION"));
-    assert!(told.starts_with(&first), "{told}");
-    let build = told.lines().find_map(|line| line.strip_prefix("build "));
-    build.unwrap_or_else(|| panic!("{told}")).to_owned()
+    assert!(stdout.starts_with(&first), "{stdout}");
+    let build = stdout.lines().find_map(|line| line.strip_prefix("build "));
+    build.unwrap_or_else(|| panic!("{stdout}")).to_owned()
 }
 
 #[test]
@@ -385,7 +391,7 @@ fn version_and_upgrade_check_name_the_build() {
     let build = own_build();
     assert_eq!(build.len(), 12, "{build}");
     let store = Store::start(Maker::Muster(MUSTER.into()));
-    let (_, told) = upgrade(&store.endpoint(), &["--check"]);
+    let (_, output) = upgrade(&store.endpoint(), &["--check"]);
     let line = format!("{build}, the same as this program");
-    assert!(told.contains(&line), "{told}");
+    assert!(output.contains(&line), "{output}");
 }

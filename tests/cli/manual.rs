@@ -76,10 +76,13 @@ fn etcdctl_s_own_command_for_completions_is_there() {
         (["ctl", "completion", "bash"], "etcdctl"),
         (["utl", "completion", "zsh"], "etcdutl"),
     ] {
-        let told = muster(&words);
+        let output = muster(&words);
         let wanted = muster(&["completions", words[2], "--name", name]);
-        assert!(told.status.success() && !told.stdout.is_empty(), "{told:?}");
-        assert_eq!(told.stdout, wanted.stdout);
+        assert!(
+            output.status.success() && !output.stdout.is_empty(),
+            "{output:?}"
+        );
+        assert_eq!(output.stdout, wanted.stdout);
     }
 }
 
@@ -142,7 +145,7 @@ fn groff_prints_no_warning_for_any_page() {
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
     // The page on standard output is the one in the folder.
     let page = muster(&["man", "etcdctl", "get"]).stdout;
-    let file = std::fs::read(folder.path().join("etcdctl-get.1")).expect("it is there");
+    let file = std::fs::read(folder.path().join("etcdctl-get.1")).expect("the file exists");
     assert_eq!(page, file);
     let gone = muster(&["man", "--out", "/nowhere/at/all"]);
     assert_eq!(gone.status.code(), Some(1), "{gone:?}");

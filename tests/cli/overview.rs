@@ -13,7 +13,7 @@ use serde_json::Value;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 /// 60 s: an agent publishes its changes every few seconds, and a busy machine takes its time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn muster(endpoint: &str, words: &[&str]) -> Command {
     let mut command = Command::new(MUSTER);
@@ -74,10 +74,10 @@ fn services_agents_and_status_are_shown_for_muster_and_etcd() {
         let mut confd = Agent::confd(MUSTER, confdir.path(), &endpoint)
             .with(&name)
             .started();
-        live.wait_line("+ web up 10.0.0.9:80", PATIENCE);
-        objects.wait_line(r#"{"change":"added","agent":"registrator""#, PATIENCE);
+        live.wait_line("+ web up 10.0.0.9:80", TIMEOUT);
+        objects.wait_line(r#"{"change":"added","agent":"registrator""#, TIMEOUT);
 
-        let agents = wait::until("both agents with their resources", PATIENCE, || {
+        let agents = wait::until("both agents with their resources", TIMEOUT, || {
             let agents = json(&endpoint, &["agents", "n1"]);
             let of = |agent: &str| {
                 let mut all = agents.as_array().into_iter().flatten();
@@ -133,10 +133,10 @@ fn services_agents_and_status_are_shown_for_muster_and_etcd() {
 
         // Agents that stop cleanly remove their status.
         confd.stop();
-        objects.wait_line(r#"{"change":"removed","agent":"confd""#, PATIENCE);
+        objects.wait_line(r#"{"change":"removed","agent":"confd""#, TIMEOUT);
         registrator.stop();
-        live.wait_line("- web up 10.0.0.9:80", PATIENCE);
-        objects.wait_line(r#"{"change":"removed","agent":"registrator""#, PATIENCE);
+        live.wait_line("- web up 10.0.0.9:80", TIMEOUT);
+        objects.wait_line(r#"{"change":"removed","agent":"registrator""#, TIMEOUT);
         let page = text(&endpoint, &["agents"]);
         assert!(page.starts_with("no agents: "), "{page}");
         live.kill();
@@ -156,7 +156,7 @@ fn agents_with_publish_status_off_are_not_listed() {
     confdir.becomes("one", "x");
     // An agent that publishes its status would have done so long before this one.
     let mut speaking = registrator(confdir.path(), &endpoint);
-    wait::until("a registrator that speaks", PATIENCE, || {
+    wait::until("a registrator that speaks", TIMEOUT, || {
         match json(&endpoint, &["agents"]).as_array() {
             Some(agents) if agents.len() == 1 && agents[0]["agent"] == "registrator" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -186,7 +186,7 @@ fn a_watched_page_is_redrawn_on_a_terminal() {
     let mut plain = Process::spawn("without colours", shown("services").env("NO_COLOR", "1"));
     let _ = store.client().run(&["put", "/services/s/i", &record("up")]);
     for live in [&mut coloured, &mut plain] {
-        live.wait_line("10.0.0.1:1", PATIENCE);
+        live.wait_line("10.0.0.1:1", TIMEOUT);
     }
     // More than there is room for.
     for number in 0..9 {
@@ -196,8 +196,8 @@ fn a_watched_page_is_redrawn_on_a_terminal() {
             .run(&["put", &format!("/services/s/i{number}"), &other]);
     }
     for live in [&mut coloured, &mut plain] {
-        live.wait_line("more lines", PATIENCE);
-        live.wait_line("draining", PATIENCE);
+        live.wait_line("more lines", TIMEOUT);
+        live.wait_line("draining", TIMEOUT);
         let lines = live.lines();
         // The cursor returns home, after the area below the previous page is cleared.
         assert!(
@@ -210,7 +210,7 @@ fn a_watched_page_is_redrawn_on_a_terminal() {
     assert!(!painted(&plain), "{:?}", plain.lines());
     for mut live in [coloured, plain] {
         live.signal(Signal::TERM);
-        live.wait_exit(PATIENCE);
+        live.wait_exit(TIMEOUT);
     }
 }
 
@@ -220,10 +220,10 @@ fn a_member_is_found_where_it_was_asked() {
     let mut store = Store::prepare(Maker::Muster(MUSTER.into()))
         .with_option("--advertise-client-urls=http://nowhere.invalid:2379");
     store.restart();
-    let told = json(&store.endpoint(), &["status"]);
-    assert_eq!(told["members"][0]["role"], "leader", "{told}");
-    let told = output(&store.endpoint(), &["doctor", "--json"]);
-    let found: Value = serde_json::from_slice(&told.stdout).expect("JSON");
+    let printed = json(&store.endpoint(), &["status"]);
+    assert_eq!(printed["members"][0]["role"], "leader", "{printed}");
+    let printed = output(&store.endpoint(), &["doctor", "--json"]);
+    let found: Value = serde_json::from_slice(&printed.stdout).expect("JSON");
     let wrong = |one: &&Value| one["what"] != "address" && one["state"] == "wrong";
     let found = found.as_array().expect("a list");
     assert_eq!(found.iter().find(wrong), None);
@@ -238,26 +238,26 @@ fn an_unreachable_store_is_reported_in_one_line() {
         &mut muster(&endpoint, &["services", "--watch", "--json"]),
     );
     let _ = store.client().run(&["put", "/services/s/i", &record("up")]);
-    live.wait_line(r#"{"change":"added","service":"s""#, PATIENCE);
+    live.wait_line(r#"{"change":"added","service":"s""#, TIMEOUT);
     store.kill();
-    live.wait_line("trying again", PATIENCE);
+    live.wait_line("trying again", TIMEOUT);
     let short = ["--command-timeout", "1s", "--dial-timeout", "1s"];
     for name in ["services", "agents", "status"] {
         let mut command = Command::new(MUSTER);
         command.env_clear().arg(name).args(short);
         let output = command.args(["--endpoints", &endpoint]).output();
         let output = output.expect("muster runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(
-            said.starts_with("Error: context deadline exceeded\nhint: "),
-            "{said}"
+            stderr.starts_with("Error: context deadline exceeded\nhint: "),
+            "{stderr}"
         );
-        assert_eq!(output.stdout, b"", "{said}");
+        assert_eq!(output.stdout, b"", "{stderr}");
     }
     store.restart();
     let gone = store.client();
     let _ = gone.run(&["del", "/services/s/i"]);
-    live.wait_line(r#"{"change":"removed","service":"s""#, PATIENCE);
+    live.wait_line(r#"{"change":"removed","service":"s""#, TIMEOUT);
     live.kill();
 }

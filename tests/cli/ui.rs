@@ -36,7 +36,7 @@ const SHOP: &str = r#"{"name":"shop","instance":"n4-1","node":"a-host-with-a-lon
 "container":{"name":"shop-1","image":"registry.example.com/shop:1.4","started_at":"2026-12-01T00:00:00Z"}}"#;
 const ODD_STATUS: &str = r#"{"agent":"confd","node":"n0"}"#;
 
-fn tell(store: &Store, commands: &[&[&str]]) {
+fn run_commands(store: &Store, commands: &[&[&str]]) {
     for words in commands {
         let _ = store.client().run(words);
     }
@@ -74,7 +74,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     let confdir = Confdir::new();
     confdir.add("good", "/config", "{{ getv(key='/config/app') }}", "");
     confdir.add("bad", "/config", "x", "check_cmd: 'false'");
-    tell(
+    run_commands(
         &store,
         &[
             &["put", "/config/app", r#"{"limit":1,"name":"a"}"#],
@@ -102,17 +102,17 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     browser.wait("main aside", "10.0.0.7:5432");
 
     let another: &[&str] = &["put", "/services/db/n3:db:5432", "10.0.0.8:5432"];
-    tell(
+    run_commands(
         &store,
         &[&["put", "/services/web/odd", ODD_RECORD], another],
     );
     browser.wait("main .services", "db 2 up 10.0.0.7:5432");
-    tell(&store, &[&["del", "/services/db/n2:db:5432"]]);
+    run_commands(&store, &[&["del", "/services/db/n2:db:5432"]]);
     browser.wait("main .services", "db 1 up 10.0.0.8:5432");
     browser.wait("main aside", "db 10.0.0.7:5432 gone");
     // For changes made while the page was hidden, only the end of that period is known.
     hide(&browser, true);
-    tell(&store, &[&["del", "/services/db/n3:db:5432"], another]);
+    run_commands(&store, &[&["del", "/services/db/n3:db:5432"], another]);
     hide(&browser, false);
     browser.wait("main aside li:first-child", "before");
     browser.wait("main .services", "db 1 up 10.0.0.8:5432");
@@ -121,7 +121,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     let late = SHOP
         .replace("\"shop\"", "\"copy\"")
         .replace("\"up\"", "\"down\"");
-    tell(
+    run_commands(
         &store,
         &[
             &["put", "/services/shop/n4-1", SHOP],
@@ -166,7 +166,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     browser.wait("main .entries", "app");
     browser.press([key::DOWN, key::ENTER].iter().collect::<String>());
     browser.wait("main .history .diff", "- \"limit\": 1, + \"limit\": 2,");
-    tell(
+    run_commands(
         &store,
         &[&["put", "/config/app", r#"{"limit":3,"name":"a"}"#]],
     );
@@ -214,7 +214,7 @@ fn only_users_with_write_permission_can_edit() {
     // Strong password hashing is slow, and is not under test here.
     let mut store = store.with_option("--bcrypt-cost=4");
     store.restart();
-    tell(
+    run_commands(
         &store,
         &[
             &["put", "/config/app", "one"],
@@ -399,15 +399,15 @@ fn the_page_shows_that_a_member_has_no_leader() {
 fn the_page_reloads_its_data_from_a_recreated_store() {
     let mut store = Store::start(Maker::Muster(MUSTER.into()));
     let old: &[&str] = &["put", "/services/db/n2:db:5432", "10.0.0.7:5432"];
-    tell(&store, &[old, old]);
+    run_commands(&store, &[old, old]);
     let browser = Browser::start();
     browser.open(&format!("{}/ui/", store.endpoint()));
     browser.wait("main .services", "db 1 up 10.0.0.7:5432");
     browser.wait("#link", "live · revision 3");
     store.kill();
-    std::fs::remove_dir_all(store.data()).expect("its data goes");
+    std::fs::remove_dir_all(store.data()).expect("remove the data folder");
     store.restart();
-    tell(
+    run_commands(
         &store,
         &[&["put", "/services/db/n3:db:5432", "10.0.0.8:5432"]],
     );
@@ -425,7 +425,7 @@ fn an_etcd_is_shown_to_the_browser_that_has_the_key() {
 
 fn shown_by_muster_ui(browser: &Browser, maker: Maker, version: &str) {
     let mut store = Store::start(maker);
-    tell(
+    run_commands(
         &store,
         &[
             &["put", "/config/app", "one"],

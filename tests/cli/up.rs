@@ -15,13 +15,13 @@ use end_to_end::{port, wait, web};
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// A data folder, a port and a folder of resources.
-struct Scene {
+struct Fixture {
     data: tempfile::TempDir,
     confdir: Confdir,
     endpoint: String,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let endpoint = format!("http://127.0.0.1:{}", port::free());
         let data = tempfile::tempdir().expect("temporary folder");
@@ -70,26 +70,26 @@ const LIST: &str =
 
 #[test]
 fn up_registers_renders_prints_its_status_and_stops_in_order() {
-    let scene = Scene::new();
-    let service = Service::new(scene.client());
+    let fixture = Fixture::new();
+    let service = Service::new(fixture.client());
     let vars = format!("vars: {{service: {}}}", service.name());
-    scene.confdir.add("list", "/services", LIST, &vars);
-    let mut process = scene.start();
+    fixture.confdir.add("list", "/services", LIST, &vars);
+    let mut process = fixture.start();
     let container = web::start(&Engine::of_machine(), service.name());
     let address = format!("{}:8080", container.address());
-    scene.confdir.becomes("list", &format!("{address}\n"));
+    fixture.confdir.becomes("list", &format!("{address}\n"));
     process.wait_line(
         &format!("service {}: 1 instance(s), + {address}", service.name()),
         wait::LONG,
     );
     container.does(&["kill"]);
-    scene.confdir.becomes("list", "");
+    fixture.confdir.becomes("list", "");
     process.wait_line(&format!("service {}: gone", service.name()), wait::LONG);
-    let told = stop(process);
-    assert!(told.iter().any(|line| line == "stopped"), "{told:?}");
-    let block = told.join("\n");
+    let output = stop(process);
+    assert!(output.iter().any(|line| line == "stopped"), "{output:?}");
+    let block = output.join("\n");
     for part in [
-        format!("store        {}", scene.endpoint),
+        format!("store        {}", fixture.endpoint),
         "registrator  ".into(),
         "confd        ".into(),
     ] {
@@ -102,15 +102,16 @@ fn up_registers_renders_prints_its_status_and_stops_in_order() {
 
 #[test]
 fn a_quick_restart_rewrites_no_registration() {
-    let scene = Scene::new();
-    let service = Service::new(scene.client());
-    let process = scene.start();
+    let fixture = Fixture::new();
+    let service = Service::new(fixture.client());
+    let process = fixture.start();
     let container = web::start(&Engine::of_machine(), service.name());
     service.becomes(&[&container]);
     let revision = || {
-        let json = scene
-            .client()
-            .run(&["get", "--prefix", &service.prefix(), "--write-out=json"]);
+        let json =
+            fixture
+                .client()
+                .run(&["get", "--prefix", &service.prefix(), "--write-out=json"]);
         let answer: serde_json::Value = serde_json::from_str(&json).expect("JSON");
         (
             answer["kvs"][0]["create_revision"].clone(),
@@ -119,22 +120,22 @@ fn a_quick_restart_rewrites_no_registration() {
     };
     let before = revision();
     stop(process);
-    let mut process = scene.start();
+    let mut process = fixture.start();
     assert_eq!(revision(), before);
     // And the same after a crash.
     process.kill();
-    let _process = scene.start();
+    let _process = fixture.start();
     service.becomes(&[&container]);
     assert_eq!(revision(), before);
 }
 
 #[test]
 fn without_an_engine_up_runs_reports_the_fault_and_recovers() {
-    let scene = Scene::new();
-    let service = Service::new(scene.client());
-    let socket = scene.data.path().join("docker.sock");
+    let fixture = Fixture::new();
+    let service = Service::new(fixture.client());
+    let socket = fixture.data.path().join("docker.sock");
     let container = web::start(&Engine::of_machine(), service.name());
-    let mut command = scene.command();
+    let mut command = fixture.command();
     command.args(["--docker-host", &format!("unix://{}", socket.display())]);
     let mut process = Process::spawn("muster up", &mut command);
     process.wait_line("muster is up", wait::LONG);
@@ -152,33 +153,33 @@ fn a_part_can_be_left_out_and_the_store_be_elsewhere() {
     for maker in [Maker::Etcd, Maker::Muster(PathBuf::from(MUSTER))] {
         let store = Store::start(maker);
         let service = Service::new(store.client());
-        let scene = Scene::new();
-        let mut command = scene.command();
+        let fixture = Fixture::new();
+        let mut command = fixture.command();
         command.args(["--endpoints", &store.endpoint(), "--without", "confd"]);
         let mut process = Process::spawn("muster up", &mut command);
         process.wait_line("muster is up", wait::LONG);
         let container = web::start(&Engine::of_machine(), service.name());
         service.becomes(&[&container]);
-        let told = stop(process).join("\n");
+        let output = stop(process).join("\n");
         assert!(
-            !told.contains("store  ") && !told.contains("confd  "),
-            "{told}"
+            !output.contains("store  ") && !output.contains("confd  "),
+            "{output}"
         );
     }
 }
 
 #[test]
 fn a_second_signal_forces_the_exit() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     // A reload that does not end holds up a stop that waits for it.
-    scene.confdir.add(
+    fixture.confdir.add(
         "slow",
         "/x",
         "{{ getv(key='/x', default='-') }}",
         "reload_cmd: \"sleep 600\"",
     );
-    let mut process = scene.start();
-    scene.confdir.becomes("slow", "-");
+    let mut process = fixture.start();
+    fixture.confdir.becomes("slow", "-");
     process.signal(Signal::INT);
     process.wait_line("once more to force", wait::LONG);
     process.signal(Signal::INT);
@@ -193,8 +194,8 @@ fn a_second_signal_forces_the_exit() {
 
 #[test]
 fn invalid_options_are_refused() {
-    let scene = Scene::new();
-    let refused = |more: &[&str]| Complaint::of(scene.command().args(more));
+    let fixture = Fixture::new();
+    let refused = |more: &[&str]| Complaint::of(fixture.command().args(more));
     refused(&["--without", "store"]).names(&["--without store"]);
     refused(&["--without", "nginx"]).names(&["nginx"]);
     refused(&["--endpoints", "nonsense://x"]).names(&["nonsense"]);
@@ -204,9 +205,9 @@ fn invalid_options_are_refused() {
     refused(&["--confdir", "/no/such/folder"]).names(&["/no/such/folder"]);
     refused(&["--ttl", "soon"]).names(&["soon"]);
     // With one running: neither its port nor its folder can be had again.
-    let running = scene.start();
-    let taken = scene.endpoint.trim_start_matches("http://").to_owned();
-    Complaint::of(&mut scene.command()).names(&[&taken]);
+    let running = fixture.start();
+    let taken = fixture.endpoint.trim_start_matches("http://").to_owned();
+    Complaint::of(&mut fixture.command()).names(&[&taken]);
     let elsewhere = format!("http://127.0.0.1:{}", port::free());
     let mut same_folder = Command::new(MUSTER);
     same_folder.args([
@@ -217,7 +218,7 @@ fn invalid_options_are_refused() {
         "confd",
         "--data-dir",
     ]);
-    let folder = scene.data.path().display().to_string();
-    Complaint::of(same_folder.arg(scene.data.path())).names(&[&folder]);
+    let folder = fixture.data.path().display().to_string();
+    Complaint::of(same_folder.arg(fixture.data.path())).names(&[&folder]);
     stop(running);
 }

@@ -1,4 +1,4 @@
-//! Members that begin a cluster without a list: by a domain's records, or over another cluster, ours or an etcd. Also the errors
+//! Members that begin a cluster without a list: by a domain's records, or over another cluster, muster or etcd. Also the errors
 //! when they cannot.
 
 use std::path::Path;
@@ -127,11 +127,11 @@ fn a_domain_s_records_make_a_cluster() {
         .args(["ctl", "get", "k", "--print-value-only"])
         .args(flags)
         .output()
-        .expect("it runs");
+        .expect("the command runs");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "v\n", "{output:?}");
     // A member that is in no record gets an error.
-    let stranger = Member::new("d");
-    let mut process = stranger.spawn(&flags);
+    let outsider = Member::new("d");
+    let mut process = outsider.spawn(&flags);
     assert_eq!(process.wait_exit(wait::LONG).code(), Some(1));
     let text = process.lines().join("\n");
     assert!(
@@ -262,7 +262,7 @@ fn members_find_each_other_below_a_url() {
 #[test]
 fn invalid_settings_are_refused_and_transient_errors_are_retried() {
     let member = Member::new("a");
-    for (words, status, said) in [
+    for (words, status, expected) in [
         (
             &["--discovery-token=t"][..],
             2,
@@ -296,7 +296,7 @@ fn invalid_settings_are_refused_and_transient_errors_are_retried() {
         let text = format!("{words:?}");
         assert_eq!(process.wait_exit(wait::LONG).code(), Some(status), "{text}");
         let lines = process.lines().join("\n");
-        assert!(lines.contains(said), "{text}: {lines}");
+        assert!(lines.contains(expected), "{text}: {lines}");
         assert!(!Path::new(&member.data()).exists(), "{text} made a folder");
     }
     let mut helper = Store::prepare(Maker::Muster(MUSTER.into()));

@@ -28,13 +28,13 @@ const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 const LONG_PAUSE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs() + 1);
 
 /// Acknowledged writes between two faults: about a second of traffic.
-const ENOUGH: usize = 60;
+const WRITES_BETWEEN_FAULTS: usize = 60;
 
 /// Room for the log, its next segment and a snapshot, 64 MiB each.
 const DISK_MEBIBYTES: u64 = 256;
 
 /// A cluster and its traffic.
-struct Trial {
+struct Scenario {
     cluster: Cluster,
     traffic: Traffic,
     /// The members that should be up when there is no fault.
@@ -43,7 +43,7 @@ struct Trial {
     disk: Option<SmallDisk>,
 }
 
-impl Trial {
+impl Scenario {
     fn start(cluster: Cluster) -> Self {
         let members = cluster.all();
         Self::start_of(cluster, &members)
@@ -57,7 +57,7 @@ impl Trial {
             .map(|&member| cluster.address(member))
             .collect();
         let traffic = Traffic::start(&endpoints);
-        traffic.more(ENOUGH);
+        traffic.more(WRITES_BETWEEN_FAULTS);
         let disk = None;
         Self {
             cluster,
@@ -94,20 +94,20 @@ impl Trial {
         self.cluster.leader_among(&self.members)
     }
 
-    /// A fault that the others are to live with: they elect a leader, and writes go on.
-    fn others_go_on(&self, without: usize) -> usize {
+    /// The other members survive a fault: they elect a leader, and writes continue.
+    fn others_keep_serving(&self, without: usize) -> usize {
         let leader = self.cluster.leader_among(&self.cluster.others(without));
-        self.traffic.more(ENOUGH);
+        self.traffic.more(WRITES_BETWEEN_FAULTS);
         leader
     }
 
     /// Everything is repaired: all members serve.
-    fn all_go_on(&self) {
+    fn all_recover(&self) {
         let _ = self.leader();
         for member in 0..self.traffic.members() {
             self.traffic.more_of(member, 20);
         }
-        self.traffic.more(ENOUGH);
+        self.traffic.more(WRITES_BETWEEN_FAULTS);
     }
 
     fn judge(self, scenario: &str) {
@@ -119,7 +119,7 @@ impl Trial {
 }
 
 /// Runs a scenario once, or again and again for `FAULT_MINUTES`.
-fn scenario(name: &str, run: impl Fn() -> Trial) {
+fn scenario(name: &str, run: impl Fn() -> Scenario) {
     let _place = processor::busy();
     let minutes = std::env::var("FAULT_MINUTES")
         .map_or(0, |text| text.parse().expect("FAULT_MINUTES is a number"));
@@ -144,24 +144,24 @@ fn hold(span: Duration) {
 #[ignore = "run by `make long`"]
 fn members_that_are_killed() {
     scenario("killed", || {
-        let mut trial = Trial::start(three());
+        let mut run = Scenario::start(three());
         for _ in 0..2 {
-            let leader = trial.leader();
-            trial.cluster.kill(leader);
-            let next = trial.others_go_on(leader);
-            trial.cluster.restart(leader);
+            let leader = run.leader();
+            run.cluster.kill(leader);
+            let next = run.others_keep_serving(leader);
+            run.cluster.restart(leader);
             // A follower, and then all of them at once.
-            let follower = trial.cluster.others(next)[0];
-            trial.cluster.kill(follower);
-            trial.others_go_on(follower);
-            trial.cluster.restart(follower);
-            for member in trial.cluster.all() {
-                trial.cluster.kill(member);
+            let follower = run.cluster.others(next)[0];
+            run.cluster.kill(follower);
+            run.others_keep_serving(follower);
+            run.cluster.restart(follower);
+            for member in run.cluster.all() {
+                run.cluster.kill(member);
             }
-            trial.cluster.start_all();
-            trial.all_go_on();
+            run.cluster.start_all();
+            run.all_recover();
         }
-        trial
+        run
     });
 }
 
@@ -169,31 +169,31 @@ fn members_that_are_killed() {
 #[ignore = "run by `make long`"]
 fn members_that_are_paused() {
     scenario("paused", || {
-        let mut trial = Trial::start(three());
+        let mut run = Scenario::start(three());
         for _ in 0..2 {
-            let leader = trial.leader();
-            trial.cluster.process(leader).signal(Signal::STOP);
-            let next = trial.others_go_on(leader);
+            let leader = run.leader();
+            run.cluster.process(leader).signal(Signal::STOP);
+            let next = run.others_keep_serving(leader);
             hold(LONG_PAUSE);
-            trial.cluster.process(leader).signal(Signal::CONT);
-            trial.all_go_on();
-            let follower = trial.cluster.others(next)[0];
-            trial.cluster.process(follower).signal(Signal::STOP);
-            trial.traffic.more(ENOUGH);
-            trial.cluster.process(follower).signal(Signal::CONT);
-            trial.all_go_on();
+            run.cluster.process(leader).signal(Signal::CONT);
+            run.all_recover();
+            let follower = run.cluster.others(next)[0];
+            run.cluster.process(follower).signal(Signal::STOP);
+            run.traffic.more(WRITES_BETWEEN_FAULTS);
+            run.cluster.process(follower).signal(Signal::CONT);
+            run.all_recover();
         }
         // All at once: no clock may be taken for granted.
         for signal in [Signal::STOP, Signal::CONT] {
-            for member in trial.cluster.all() {
-                trial.cluster.process(member).signal(signal);
+            for member in run.cluster.all() {
+                run.cluster.process(member).signal(signal);
             }
             if signal == Signal::STOP {
                 hold(LONG_PAUSE);
             }
         }
-        trial.all_go_on();
-        trial
+        run.all_recover();
+        run
     });
 }
 
@@ -201,41 +201,41 @@ fn members_that_are_paused() {
 #[ignore = "run by `make long`"]
 fn members_that_are_cut_off() {
     scenario("cut off", || {
-        let trial = Trial::start(three());
-        let net = trial.cluster.net();
-        let leader = trial.leader();
+        let run = Scenario::start(three());
+        let net = run.cluster.net();
+        let leader = run.leader();
         // Clients still reach it.
         net.isolate(leader);
-        let next = trial.others_go_on(leader);
+        let next = run.others_keep_serving(leader);
         hold(LONG_PAUSE);
         net.heal();
-        trial.all_go_on();
+        run.all_recover();
         // First it can send but not receive; then it can receive but not send.
-        for heard in [true, false] {
-            let leader = trial.leader();
-            for other in trial.cluster.others(leader) {
-                if heard {
+        for is_reachable in [true, false] {
+            let leader = run.leader();
+            for other in run.cluster.others(leader) {
+                if is_reachable {
                     net.cut(other, leader);
                 } else {
                     net.cut(leader, other);
                 }
             }
-            trial.others_go_on(leader);
+            run.others_keep_serving(leader);
             net.heal();
-            trial.all_go_on();
+            run.all_recover();
         }
         // Two of three that cannot reach each other.
-        let leader = trial.leader();
-        let followers = trial.cluster.others(leader);
+        let leader = run.leader();
+        let followers = run.cluster.others(leader);
         net.cut(followers[0], followers[1]);
         net.cut(followers[1], followers[0]);
-        trial.traffic.more(ENOUGH);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
         net.heal();
         net.unplug(next);
-        trial.others_go_on(next);
+        run.others_keep_serving(next);
         net.heal();
-        trial.all_go_on();
-        trial
+        run.all_recover();
+        run
     });
 }
 
@@ -243,35 +243,35 @@ fn members_that_are_cut_off() {
 #[ignore = "run by `make long`"]
 fn links_that_lose_and_delay() {
     scenario("lossy", || {
-        let trial = Trial::start(three());
-        let net = trial.cluster.net();
+        let run = Scenario::start(three());
+        let net = run.cluster.net();
         net.lose(10);
-        trial.traffic.more(ENOUGH);
-        trial.traffic.more(ENOUGH);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
         net.heal();
-        trial.all_go_on();
-        for member in trial.cluster.all() {
+        run.all_recover();
+        for member in run.cluster.all() {
             net.slow(member, 500);
         }
-        trial.traffic.more(ENOUGH);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
         net.heal();
-        trial.all_go_on();
-        trial
+        run.all_recover();
+        run
     });
 }
 
 /// Whether a member reports that its disk is full.
-fn says_full(cluster: &Cluster, member: usize) -> Result<bool, String> {
+fn reports_full_disk(cluster: &Cluster, member: usize) -> Result<bool, String> {
     let metrics = http::get(cluster.address(member), "/metrics")?.body;
     Ok(metrics.lines().any(|line| line == "muster_disk_full 1"))
 }
 
 /// Writes until a member reports that its disk is full, and fills any space that it frees.
-fn until_full(trial: &Trial, member: usize, disk: &SmallDisk) {
+fn until_full(run: &Scenario, member: usize, disk: &SmallDisk) {
     wait::until("a full disk", wait::LONG * 3, || {
         disk.fill();
-        trial.traffic.burn(8);
-        match says_full(&trial.cluster, member)? {
+        run.traffic.burn(8);
+        match reports_full_disk(&run.cluster, member)? {
             true => Ok(()),
             false => Err("room".to_owned()),
         }
@@ -286,45 +286,45 @@ fn a_member_whose_disk_is_full() {
         let disk = SmallDisk::new(DISK_MEBIBYTES);
         let mut cluster = three();
         cluster.put_data(SMALL, disk.mount().join("data"));
-        let mut trial = Trial::start(cluster);
+        let mut run = Scenario::start(cluster);
         for leads in [false, true] {
-            trial.lead(SMALL, leads);
-            until_full(&trial, SMALL, &disk);
-            trial.others_go_on(SMALL);
+            run.lead(SMALL, leads);
+            until_full(&run, SMALL, &disk);
+            run.others_keep_serving(SMALL);
             // Its data is durable even on a full disk.
-            trial.cluster.kill(SMALL);
-            trial.others_go_on(SMALL);
+            run.cluster.kill(SMALL);
+            run.others_keep_serving(SMALL);
             disk.empty();
-            trial.cluster.restart(SMALL);
-            trial.all_go_on();
+            run.cluster.restart(SMALL);
+            run.all_recover();
         }
-        until_full(&trial, SMALL, &disk);
+        until_full(&run, SMALL, &disk);
         disk.empty();
-        trial.all_go_on();
-        trial.keep(disk)
+        run.all_recover();
+        run.keep(disk)
     });
 }
 
 /// Adds a member as a learner, and promotes it when it has caught up.
-fn join(trial: &mut Trial, member: usize, at: usize) {
-    let cluster = &mut trial.cluster;
+fn join(run: &mut Scenario, member: usize, at: usize) {
+    let cluster = &mut run.cluster;
     cluster.join(member, at, &["--learner"]);
     let id = wait::until("its id", wait::LONG, || cluster.id_of(member, at));
-    ask(trial, at, &["member", "promote", &id]);
-    trial.cluster.wait_ready(member);
-    trial.members.push(member);
+    ask(run, at, &["member", "promote", &id]);
+    run.cluster.wait_ready(member);
+    run.members.push(member);
 }
 
-fn remove(trial: &mut Trial, member: usize, at: usize) {
-    trial.members.retain(|other| *other != member);
-    let id = wait::until("its id", wait::LONG, || trial.cluster.id_of(member, at));
-    ask(trial, at, &["member", "remove", &id]);
-    trial.cluster.list(member, false);
+fn remove(run: &mut Scenario, member: usize, at: usize) {
+    run.members.retain(|other| *other != member);
+    let id = wait::until("its id", wait::LONG, || run.cluster.id_of(member, at));
+    ask(run, at, &["member", "remove", &id]);
+    run.cluster.list(member, false);
 }
 
 /// Retries until it succeeds: a change waits for the previous one, and for members to be active.
-fn ask(trial: &Trial, at: usize, words: &[&str]) {
-    let client = trial.cluster.client(at);
+fn ask(run: &Scenario, at: usize, words: &[&str]) {
+    let client = run.cluster.client(at);
     wait::until(&format!("{words:?}"), wait::LONG, || client.try_run(words));
 }
 
@@ -337,26 +337,26 @@ fn members_that_come_and_go() {
             Cluster::prepare_in(Net::new(5), Path::new(MUSTER)).without_reconfig_check();
         cluster.list(fourth, false);
         cluster.list(fifth, false);
-        let mut trial = Trial::start_of(cluster, &[first, second, third]);
-        join(&mut trial, fourth, first);
-        trial.traffic.more(ENOUGH);
-        join(&mut trial, fifth, second);
-        trial.all_go_on();
+        let mut run = Scenario::start_of(cluster, &[first, second, third]);
+        join(&mut run, fourth, first);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
+        join(&mut run, fifth, second);
+        run.all_recover();
         // The leader goes, then one that is dead.
-        trial.lead(fourth, true);
-        remove(&mut trial, fourth, first);
-        trial.cluster.process(fourth).wait_exit(wait::LONG);
-        trial.all_go_on();
-        trial.cluster.kill(fifth);
-        trial.traffic.more(ENOUGH);
-        remove(&mut trial, fifth, third);
-        trial.all_go_on();
+        run.lead(fourth, true);
+        remove(&mut run, fourth, first);
+        run.cluster.process(fourth).wait_exit(wait::LONG);
+        run.all_recover();
+        run.cluster.kill(fifth);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
+        remove(&mut run, fifth, third);
+        run.all_recover();
         // A dead one is replaced by one without data, in its place.
-        trial.cluster.kill(first);
-        remove(&mut trial, first, second);
-        std::fs::remove_dir_all(trial.cluster.data(first)).expect("remove its data");
-        join(&mut trial, first, second);
-        trial.all_go_on();
-        trial
+        run.cluster.kill(first);
+        remove(&mut run, first, second);
+        std::fs::remove_dir_all(run.cluster.data(first)).expect("remove its data");
+        join(&mut run, first, second);
+        run.all_recover();
+        run
     });
 }

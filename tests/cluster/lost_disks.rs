@@ -8,15 +8,15 @@ use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// A member that does not start, or does not go on, reports that its data is lost, with a hint.
+/// A member that does not start, or stops, reports that its data is lost, with a hint.
 #[track_caller]
 fn refuses(cluster: &mut Cluster, member: usize) -> String {
     let process = cluster.process(member);
     let status = process.wait_exit(wait::LONG);
-    let said = process.lines().join("\n");
-    assert_eq!(status.code(), Some(1), "{said}");
-    assert!(said.contains("member remove"), "{said}");
-    said
+    let log = process.lines().join("\n");
+    assert_eq!(status.code(), Some(1), "{log}");
+    assert!(log.contains("member remove"), "{log}");
+    log
 }
 
 /// Puts a key through a member, however long it takes until one leads.
@@ -94,8 +94,8 @@ fn a_leader_that_comes_back_without_its_data_is_refused_and_nothing_is_written()
     let others = cluster.others(lost);
     let _ = cluster.leader_among(&others);
     cluster.spawn(lost);
-    let said = refuses(&mut cluster, lost);
-    assert!(said.contains("has been started before"), "{said}");
+    let output = refuses(&mut cluster, lost);
+    assert!(output.contains("has been started before"), "{output}");
     assert!(!cluster.data(lost).exists());
     has(&cluster, others[0], "a");
 }
@@ -108,8 +108,8 @@ fn members_of_a_new_cluster_may_come_one_after_the_other() {
     cluster.spawn(1);
     let waits = "is waiting for other members before it joins";
     for member in [0, 1] {
-        let said = cluster.process(member).wait_line(waits, wait::LONG);
-        assert!(said.contains("members="), "{said}");
+        let log = cluster.process(member).wait_line(waits, wait::LONG);
+        assert!(log.contains("members="), "{log}");
     }
     // One of them is killed meanwhile.
     cluster.kill(0);
@@ -190,10 +190,10 @@ fn an_old_copy_of_a_folder_and_half_of_one_are_refused() {
     delete(&cluster, member);
     copied(&copy, &cluster.data(member));
     cluster.spawn(member);
-    let said = refuses(&mut cluster, member);
+    let output = refuses(&mut cluster, member);
     assert!(
-        said.contains("knows that this member acknowledged entry"),
-        "{said}"
+        output.contains("knows that this member acknowledged entry"),
+        "{output}"
     );
 
     // Without its log, or without its identity file.
@@ -203,14 +203,14 @@ fn an_old_copy_of_a_folder_and_half_of_one_are_refused() {
         for file in std::fs::read_dir(cluster.data(member)).expect("the folder") {
             let path = file.expect("a file").path();
             if path.to_string_lossy().ends_with(gone) {
-                std::fs::remove_file(path).expect("a file of ours");
+                std::fs::remove_file(path).expect("remove the file");
             }
         }
         cluster.spawn(member);
         let process = cluster.process(member);
         let status = process.wait_exit(wait::LONG);
-        let said = process.lines().join("\n");
-        assert!(!status.success() && said.contains("hint"), "{said}");
+        let output = process.lines().join("\n");
+        assert!(!status.success() && output.contains("hint"), "{output}");
     }
     has(&cluster, leader, "later-9");
 }

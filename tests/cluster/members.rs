@@ -33,9 +33,9 @@ fn ends_as_removed(cluster: &mut Cluster, member: usize) {
     let process = cluster.process(member);
     let ended = process.wait_exit(wait::LONG);
     assert_eq!(ended.code(), Some(REMOVED), "{}", process.tail());
-    let said = process.lines().join("\n");
-    assert!(said.contains("has been removed from the cluster"), "{said}");
-    assert!(said.contains("empty data folder"), "{said}");
+    let log = process.lines().join("\n");
+    assert!(log.contains("has been removed from the cluster"), "{log}");
+    assert!(log.contains("empty data folder"), "{log}");
 }
 
 /// Places for five, of which the first is a one-member cluster.
@@ -86,15 +86,15 @@ fn a_cluster_grows_to_five_and_shrinks_to_one_under_load() {
     assert!(lost.is_empty(), "of {} lost {lost:?}", written.len());
     let list = cluster.client(4).run(&["member", "list"]);
     assert_eq!(list.lines().count(), 1, "{list}");
-    // It goes on alone, with flags that still name all the others.
+    // It continues alone, with flags that still name all the others.
     cluster.kill(4);
     cluster.spawn_with(4, &["--initial-cluster-state", "existing"]);
     cluster.wait_ready(4);
     assert_eq!(keys(&cluster.client(4)), kept);
     let id = cluster.id_of(4, 4).unwrap();
     let refused = cluster.client(4).try_run(&["member", "remove", &id]);
-    let said = refused.unwrap_err();
-    assert!(said.contains("not enough started members"), "{said}");
+    let error = refused.unwrap_err();
+    assert!(error.contains("not enough started members"), "{error}");
 }
 
 #[test]
@@ -111,17 +111,17 @@ fn a_removal_that_breaks_the_quorum_is_refused_with_the_counts() {
         let endpoint = cluster.address(leader).to_string();
         let words = ["ctl", "--endpoints", &endpoint, "member", "remove", &id];
         let output = Command::new(MUSTER).env_clear().args(words).output();
-        let output = output.expect("it runs");
+        let output = output.expect("the command runs");
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
-    let said = remove();
+    let printed = remove();
     for part in [
         "Error: etcdserver: unhealthy cluster\n",
         "hint: without it there would be 2 voters, 2 of them needed; 2 have started, 1 answer",
         "start or first remove: m2 (",
     ] {
-        assert!(said.contains(part), "{said}");
+        assert!(printed.contains(part), "{printed}");
     }
     cluster.process(leader).wait_line(
         "membership change refused: it would leave 2 voters with 2 started and 1 active, but a quorum needs 2",
@@ -181,12 +181,12 @@ fn safe_add_promotes_a_learner_or_removes_it_if_it_never_starts() {
     let never = ctl(&cluster, 0, &[&add[..], &["--undo-after=200ms"]].concat())
         .output()
         .unwrap();
-    let said = String::from_utf8(never.stderr).unwrap();
-    assert_eq!(never.status.code(), Some(1), "{said}");
-    assert!(said.contains("has not been started yet"), "{said}");
+    let stderr = String::from_utf8(never.stderr).unwrap();
+    assert_eq!(never.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("has not been started yet"), "{stderr}");
     assert!(
-        said.contains("was removed again") && said.contains("hint: "),
-        "{said}"
+        stderr.contains("was removed again") && stderr.contains("hint: "),
+        "{stderr}"
     );
     assert_eq!(members(&client), 1);
     assert_eq!(client.run(&["put", "a", "1"]), "OK\n");
@@ -239,8 +239,8 @@ fn a_learner_serves_serializable_reads_and_refuses_other_client_requests() {
         &["member", "promote", &id],
         &["alarm", "list"],
     ] {
-        let said = learner.try_run(refused).unwrap_err();
-        assert!(said.contains(NOT_FOR_LEARNERS), "{said}");
+        let error = learner.try_run(refused).unwrap_err();
+        assert!(error.contains(NOT_FOR_LEARNERS), "{error}");
     }
     assert!(
         learner
@@ -304,11 +304,11 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
     };
     // The member has not been added.
     cluster.list(1, true);
-    let said = complaint(&cluster, 1, &[]);
-    assert!(said.contains("has no member at"), "{said}");
+    let printed = complaint(&cluster, 1, &[]);
+    assert!(printed.contains("has no member at"), "{printed}");
     assert!(
-        said.contains("hint: add this member first: member add m1"),
-        "{said}"
+        printed.contains("hint: add this member first: member add m1"),
+        "{printed}"
     );
     assert!(!cluster.data(1).exists());
     // Its list leaves another out.
@@ -318,10 +318,10 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
         &["member", "add", "m1", &url(1), "--learner"],
     );
     cluster.list(2, true);
-    let said = complaint(&cluster, 1, &[]);
+    let printed = complaint(&cluster, 1, &[]);
     assert!(
-        said.contains("--initial-cluster is") && said.contains("hint: "),
-        "{said}"
+        printed.contains("--initial-cluster is") && printed.contains("hint: "),
+        "{printed}"
     );
     assert!(!cluster.data(1).exists());
     cluster.list(2, false);
@@ -333,25 +333,28 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
     cluster.kill(1);
     let kept = cluster.data(1).with_extension("kept");
     std::fs::rename(cluster.data(1), &kept).unwrap();
-    let said = complaint(&cluster, 1, &[]);
-    assert!(said.contains("started before, as m1"), "{said}");
-    assert!(said.contains(&format!("member remove {id}")), "{said}");
+    let printed = complaint(&cluster, 1, &[]);
+    assert!(printed.contains("started before, as m1"), "{printed}");
+    assert!(
+        printed.contains(&format!("member remove {id}")),
+        "{printed}"
+    );
     assert!(!cluster.data(1).exists());
     std::fs::rename(&kept, cluster.data(1)).unwrap();
     // Each other's folders.
     cluster.kill(0);
     for (member, other) in [(0, 1), (1, 0)] {
         let data = cluster.data(other).into_os_string().into_string().unwrap();
-        let said = complaint(&cluster, member, &["--data-dir", &data]);
+        let printed = complaint(&cluster, member, &["--data-dir", &data]);
         // Its name is not known before its log is applied.
         let owners = [
             format!("m{other}"),
             format!("at {}", cluster.peer_url(other)),
         ];
-        let owner = |name: &String| said.contains(&format!("belongs to member {name}"));
+        let owner = |name: &String| printed.contains(&format!("belongs to member {name}"));
         assert!(
-            owners.iter().any(owner) && said.contains("hint: "),
-            "{said}"
+            owners.iter().any(owner) && printed.contains("hint: "),
+            "{printed}"
         );
     }
     for member in [0, 1] {
@@ -388,12 +391,12 @@ fn move_leader_makes_the_target_the_leader() {
         (target, id.as_str(), "etcdserver: not leader"),
         (leader, "7", "etcdserver: bad leader transferee"),
     ] {
-        let (status, said) = move_leader(&cluster, asked, target);
-        assert!(status == 400 && said.contains(why), "{status} {said}");
+        let (status, output) = move_leader(&cluster, asked, target);
+        assert!(status == 400 && output.contains(why), "{status} {output}");
     }
     // Without a header, as etcd answers.
-    let (status, said) = move_leader(&cluster, leader, &id);
-    assert_eq!((status, said.as_str()), (200, "{}"));
+    let (status, output) = move_leader(&cluster, leader, &id);
+    assert_eq!((status, output.as_str()), (200, "{}"));
     wait::until("the other to lead", wait::LONG, || {
         match cluster.leader_among(&cluster.all()) {
             leads if leads == target => Ok(()),
@@ -403,7 +406,7 @@ fn move_leader_makes_the_target_the_leader() {
     assert_eq!(cluster.client(leader).run(&["put", "k", "v"]), "OK\n");
 }
 
-/// Two of three are gone permanently: the last one goes on alone with everything it has under its old ids, and grows again.
+/// Two of three are gone permanently: the last one continues alone with everything it has under its old ids, and grows again.
 /// If the lost members return, their data no longer counts.
 #[test]
 fn the_last_member_can_continue_without_the_others() {

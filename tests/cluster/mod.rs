@@ -193,10 +193,10 @@ fn members_may_be_restarted_in_turn() {
         );
         if led {
             let lines = cluster.process(member).lines();
-            let said = lines
+            let output = lines
                 .iter()
                 .any(|line| line.contains("transferred leadership"));
-            assert!(said, "{lines:?}");
+            assert!(output, "{lines:?}");
         }
         let key = format!("without-{member}");
         put(&cluster, &cluster.others(member), &key, "x");
@@ -228,7 +228,7 @@ fn move_leader_transfers_leadership_to_the_given_member() {
     assert!(moved.contains("Leadership transferred"), "{moved}");
     assert_eq!(cluster.leader_among(&cluster.all()), next);
     let refused = cluster.client(next).try_run(&["move-leader", "1234"]);
-    assert!(refused.is_err_and(|said| said.contains("bad leader transferee")));
+    assert!(refused.is_err_and(|output| output.contains("bad leader transferee")));
 }
 
 #[test]
@@ -279,8 +279,8 @@ fn a_member_that_missed_more_than_is_kept_catches_up() {
     let mut written = BTreeSet::new();
     for number in 0..MISSED {
         let key = format!("{number:04}");
-        let (status, _, said) = writer.output_with_input(&["put", &key], &value);
-        assert_eq!(status, 0, "{said}");
+        let (status, _, output) = writer.output_with_input(&["put", &key], &value);
+        assert_eq!(status, 0, "{output}");
         written.insert(key);
     }
     cluster.restart(late);
@@ -396,7 +396,7 @@ fn five_members_tolerate_two_failures_and_a_minority_refuses_requests() {
     // A client that requires a leader gets an error at once, even if this member could answer locally.
     let address = cluster.address(left);
     let wants = "Grpc-Metadata-Hasleader: true\r\n";
-    for (path, wants, body, said) in [
+    for (path, wants, body, expected) in [
         (
             "kv/range",
             wants,
@@ -415,7 +415,7 @@ fn five_members_tolerate_two_failures_and_a_minority_refuses_requests() {
             body.len()
         );
         let answer = http::request(address, &request).unwrap();
-        assert!(answer.body.contains(said), "{path}: {}", answer.body);
+        assert!(answer.body.contains(expected), "{path}: {}", answer.body);
     }
     let client = cluster.client(left);
     let local = client.run(&["get", "--consistency=s", "--print-value-only", "b"]);
@@ -438,7 +438,7 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
     };
     let twice = list.replace("m2=", "m1=");
     let same_url = format!("{list},m3={}", &list[3..list.find(',').unwrap()]);
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (["--name", "m9"], "does not list a member m9"),
         (["--name", "m1"], "lists m1 as"),
         (["--initial-cluster", &twice[..]], "m2"),
@@ -449,9 +449,9 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
             "returned the member list",
         ),
     ] {
-        let member = if said == "m2" { 2 } else { 0 };
+        let member = if expected == "m2" { 2 } else { 0 };
         let text = complaint(member, &arguments);
-        assert!(text.contains(said) && text.contains("hint: "), "{text}");
+        assert!(text.contains(expected) && text.contains("hint: "), "{text}");
         assert!(!cluster.data(member).exists(), "{arguments:?}");
     }
 
@@ -472,7 +472,7 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
         String::from_utf8(output.stderr).unwrap()
     };
     let data = cluster.data(1).into_os_string().into_string().unwrap();
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (&["--data-dir", &data][..], "belongs to member m1"),
         (
             &["--data-dir", &data, "--initial-cluster-token", "other"],
@@ -480,7 +480,7 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
         ),
     ] {
         let text = complaint(arguments);
-        assert!(text.contains(said) && text.contains("hint: "), "{text}");
+        assert!(text.contains(expected) && text.contains("hint: "), "{text}");
     }
 }
 
@@ -503,14 +503,14 @@ fn members_of_two_clusters_refuse_each_other_and_log_why() {
     cluster.spawn(0);
     cluster.spawn(1);
     cluster.spawn_with(2, &["--initial-cluster-token", "another"]);
-    let ours = cluster
+    let own = cluster
         .process(0)
         .wait_line("the peer belongs to cluster", wait::LONG);
-    assert!(ours.contains("hint="), "{ours}");
-    let theirs = cluster
+    assert!(own.contains("hint="), "{own}");
+    let other = cluster
         .process(2)
         .wait_line("the peer belongs to cluster", wait::LONG);
-    assert!(theirs.contains("--initial-cluster-token"), "{theirs}");
+    assert!(other.contains("--initial-cluster-token"), "{other}");
     for member in cluster.all() {
         assert_eq!(cluster.status(member).unwrap().leader, 0);
     }

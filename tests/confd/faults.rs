@@ -117,7 +117,7 @@ fn a_non_utf8_value_fails_the_render_and_a_huge_one_is_rendered() {
         file.display()
     );
     let status = Command::new("sh").args(["-c", &put]).status();
-    assert!(status.expect("it runs").success());
+    assert!(status.expect("the command runs").success());
     scene.becomes(&format!("{huge}\n"));
 }
 
@@ -252,7 +252,7 @@ fn fault_reports_contain_no_secrets() {
     );
 }
 
-/// A store forgets the tokens it gave when they get old, and all of them when it restarts: the watch goes on from where it was,
+/// A store forgets the tokens it gave when they get old, and all of them when it restarts: the watch resumes where it was,
 /// with a new one, and nothing is read twice.
 #[test]
 fn an_expired_token_is_replaced_without_a_gap_in_the_watch() {

@@ -143,7 +143,7 @@ fn ticks(process: &Process) -> u64 {
         .sum()
 }
 
-/// The clock of the day is set, a month ahead and two back; the kernel's clock that only counts goes on, as it always does.
+/// The wall clock is set a month ahead, then two back; the monotonic clock is unaffected.
 #[test]
 fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
     let _place = processor::quiet();

@@ -32,7 +32,7 @@ fn confd(confdir: &Confdir, flags: &str) -> Command {
 
 /// The exit status and all output.
 fn run(command: &mut Command) -> (i32, String) {
-    let output = command.output().expect("it runs");
+    let output = command.output().expect("the command runs");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
     (output.status.code().expect("a status"), text)
 }
@@ -157,7 +157,9 @@ fn the_file_backend_and_fixtures_keep_keys_and_values_as_written() {
 fn planned(folder: &Confdir, flags: &str) -> Value {
     let store = store();
     let words = format!("plan --json --endpoints {} {flags}", store.endpoint());
-    let output = registrator(folder, &words).output().expect("it runs");
+    let output = registrator(folder, &words)
+        .output()
+        .expect("the command runs");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let plan: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     serde_json::from_str(plan[0]["new"].as_str().expect("a value")).expect("a record")

@@ -19,7 +19,7 @@ type Step<'a> = (&'a [&'a str], &'a str);
 fn transcript(store: &Store, release: Release, steps: &[Step<'_>]) -> String {
     let client = Etcdctl::new(release, &store.endpoint());
     let mut lease = String::new();
-    let mut told = String::new();
+    let mut printed = String::new();
     for (words, input) in steps {
         let words: Vec<String> = words
             .iter()
@@ -34,13 +34,13 @@ fn transcript(store: &Store, release: Release, steps: &[Step<'_>]) -> String {
                 .unwrap_or_default()
                 .clone_into(&mut lease);
         }
-        let said = mask(&format!("{out}{}", last_line(&err)), &lease);
-        told.push_str(&format!(
-            "> {}\n{said}[{status}]\n",
+        let output = mask(&format!("{out}{}", last_line(&err)), &lease);
+        printed.push_str(&format!(
+            "> {}\n{output}[{status}]\n",
             mask(&words.join(" "), &lease)
         ));
     }
-    told
+    printed
 }
 
 /// Log lines of the client's own go before its error and differ in time and address; the error is the last line that is not a log line.
@@ -85,9 +85,12 @@ fn mask(text: &str, lease: &str) -> String {
 #[track_caller]
 fn same_as_etcd(steps: &[Step<'_>]) {
     for release in RELEASES {
-        let ours = transcript(&Store::start_with_fast_logins(muster()), release, steps);
-        let theirs = transcript(&Store::start_with_fast_logins(Maker::Etcd), release, steps);
-        assert!(ours == theirs, "{release:?}: ours\n{ours}\netcd\n{theirs}");
+        let with_muster = transcript(&Store::start_with_fast_logins(muster()), release, steps);
+        let with_etcd = transcript(&Store::start_with_fast_logins(Maker::Etcd), release, steps);
+        assert!(
+            with_muster == with_etcd,
+            "{release:?}: muster\n{with_muster}\netcd\n{with_etcd}"
+        );
     }
 }
 
@@ -283,15 +286,15 @@ fn watch_prints_past_and_live_events_in_order() {
         assert_eq!(client.run(&["del", "--prefix", "a"]), "2\n");
         // a=2 over a=1; ab=3 new; ab=4 over ab=3; then both deleted, with their previous values.
         let expected = "PUT a 1 a 2 PUT ab 3 PUT ab 3 ab 4 DELETE a 2 a  DELETE ab 4 ab ";
-        let told = wait::until("all events", wait::LONG, || {
-            let told = watch.lines().join(" ");
-            if told.len() >= expected.len() {
-                Ok(told)
+        let output = wait::until("all events", wait::LONG, || {
+            let output = watch.lines().join(" ");
+            if output.len() >= expected.len() {
+                Ok(output)
             } else {
-                Err(told)
+                Err(output)
             }
         });
-        assert_eq!(told, expected, "{release:?}");
+        assert_eq!(output, expected, "{release:?}");
         watch.signal(Signal::INT);
     }
 }
@@ -299,7 +302,7 @@ fn watch_prints_past_and_live_events_in_order() {
 #[test]
 fn watching_a_compacted_revision_fails_as_in_etcd() {
     for release in RELEASES {
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         for store in [Store::start(muster()), Store::start(Maker::Etcd)] {
             let client = Etcdctl::new(release, &store.endpoint());
             for value in ["1", "2", "3"] {
@@ -310,9 +313,9 @@ fn watching_a_compacted_revision_fails_as_in_etcd() {
             watch.wait_line("compact", wait::LONG);
             // It prints one more line and exits.
             watch.wait_exit(wait::LONG);
-            said.push(watch.lines().join("\n"));
+            output.push(watch.lines().join("\n"));
         }
-        assert_eq!(said[0], said[1], "{release:?}");
+        assert_eq!(output[0], output[1], "{release:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands that hold something and go on: locks, elections, watches from stdin.
+//! Long-running commands: locks, elections, watches from stdin.
 
 use std::process::{Command, Stdio};
 
@@ -6,7 +6,7 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Maker, Store};
 use end_to_end::wait;
 
-use super::{Client, FORMATS, ended, ours, said, theirs};
+use super::{Client, FORMATS, ended, muster_ctl, official_ctl, outcome};
 
 /// Keys end in a lease, which no two have in common; so do revisions.
 fn plain(lines: &[String]) -> Vec<String> {
@@ -47,21 +47,21 @@ fn a_lock_is_held_while_a_command_runs() {
             "",
         ),
     ] {
-        let told = [ours as Client, theirs].map(|client| {
+        let output = [muster_ctl as Client, official_ctl].map(|client| {
             let mut command = client(&store, words);
             command.env("PATH", "/usr/bin:/bin");
-            said(command, input)
+            outcome(command, input)
         });
-        assert_eq!(told[0], told[1], "{words:?}");
+        assert_eq!(output[0], output[1], "{words:?}");
     }
-    let nothing = said(ours(&store, &["get", "--prefix", "a"]), "");
+    let nothing = outcome(muster_ctl(&store, &["get", "--prefix", "a"]), "");
     assert_eq!(nothing.1, b"", "the lock is released");
 }
 
 #[test]
 fn a_lock_has_one_holder() {
     let store = Store::start(Maker::Etcd);
-    let clients = [ours as Client, theirs];
+    let clients = [muster_ctl as Client, official_ctl];
     for first in clients {
         for second in clients {
             let mut holder = Process::spawn("holder", &mut first(&store, &["lock", "one"]));
@@ -69,8 +69,8 @@ fn a_lock_has_one_holder() {
             let words = ["--command-timeout=60s", "lock", "one"];
             let mut waiter = Process::spawn("waiter", &mut second(&store, &words));
             wait::until("two in the queue", wait::LONG, || {
-                let queue = said(
-                    ours(
+                let queue = outcome(
+                    muster_ctl(
                         &store,
                         &["get", "--prefix", "one/", "--count-only", "-w", "fields"],
                     ),
@@ -98,16 +98,19 @@ fn a_command_ends_with_the_lock_it_ran_under() {
     let store = Store::start(Maker::Etcd);
     let script = "trap 'echo told; exit 3' TERM; echo running; while :; do sleep 0.05; done";
     let words = ["lock", "--ttl", "30", "l", "--", "sh", "-c", script];
-    let mut holder = Process::spawn("holder", &mut ours(&store, &words));
+    let mut holder = Process::spawn("holder", &mut muster_ctl(&store, &words));
     holder.wait_line("running", wait::LONG);
-    let leases = said(ours(&store, &["lease", "list"]), "").1;
+    let leases = outcome(muster_ctl(&store, &["lease", "list"]), "").1;
     let lease = String::from_utf8(leases)
         .unwrap()
         .lines()
         .last()
         .unwrap()
         .to_owned();
-    assert_eq!(said(ours(&store, &["lease", "revoke", &lease]), "").0, 0);
+    assert_eq!(
+        outcome(muster_ctl(&store, &["lease", "revoke", &lease]), "").0,
+        0
+    );
     holder.wait_line("told", wait::LONG);
     holder.wait_line("Error: session expired", wait::LONG);
     assert_eq!(holder.wait_exit(wait::LONG).code(), Some(1));
@@ -120,7 +123,7 @@ fn an_election_is_held_and_watched() {
         if ["protobuf", "table"].contains(&format) {
             continue;
         }
-        let seen = [ours as Client, theirs].map(|client| {
+        let seen = [muster_ctl as Client, official_ctl].map(|client| {
             let mut leader = Process::spawn(
                 "leader",
                 &mut client(&store, &["-w", format, "elect", "e", "me"]),
@@ -141,7 +144,7 @@ fn an_election_is_held_and_watched() {
                 "listener",
                 &mut client(&store, &["-w", format, "elect", "-l", "e"]),
             );
-            let heard = wait::until("the leader's proclamation", wait::LONG, || {
+            let received = wait::until("the leader's proclamation", wait::LONG, || {
                 let lines = listener.lines();
                 if lines.len() >= shown.len() {
                     Ok(lines)
@@ -155,7 +158,7 @@ fn an_election_is_held_and_watched() {
                 // Nothing but numbers that differ.
                 (Vec::new(), Vec::new())
             } else {
-                (plain(&shown), plain(&heard))
+                (plain(&shown), plain(&received))
             }
         });
         assert_eq!(seen[0], seen[1], "{format}");
@@ -166,10 +169,10 @@ fn an_election_is_held_and_watched() {
 fn watches_come_from_stdin_too() {
     let store = Store::start(Maker::Etcd);
     for (key, value) in [("w1", "v1"), ("w2", "v2")] {
-        assert_eq!(said(ours(&store, &["put", key, value]), "").0, 0);
+        assert_eq!(outcome(muster_ctl(&store, &["put", key, value]), "").0, 0);
     }
     let errors = "bogus\n\nput x\nwatch\nwatch a b --prefix\n";
-    let said_of = |client: Client, input: &str, variables: &[(&str, &str)], lines: usize| {
+    let outcome_of = |client: Client, input: &str, variables: &[(&str, &str)], lines: usize| {
         let mut command = client(&store, &["watch", "-i"]);
         command
             .envs(variables.iter().copied())
@@ -209,9 +212,13 @@ fn watches_come_from_stdin_too() {
             6,
         ),
     ] {
-        let ours = said_of(ours, input, variables, lines);
-        assert_eq!(ours, said_of(theirs, input, variables, lines), "{input:?}");
-        assert_eq!(ours.0, 3, "{input:?}");
+        let muster = outcome_of(muster_ctl, input, variables, lines);
+        assert_eq!(
+            muster,
+            outcome_of(official_ctl, input, variables, lines),
+            "{input:?}"
+        );
+        assert_eq!(muster.0, 3, "{input:?}");
     }
 }
 

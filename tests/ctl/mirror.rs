@@ -4,10 +4,10 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Maker, Store};
 use end_to_end::wait;
 
-use super::{Client, ours, said, theirs};
+use super::{Client, muster_ctl, official_ctl, outcome};
 
 fn listing(store: &Store) -> String {
-    String::from_utf8(said(ours(store, &["get", "--prefix", ""]), "").1).expect("text")
+    String::from_utf8(outcome(muster_ctl(store, &["get", "--prefix", ""]), "").1).expect("text")
 }
 
 /// Both clients end at the same copy, which follows the source through an outage of it.
@@ -22,10 +22,10 @@ fn a_mirror_follows() {
         ),
         (&["--prefix", "/a/", "--no-dest-prefix"], "1\nx\n2\ny\n"),
     ] {
-        for (is_ours, client) in [(true, ours as Client), (false, theirs)] {
+        for (is_muster, client) in [(true, muster_ctl as Client), (false, official_ctl)] {
             let (mut source, copy) = (Store::start(Maker::Etcd), Store::start(Maker::Etcd));
             for (key, value) in [("/a/1", "x"), ("/gone", "g"), ("/b", "z")] {
-                assert_eq!(said(ours(&source, &["put", key, value]), "").0, 0);
+                assert_eq!(outcome(muster_ctl(&source, &["put", key, value]), "").0, 0);
             }
             let endpoint = copy.endpoint();
             let words = [&["make-mirror", &endpoint][..], flags].concat();
@@ -38,12 +38,12 @@ fn a_mirror_follows() {
                     Err(there)
                 }
             });
-            if is_ours {
+            if is_muster {
                 source.kill();
                 source.restart();
             }
             let txn = "\nput /a/2 y\ndel /gone\n\n\n";
-            assert_eq!(said(ours(&source, &["txn"]), txn).0, 0);
+            assert_eq!(outcome(muster_ctl(&source, &["txn"]), txn).0, 0);
             wait::until("the changes", wait::LONG, || {
                 let there = listing(&copy);
                 if there == wanted { Ok(()) } else { Err(there) }
@@ -60,11 +60,11 @@ fn a_mirror_begins_with_the_revision_that_is_asked_for() {
     let (source, copy) = (start(), start());
     // Revisions 2 to 5.
     for key in ["a", "b", "c", "d"] {
-        assert_eq!(said(ours(&source, &["put", key, "x"]), "").0, 0);
+        assert_eq!(outcome(muster_ctl(&source, &["put", key, "x"]), "").0, 0);
     }
     let endpoint = copy.endpoint();
     let words = ["make-mirror", &endpoint, "--rev", "4"];
-    let mut mirror = Process::spawn("mirror", &mut ours(&source, &words));
+    let mut mirror = Process::spawn("mirror", &mut muster_ctl(&source, &words));
     wait::until("the last change", wait::LONG, || {
         let there = listing(&copy);
         if there.ends_with("d\nx\n") {
@@ -82,7 +82,10 @@ fn a_mirror_begins_with_the_revision_that_is_asked_for() {
 #[ignore = "run by `make long`"]
 fn a_store_is_checked_and_left_as_it_was() {
     let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
-    let (_, out, _) = said(ours(&store, &["check", "perf", "--duration", "2s"]), "");
+    let (_, out, _) = outcome(
+        muster_ctl(&store, &["check", "perf", "--duration", "2s"]),
+        "",
+    );
     let out = String::from_utf8(out).unwrap();
     // Whether it passes is this machine's affair.
     for line in ["Throughput", "Slowest request", "Stddev"] {
@@ -90,7 +93,7 @@ fn a_store_is_checked_and_left_as_it_was() {
     }
     assert_eq!(out.lines().count(), 4, "{out}");
     let words = ["check", "datascale", "--auto-compact", "--auto-defrag"];
-    let (status, out, err) = said(ours(&store, &words), "");
+    let (status, out, err) = outcome(muster_ctl(&store, &words), "");
     let out = String::from_utf8(out).unwrap();
     assert_eq!(status, 0, "{out} {err}");
     assert!(
@@ -99,10 +102,14 @@ fn a_store_is_checked_and_left_as_it_was() {
     );
     assert_eq!(listing(&store), "");
     assert_eq!(
-        said(ours(&store, &["put", "/etcdctl-check-perf/x", "y"]), "").0,
+        outcome(
+            muster_ctl(&store, &["put", "/etcdctl-check-perf/x", "y"]),
+            ""
+        )
+        .0,
         0
     );
-    let (status, _, err) = said(ours(&store, &["check", "perf"]), "");
+    let (status, _, err) = outcome(muster_ctl(&store, &["check", "perf"]), "");
     assert_eq!(status, 3, "{err}");
     assert!(err.contains("has keys"), "{err}");
 }

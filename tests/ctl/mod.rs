@@ -5,8 +5,8 @@
 mod etcdctl;
 mod holding;
 mod mirror;
-mod patience;
 mod recipes;
+mod retries;
 mod signals;
 mod statuses;
 mod terminal;
@@ -21,9 +21,9 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::{processor, wait};
 
 /// Exit status, stdout, and stderr as far as it is the client's word (its log lines are not).
-type Said = (i32, Vec<u8>, String);
+type Outcome = (i32, Vec<u8>, String);
 
-fn said(mut command: Command, input: &str) -> Said {
+fn outcome(mut command: Command, input: &str) -> Outcome {
     use std::io::Write as _;
     let mut child = command
         .stdin(Stdio::piped())
@@ -40,7 +40,7 @@ fn said(mut command: Command, input: &str) -> Said {
 }
 
 /// Closes its stdin and waits for its end.
-fn ended(child: Child) -> Said {
+fn ended(child: Child) -> Outcome {
     let output = child.wait_with_output().expect("the client ends");
     let err = String::from_utf8_lossy(&output.stderr);
     let err = err
@@ -51,11 +51,11 @@ fn ended(child: Child) -> Said {
     (output.status.code().unwrap_or(-1), output.stdout, err)
 }
 
-fn theirs(store: &Store, words: &[&str]) -> Command {
+fn official_ctl(store: &Store, words: &[&str]) -> Command {
     Etcdctl::new(Release::V3_5, &store.endpoint()).command(words)
 }
 
-fn ours(store: &Store, words: &[&str]) -> Command {
+fn muster_ctl(store: &Store, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_muster"));
     command
         .env_clear()
@@ -86,19 +86,19 @@ fn is_comparable(words: &[&str]) -> bool {
 #[track_caller]
 fn same(store: &Store, steps: &[(&[&str], &str)]) {
     for (words, input) in steps.iter().filter(|(words, _)| is_comparable(words)) {
-        let (ours, theirs) = (
-            said(ours(store, words), input),
-            said(theirs(store, words), input),
+        let (muster, etcd) = (
+            outcome(muster_ctl(store, words), input),
+            outcome(official_ctl(store, words), input),
         );
         assert!(
-            ours == theirs,
+            muster == etcd,
             "{words:?}\nours   {} {:?} {}\ntheirs {} {:?} {}",
-            ours.0,
-            String::from_utf8_lossy(&ours.1),
-            ours.2,
-            theirs.0,
-            String::from_utf8_lossy(&theirs.1),
-            theirs.2
+            muster.0,
+            String::from_utf8_lossy(&muster.1),
+            muster.2,
+            etcd.0,
+            String::from_utf8_lossy(&etcd.1),
+            etcd.2
         );
     }
 }
@@ -114,19 +114,22 @@ fn filled() -> (Store, String) {
         ("b/1", "line\nbreak \"q\""),
         ("b/2", "<é&>"),
     ] {
-        let put = said(ours(&store, &["put", key, value]), "");
+        let put = outcome(muster_ctl(&store, &["put", key, value]), "");
         assert_eq!(put, (0, b"OK\n".to_vec(), String::new()));
     }
-    let put = said(ours(&store, &["put", "typed"]), "from\r\nstdin\n");
+    let put = outcome(muster_ctl(&store, &["put", "typed"]), "from\r\nstdin\n");
     assert_eq!(put.0, 0, "{}", put.2);
-    let granted = said(ours(&store, &["lease", "grant", "1000"]), "");
+    let granted = outcome(muster_ctl(&store, &["lease", "grant", "1000"]), "");
     let granted = String::from_utf8_lossy(&granted.1).into_owned();
     let lease = granted
         .split(' ')
         .nth(1)
         .expect("lease ID granted …")
         .to_owned();
-    let put = said(ours(&store, &["put", "--lease", &lease, "l", "v"]), "");
+    let put = outcome(
+        muster_ctl(&store, &["put", "--lease", &lease, "l", "v"]),
+        "",
+    );
     assert_eq!(put.0, 0, "{}", put.2);
     (store, lease)
 }
@@ -198,9 +201,9 @@ fn writes_have_the_same_effect_and_output_as_in_etcdctl() {
     let (first, _) = filled();
     let (second, _) = filled();
     for (words, input) in steps {
-        let ours = said(ours(&first, words), input);
-        let theirs = said(theirs(&second, words), input);
-        assert_eq!(ours, theirs, "{words:?}");
+        let muster = outcome(muster_ctl(&first, words), input);
+        let etcd = outcome(official_ctl(&second, words), input);
+        assert_eq!(muster, etcd, "{words:?}");
     }
 }
 
@@ -239,60 +242,66 @@ fn members_are_changed_with_the_same_words() {
     let store = Store::start(Maker::Etcd);
     // The id of the member added last, which replaces both ids.
     let learner = || {
-        let list = said(theirs(&store, &["member", "list"]), "").1;
+        let list = outcome(official_ctl(&store, &["member", "list"]), "").1;
         let list = String::from_utf8(list).unwrap();
         let line = list.lines().find(|line| line.contains("unstarted"));
         line.map(|line| line.split(',').next().unwrap().to_owned())
     };
-    let list = String::from_utf8(said(theirs(&store, &["member", "list"]), "").1).unwrap();
+    let list = String::from_utf8(outcome(official_ctl(&store, &["member", "list"]), "").1).unwrap();
     let list: Vec<&str> = list.split(", ").collect();
     // In this release, an updated learner is no longer a learner.
     let (first, stays) = (list[0].to_owned(), format!("--peer-urls={}", list[3]));
     // etcd's raft drops a change of members, and lets its client wait, while it has not noted the one before as applied;
     // behind a write it has.
     let change = |client: Client, words: &[&str]| {
-        assert_eq!(said(ours(&store, &["put", "settled", ""]), "").0, 0);
-        said(client(&store, words), "")
+        assert_eq!(
+            outcome(muster_ctl(&store, &["put", "settled", ""]), "").0,
+            0
+        );
+        outcome(client(&store, words), "")
     };
     for (number, format) in FORMATS.into_iter().enumerate() {
-        let told =
-            [(ours as Client, 2 * number), (theirs, 2 * number + 1)].map(|(client, port)| {
-                // An id is made of URLs and the second, and comes but once.
-                let place = format!("http://127.0.0.1:{}", 100 + port);
-                let url = format!("--peer-urls={place}");
-                let mut told = vec![change(
-                    client,
-                    &["-w", format, "member", "add", "new", &url, "--learner"],
-                )];
-                let id = learner().unwrap();
-                for words in [
-                    &["-w", format, "member", "promote", &id][..],
-                    &["-w", format, "member", "remove", &id],
-                    &["-w", format, "member", "update", &first, &stays],
-                ] {
-                    told.push(change(client, words));
-                }
-                assert_eq!(learner(), None);
-                let decimal = u64::from_str_radix(&id, 16).unwrap().to_string();
-                told.into_iter()
-                    .map(|(status, out, err)| {
-                        let text = String::from_utf8_lossy(&out).replace(&place, "<url>");
-                        let text = text.replace(&format!("{id:>16}"), "<id>");
-                        // Release 3.5 does not print it.
-                        let text = text.replace(" as learner", "");
-                        // The bytes of an id differ in number too, and members are ordered by it.
-                        let text = match format {
-                            "protobuf" => String::new(),
-                            _ => text.replace(&decimal, "<id>"),
-                        };
-                        let mut pieces: Vec<_> =
-                            text.split([',', '"', '[', ']', '{', '}']).collect();
-                        pieces.sort_unstable();
-                        (status, pieces.join(" "), err)
-                    })
-                    .collect::<Vec<_>>()
-            });
-        assert_eq!(told[0], told[1], "{format}");
+        let output = [
+            (muster_ctl as Client, 2 * number),
+            (official_ctl, 2 * number + 1),
+        ]
+        .map(|(client, port)| {
+            // An id is made of URLs and the second, and comes but once.
+            let place = format!("http://127.0.0.1:{}", 100 + port);
+            let url = format!("--peer-urls={place}");
+            let mut output = vec![change(
+                client,
+                &["-w", format, "member", "add", "new", &url, "--learner"],
+            )];
+            let id = learner().unwrap();
+            for words in [
+                &["-w", format, "member", "promote", &id][..],
+                &["-w", format, "member", "remove", &id],
+                &["-w", format, "member", "update", &first, &stays],
+            ] {
+                output.push(change(client, words));
+            }
+            assert_eq!(learner(), None);
+            let decimal = u64::from_str_radix(&id, 16).unwrap().to_string();
+            output
+                .into_iter()
+                .map(|(status, out, err)| {
+                    let text = String::from_utf8_lossy(&out).replace(&place, "<url>");
+                    let text = text.replace(&format!("{id:>16}"), "<id>");
+                    // Release 3.5 does not print it.
+                    let text = text.replace(" as learner", "");
+                    // The bytes of an id differ in number too, and members are ordered by it.
+                    let text = match format {
+                        "protobuf" => String::new(),
+                        _ => text.replace(&decimal, "<id>"),
+                    };
+                    let mut pieces: Vec<_> = text.split([',', '"', '[', ']', '{', '}']).collect();
+                    pieces.sort_unstable();
+                    (status, pieces.join(" "), err)
+                })
+                .collect::<Vec<_>>()
+        });
+        assert_eq!(output[0], output[1], "{format}");
     }
     same(
         &store,
@@ -314,14 +323,18 @@ fn members_are_changed_with_the_same_words() {
         &["member", "remove", "1"][..],
         &["member", "update", "1", "--peer-urls=http://a:1"],
     ] {
-        assert_eq!(change(ours, words), change(theirs, words), "{words:?}");
+        assert_eq!(
+            change(muster_ctl, words),
+            change(official_ctl, words),
+            "{words:?}"
+        );
     }
 }
 
 #[test]
 fn a_watch_shows_the_same_events() {
     let (store, _) = filled();
-    let deleted = said(ours(&store, &["del", "b/1"]), "");
+    let deleted = outcome(muster_ctl(&store, &["del", "b/1"]), "");
     assert_eq!(deleted.0, 0, "{}", deleted.2);
     // The deletion is the last event there is, and its output has this many lines.
     let seen = |command: &mut Command, last: usize| {
@@ -339,9 +352,9 @@ fn a_watch_shows_the_same_events() {
     let words = ["watch", "--prefix", "", "--rev", "2", "--prev-kv"];
     for (format, last) in [("simple", 6), ("fields", 13)] {
         let words = [&words[..], &["-w", format]].concat();
-        let ours = seen(&mut ours(&store, &words), last);
-        let theirs = seen(&mut theirs(&store, &words), last);
-        assert_eq!(ours, theirs, "{format}");
+        let muster = seen(&mut muster_ctl(&store, &words), last);
+        let etcd = seen(&mut official_ctl(&store, &words), last);
+        assert_eq!(muster, etcd, "{format}");
     }
     same(
         &store,
@@ -357,7 +370,7 @@ fn a_watch_shows_the_same_events() {
 fn keys_are_chosen_by_revision_and_answers_come_in_pieces() {
     let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let run = |words: &[&str]| {
-        let (status, out, err) = said(ours(&store, words), "");
+        let (status, out, err) = outcome(muster_ctl(&store, words), "");
         assert_eq!((status, err.as_str()), (0, ""), "{words:?}");
         String::from_utf8_lossy(&out).into_owned()
     };
@@ -387,17 +400,22 @@ fn keys_are_chosen_by_revision_and_answers_come_in_pieces() {
 fn messages_are_bounded_and_flags_shown() {
     let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let large = "x".repeat(5000);
-    let put = |more: &[&str]| said(ours(&store, &[&["put", "k", &large], more].concat()), "");
+    let put = |more: &[&str]| {
+        outcome(
+            muster_ctl(&store, &[&["put", "k", &large], more].concat()),
+            "",
+        )
+    };
     assert_eq!(put(&["--max-request-bytes", "6000"]).0, 0);
     let refused = put(&["--max-request-bytes", "4000"]);
     assert_eq!(refused.0, 1, "{refused:?}");
     assert!(refused.2.contains("larger than max (5"), "{refused:?}");
-    let get = |more: &[&str]| said(ours(&store, &[&["get", "k"], more].concat()), "");
+    let get = |more: &[&str]| outcome(muster_ctl(&store, &[&["get", "k"], more].concat()), "");
     assert_eq!(get(&["--max-recv-bytes", "6000"]).0, 0);
     let refused = get(&["--max-recv-bytes", "4000"]);
     assert_eq!(refused.0, 1, "{refused:?}");
     assert!(refused.2.contains("too large"), "{refused:?}");
-    let shown = said(ours(&store, &["options"]), "");
+    let shown = outcome(muster_ctl(&store, &["options"]), "");
     let text = String::from_utf8(shown.1).expect("text");
     assert_eq!(shown.0, 0);
     for part in [

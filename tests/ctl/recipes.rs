@@ -23,29 +23,29 @@ const WHILE_HELD: &str =
 
 /// The lease TTL in seconds for processes that are killed: long enough for a machine that is busy with other things to keep it,
 /// short enough to wait for its end.
-const MORTAL: &str = "4";
+const SHORT_TTL: &str = "4";
 
-/// Goes with [`MORTAL`]. With the default grace period, a holder gives up its lease when a renewal is 1.3 s late.
+/// Goes with [`SHORT_TTL`]. With the default grace period, a holder gives up its lease when a renewal is 1.3 s late.
 const NO_GRACE: &str = "--grace=0s";
 
 /// Seconds of a lease whose end no test waits for: it outlasts any stall and any restart of the store.
-const LASTING: &str = "60";
+const LONG_TTL: &str = "60";
 
 /// For commands whose requests may meet a restart of the store, which can take longer than the default 5 s.
-const PATIENT: &str = "--command-timeout=60s";
+const LONG_TIMEOUT: &str = "--command-timeout=60s";
 
 /// A store and a folder for the commands' files.
-struct Scene {
+struct Fixture {
     store: Store,
     folder: tempfile::TempDir,
 }
 
 /// Plays `act` on a muster store and on a real etcd, side by side: most of it is waiting.
-fn on_both(act: impl Fn(&mut Scene) + Sync) {
+fn on_both(act: impl Fn(&mut Fixture) + Sync) {
     std::thread::scope(|scope| {
         for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
             scope.spawn(|| {
-                act(&mut Scene {
+                act(&mut Fixture {
                     store: Store::start(maker),
                     folder: tempfile::tempdir().expect("temporary folder"),
                 });
@@ -66,15 +66,15 @@ fn ctl_at(endpoints: &str, words: &[&str]) -> Command {
 }
 
 /// Exit status, stdout and stderr.
-type Said = (i32, String, String);
+type Outcome = (i32, String, String);
 
-impl Scene {
+impl Fixture {
     fn ctl(&self, words: &[&str]) -> Command {
         ctl_at(&self.store.endpoint(), words)
     }
 
     /// Runs it to its end.
-    fn said(&self, words: &[&str]) -> Said {
+    fn outcome(&self, words: &[&str]) -> Outcome {
         let output = self
             .ctl(words)
             .stdin(Stdio::null())
@@ -88,7 +88,7 @@ impl Scene {
     /// Runs a command that must succeed and returns its output.
     #[track_caller]
     fn run(&self, words: &[&str]) -> String {
-        let (status, out, err) = self.said(words);
+        let (status, out, err) = self.outcome(words);
         assert_eq!(status, 0, "{words:?}: {out}{err}");
         out
     }
@@ -105,7 +105,7 @@ impl Scene {
             &format!("{words:?} to print {wanted:?}"),
             wait::LONG,
             || {
-                let (_, out, err) = self.said(words);
+                let (_, out, err) = self.outcome(words);
                 if out == wanted {
                     Ok(())
                 } else {
@@ -161,7 +161,7 @@ fn handles_signals(process: &Process) {
 
 /// Signals the process to stop, and checks that it exits cleanly.
 #[track_caller]
-fn ends_well(process: &mut Process) {
+fn assert_succeeds(process: &mut Process) {
     process.signal(Signal::TERM);
     assert_eq!(process.wait_exit(wait::LONG).code(), Some(0));
 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use end_to_end::programs;
 use end_to_end::store::{Maker, Store};
 
-use super::said;
+use super::outcome;
 
 /// Which of the table's columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,25 +100,25 @@ fn every_documented_exit_status_is_produced_by_a_command() {
             command.env("ETCDCTL_API", "2");
         }
         command.args(line.split_whitespace());
-        let told = said(command, input);
-        assert_eq!(told.0, status, "{front:?} {line}: {told:?}");
+        let output = outcome(command, input);
+        assert_eq!(output.0, status, "{front:?} {line}: {output:?}");
         seen.insert((front, status));
     }
     // Output that cannot be written, and an unknown format.
-    let mut command = super::ours(&store, &["get", "/k"]);
+    let mut command = super::muster_ctl(&store, &["get", "/k"]);
     let full = File::options()
         .write(true)
         .open("/dev/full")
-        .expect("it is there");
+        .expect("open /dev/full");
     let ended = command.stdout(full).stderr(Stdio::null()).status();
-    assert_eq!(ended.expect("it runs").code(), Some(6));
+    assert_eq!(ended.expect("the command runs").code(), Some(6));
     seen.insert((Front::Ctl, 6));
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("snapshot").display().to_string();
     assert_ne!(client.run(&["snapshot", "save", &file]), "");
     let mut command = Command::new(env!("CARGO_BIN_EXE_muster"));
     command.args(["utl", "snapshot", "status", &file, "-w", "protobuf"]);
-    assert_eq!(said(command, "").0, 4);
+    assert_eq!(outcome(command, "").0, 4);
     seen.insert((Front::Utl, 4));
     // A cluster with a member that is not there is shown in the tests of version 2.
     seen.insert((Front::V2, 5));

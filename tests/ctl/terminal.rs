@@ -26,7 +26,7 @@ fn progress_bars_are_drawn_only_on_a_terminal() {
         let output = command
             .stdin(std::process::Stdio::null())
             .output()
-            .expect("it runs");
+            .expect("the command runs");
         let (out, err) = (
             String::from_utf8_lossy(&output.stdout).into_owned(),
             String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -43,8 +43,8 @@ fn progress_bars_are_drawn_only_on_a_terminal() {
             // A busy machine may fail it: it is the bar that counts.
             format!("{MUSTER} ctl --endpoints {endpoint} check perf --duration 2s; true"),
         ] {
-            let told = run(&line, terminal);
-            assert_eq!(told.contains("% of"), terminal, "{line}: {told:?}");
+            let printed = run(&line, terminal);
+            assert_eq!(printed.contains("% of"), terminal, "{line}: {printed:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use end_to_end::processor;
 use end_to_end::store::{Maker, Store};
 
-use super::{FORMATS, is_comparable, ours, said, same, theirs};
+use super::{FORMATS, is_comparable, muster_ctl, official_ctl, outcome, same};
 
 fn etcd() -> Store {
     Store::start_with_fast_logins(Maker::Etcd)
@@ -50,15 +50,15 @@ user delete nobody";
         let (first, second) = (etcd(), etcd());
         for line in lines.lines() {
             let words = [&["-w", format][..], &line.split(' ').collect::<Vec<_>>()].concat();
-            let told = [
-                said(ours(&first, &words), "s3cret\n"),
-                said(theirs(&second, &words), "s3cret\n"),
+            let output = [
+                outcome(muster_ctl(&first, &words), "s3cret\n"),
+                outcome(official_ctl(&second, &words), "s3cret\n"),
             ];
             if !is_comparable(&words) {
                 continue;
             }
             // Two stores have two ids.
-            let told = told.map(|(status, out, err)| {
+            let output = output.map(|(status, out, err)| {
                 let text = String::from_utf8_lossy(&out).into_owned();
                 let text = match format {
                     // The fields after the ids: revision 1, term 2.
@@ -73,7 +73,7 @@ user delete nobody";
                 };
                 (status, text, err)
             });
-            assert_eq!(told[0], told[1], "{format}: {line}");
+            assert_eq!(output[0], output[1], "{format}: {line}");
         }
     }
 }
@@ -167,28 +167,28 @@ get k1";
     let (first, second) = (etcd(), etcd());
     for line in steps.lines() {
         let words: Vec<_> = line.split(' ').collect();
-        let told = [
-            said(ours(&first, &words), ""),
-            said(theirs(&second, &words), ""),
+        let output = [
+            outcome(muster_ctl(&first, &words), ""),
+            outcome(official_ctl(&second, &words), ""),
         ];
         let shown = !["health", "hashkv", "--bogus"]
             .iter()
             .any(|word| line.contains(word));
-        let told = told.map(|(status, out, err)| {
+        let output = output.map(|(status, out, err)| {
             let words = shown.then(|| (String::from_utf8_lossy(&out).into_owned(), err));
             (status, words)
         });
-        assert_eq!(told[0], told[1], "{line}");
+        assert_eq!(output[0], output[1], "{line}");
     }
     let by_environment = |mut command: std::process::Command| {
         command
             .env("ETCDCTL_USER", "root:secret")
             .env("ETCDCTL_WRITE_OUT", "json");
-        said(command, "")
+        outcome(command, "")
     };
     let words = ["get", "k1"];
     assert_eq!(
-        by_environment(ours(&first, &words)),
-        by_environment(theirs(&first, &words))
+        by_environment(muster_ctl(&first, &words)),
+        by_environment(official_ctl(&first, &words))
     );
 }

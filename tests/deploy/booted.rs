@@ -5,7 +5,7 @@ use std::process::Command;
 use end_to_end::docker::Engine;
 use end_to_end::{programs, wait};
 
-use crate::deploy::{MUSTER, PATIENCE};
+use crate::deploy::{MUSTER, TIMEOUT};
 
 /// A container in which systemd runs.
 struct Machine {
@@ -21,8 +21,8 @@ impl Machine {
         let script = programs::source().join("tests/deploy/booted.sh");
         let output = Command::new(script).args([&image, MUSTER]).output();
         let output = output.unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "booted.sh: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "booted.sh: {stderr}");
         // The privileges that systemd needs to mount and to isolate units. No more, because not every machine can grant all privileges.
         let words = [
             "run",
@@ -40,7 +40,7 @@ impl Machine {
         ];
         let id = engine.run(&words).unwrap().trim().to_owned();
         let machine = Self { engine, image, id };
-        wait::until("systemd to have booted", PATIENCE, || {
+        wait::until("systemd to have booted", TIMEOUT, || {
             machine.try_run(&["systemctl", "is-system-running"])
         });
         machine
@@ -53,12 +53,12 @@ impl Machine {
     #[track_caller]
     fn run(&self, words: &[&str]) -> String {
         self.try_run(words)
-            .unwrap_or_else(|said| panic!("{words:?}: {said}\n{}", self.journal()))
+            .unwrap_or_else(|output| panic!("{words:?}: {output}\n{}", self.journal()))
     }
 
     fn journal(&self) -> String {
         let words = ["journalctl", "--no-pager", "--lines=40"];
-        self.try_run(&words).unwrap_or_else(|said| said)
+        self.try_run(&words).unwrap_or_else(|output| output)
     }
 
     fn write(&self, path: &str, text: &str) {
@@ -89,10 +89,10 @@ impl Drop for Machine {
 fn the_units_run_and_a_store_that_hangs_is_started_again() {
     let machine = Machine::boot();
     // As shipped but for the time after which one hangs.
-    let hasty = "[Service]\nWatchdogSec=2s\n";
+    let short_timeout = "[Service]\nWatchdogSec=2s\n";
     machine.write(
         "/etc/systemd/system/muster-store.service.d/hasty.conf",
-        hasty,
+        short_timeout,
     );
     machine.write(
         "/etc/default/muster-registrator",
@@ -109,7 +109,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
     for unit in ["muster-confd", "muster-registrator"] {
         machine.run(&["systemctl", "start", unit]);
     }
-    wait::until("confd to have written the file", PATIENCE, || {
+    wait::until("confd to have written the file", TIMEOUT, || {
         let text = machine.try_run(&["cat", "/etc/app/a.conf"])?;
         if text == "kept" { Ok(()) } else { Err(text) }
     });
@@ -119,7 +119,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
         let user = machine.run(&["stat", "--format=%U", &process]);
         assert_eq!(user.trim(), unit);
     }
-    wait::until("the registrator to have found the engine", PATIENCE, || {
+    wait::until("the registrator to have found the engine", TIMEOUT, || {
         let words = [
             "systemctl",
             "show",
@@ -134,7 +134,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
     });
     let first = machine.main_process("muster-store");
     machine.run(&["systemctl", "kill", "--signal=STOP", "muster-store"]);
-    wait::until("systemd to have started another one", PATIENCE, || {
+    wait::until("systemd to have started another one", TIMEOUT, || {
         let state = machine.try_run(&["systemctl", "is-active", "muster-store"])?;
         match machine.main_process("muster-store") {
             now if now != first && state.trim() == "active" => Ok(()),

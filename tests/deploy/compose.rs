@@ -21,16 +21,16 @@ use crate::deploy::project::Project;
 use crate::deploy::shipped;
 
 /// Enough for a dozen containers on a machine that is busy.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Clients of a front end, which send requests continuously.
-struct Crowd {
+struct Clients {
     end: Arc<AtomicBool>,
     asked: Arc<AtomicU64>,
     clients: Vec<JoinHandle<Vec<String>>>,
 }
 
-impl Crowd {
+impl Clients {
     fn start(front: SocketAddr) -> Self {
         let (end, asked): (Arc<AtomicBool>, Arc<AtomicU64>) = Default::default();
         let client = |_| {
@@ -59,7 +59,7 @@ impl Crowd {
     /// Every request was answered, and there were some.
     fn was_served(self) {
         let asked = self.asked.load(Relaxed);
-        wait::until("some more requests", PATIENCE, || {
+        wait::until("some more requests", TIMEOUT, || {
             match self.asked.load(Relaxed) > asked + 100 {
                 true => Ok(()),
                 false => Err("none yet".to_owned()),
@@ -80,8 +80,8 @@ impl Crowd {
 #[track_caller]
 fn answers(project: &Project, front: SocketAddr, containers: &[String]) {
     let expected: BTreeSet<String> = containers.iter().map(|id| id[..12].to_owned()).collect();
-    wait::until("the containers of web to answer", PATIENCE, || {
-        web::are_behind(front, &expected).map_err(|reason| format!("{reason}\n{}", project.said()))
+    wait::until("the containers of web to answer", TIMEOUT, || {
+        web::are_behind(front, &expected).map_err(|reason| format!("{reason}\n{}", project.logs()))
     });
 }
 
@@ -106,7 +106,7 @@ fn proxy(socket: &Path) -> Process {
         .arg(&file);
     let proxy = Process::spawn("haproxy", &mut command);
     let through = Engine::at(format!("unix://{}", socket.display()));
-    wait::until("the proxy answers", PATIENCE, || through.run(&["ps"]));
+    wait::until("the proxy answers", TIMEOUT, || through.run(&["ps"]));
     proxy
 }
 
@@ -129,12 +129,12 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     // The store and a registrator with the engine's socket, as the first page has it.
     let registered = |project: &Project| {
         let first = project.containers("web");
-        wait::until("web is registered", PATIENCE, || {
+        wait::until("web is registered", TIMEOUT, || {
             let words = ["exec", "-T", "store", "muster", "services", "web"];
-            let told = project.try_compose(&words)?;
-            match first.iter().all(|id| told.contains(&id[..12])) {
+            let output = project.try_compose(&words)?;
+            match first.iter().all(|id| output.contains(&id[..12])) {
                 true => Ok(()),
-                false => Err(format!("{told}\n{}", project.said())),
+                false => Err(format!("{output}\n{}", project.logs())),
             }
         });
         first
@@ -165,7 +165,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
         project.is_healthy(part);
     }
 
-    let crowds = fronts.map(Crowd::start);
+    let all_clients = fronts.map(Clients::start);
     project.set("WEB_VERSION", "2");
     project.compose(&["up", "-d", "--no-recreate", "--scale", "web=4"]);
     let all = project.containers("web");
@@ -178,8 +178,8 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     for front in fronts {
         answers(&project, front, &second);
     }
-    for crowd in crowds {
-        crowd.was_served();
+    for clients in all_clients {
+        clients.was_served();
     }
 
     // A container in a pod exits alone and rejoins the pod.
@@ -246,19 +246,19 @@ fn three_hosts_survive_the_loss_of_any_one() {
         host.engine.run(&["kill", member]).unwrap();
         let (one, other) = ((lost + 1) % 3, (lost + 2) % 3);
         let value = format!("without {lost}");
-        wait::until("the others to go on", PATIENCE, || {
+        wait::until("the other members to keep serving", TIMEOUT, || {
             at(one).try_run(&["put", "/a", &value])
         });
-        let told = wait::until("the others to go on", PATIENCE, || {
+        let output = wait::until("the other members to keep serving", TIMEOUT, || {
             at(other).try_run(&["get", "/a", "--print-value-only"])
         });
-        assert_eq!(told, format!("{value}\n"));
+        assert_eq!(output, format!("{value}\n"));
         host.compose(&["up", "-d"]);
-        wait::until("it is back with all there is", PATIENCE, || {
-            let told = at(lost).try_run(&["get", "/a", "--print-value-only"])?;
-            match told == format!("{value}\n") {
+        wait::until("it is back with all there is", TIMEOUT, || {
+            let output = at(lost).try_run(&["get", "/a", "--print-value-only"])?;
+            match output == format!("{value}\n") {
                 true => Ok(()),
-                false => Err(told),
+                false => Err(output),
             }
         });
     }
@@ -281,7 +281,7 @@ fn the_socket_proxy_allows_only_read_requests() {
         &["volume", "create"],
         &["run", "--rm", "nobody"],
     ] {
-        let told = through.run(refused).unwrap_err();
-        assert!(told.contains("403"), "{refused:?}: {told}");
+        let error = through.run(refused).unwrap_err();
+        assert!(error.contains("403"), "{refused:?}: {error}");
     }
 }

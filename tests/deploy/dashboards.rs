@@ -8,7 +8,7 @@ use end_to_end::{http, port, wait};
 use serde_json::Value;
 
 use crate::deploy::monitoring::{PARTS, Running};
-use crate::deploy::{PATIENCE, images, shipped};
+use crate::deploy::{TIMEOUT, images, shipped};
 
 /// Panels that show nothing here: this registrator has no engine, and so no events.
 const QUIET: [&str; 1] = ["Events"];
@@ -125,7 +125,7 @@ fn every_panel_shows_something() {
         }
     }
     let client = running.client();
-    wait::until("every panel to show something", PATIENCE, || {
+    wait::until("every panel to show something", TIMEOUT, || {
         let _ = client.try_run(&["put", "a", "b"]);
         // There is no such lease: a call that fails.
         let _ = client.try_run(&["lease", "revoke", "1"]);
@@ -143,15 +143,15 @@ fn every_panel_shows_something() {
             false => Err(format!("{faults:#?}")),
         }
     });
-    wait::until("every alert to be worked out", PATIENCE, || {
+    wait::until("every alert to be worked out", TIMEOUT, || {
         let groups = prometheus.ask("/api/v1/rules")?["groups"].clone();
         let groups = groups.as_array().ok_or("no groups")?;
         let rules = groups.iter().filter_map(|group| group["rules"].as_array());
         let rules: Vec<&Value> = rules.flatten().collect();
-        let unwell: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
-        match rules.len() > 20 && unwell.is_empty() {
+        let unhealthy: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
+        match rules.len() > 20 && unhealthy.is_empty() {
             true => Ok(()),
-            false => Err(format!("{} rules; {unwell:#?}", rules.len())),
+            false => Err(format!("{} rules; {unhealthy:#?}", rules.len())),
         }
     });
 }

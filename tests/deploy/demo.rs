@@ -108,8 +108,8 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     assert_ne!(proxy.port(), 8080);
     let lines = first.process.lines();
     for port in ["port 8080 is taken: ", "port 2379 is taken: "] {
-        let told = lines.iter().filter(|line| line.starts_with(port)).count();
-        assert_eq!(told, 1, "{lines:?}");
+        let output = lines.iter().filter(|line| line.starts_with(port)).count();
+        assert_eq!(output, 1, "{lines:?}");
     }
     let mut second = Demo::start("--once");
     assert_ne!(second.proxy(), proxy);
@@ -171,7 +171,8 @@ fn missing_prerequisites_are_reported_before_the_build() {
         ),
     ] {
         std::fs::write(&program, text).expect("write a program");
-        std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).expect("let it run");
+        std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755))
+            .expect("make it executable");
     }
     let path = std::env::var("PATH").expect("PATH");
     let disk = SmallDisk::new(16);
@@ -207,9 +208,9 @@ fn missing_prerequisites_are_reported_before_the_build() {
     for (environment, error) in table {
         let mut script = Command::new(programs::source().join("scripts/demo.sh"));
         let output = script.envs(environment).output().expect("run the script");
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{error}: it went on");
-        assert!(said.starts_with(&format!("error: {error}")), "{said}");
-        assert!(said.contains("\nhint: "), "{said}");
+        assert!(stderr.starts_with(&format!("error: {error}")), "{stderr}");
+        assert!(stderr.contains("\nhint: "), "{stderr}");
     }
 }

@@ -99,8 +99,8 @@ fn of_muster(tag: &str) {
         .args(["--binary", MUSTER, "--tag", tag])
         .output()
         .unwrap_or_else(|error| panic!("scripts/image.sh: {error}"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "scripts/image.sh: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "scripts/image.sh: {stderr}");
 }
 
 /// Removes the leftovers of runs whose process has exited.

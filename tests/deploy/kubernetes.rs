@@ -10,7 +10,7 @@ use end_to_end::{programs, wait, web};
 use serde_json::Value;
 
 use crate::deploy::pods::{Network, Pod, Volumes};
-use crate::deploy::{MUSTER, PATIENCE, shipped};
+use crate::deploy::{MUSTER, TIMEOUT, shipped};
 
 /// The first version that starts a sidecar as one.
 const VERSION: &str = "1.29";
@@ -53,13 +53,13 @@ fn kind<'a>(objects: &'a [Value], kind: &str) -> &'a Value {
 fn every_manifest_fits_the_schema() {
     for file in manifests() {
         let output = validate(&file);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{}: {said}", file.display());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{}: {stderr}", file.display());
         // The validator can fail.
-        let spoilt = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+        let invalid = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
         let text = std::fs::read_to_string(&file).unwrap();
-        std::fs::write(spoilt.path(), text.replace("metadata:", "metadatum:")).unwrap();
-        assert!(!validate(spoilt.path()).status.success());
+        std::fs::write(invalid.path(), text.replace("metadata:", "metadatum:")).unwrap();
+        assert!(!validate(invalid.path()).status.success());
     }
 }
 
@@ -74,9 +74,9 @@ fn answer(front: &Pod, servers: &[&end_to_end::docker::Container]) {
         .iter()
         .map(|one| one.short_id().to_owned())
         .collect();
-    wait::until("the servers to answer", PATIENCE, || {
+    wait::until("the servers to answer", TIMEOUT, || {
         web::are_behind(front.port("http"), &expected)
-            .map_err(|reason| format!("{reason}\n{}", front.said()))
+            .map_err(|reason| format!("{reason}\n{}", front.logs()))
     });
 }
 
@@ -132,7 +132,7 @@ fn the_pods_are_a_cluster_and_its_front_end() {
         let address = member.address.clone();
         member.end();
         let value = format!("without {at}");
-        wait::until("the others to go on", PATIENCE, || {
+        wait::until("the other members to keep serving", TIMEOUT, || {
             client(&members[0]).try_run(&["put", "/a", &value])
         });
         // Its address belongs to another container by the time it comes back.
@@ -140,8 +140,8 @@ fn the_pods_are_a_cluster_and_its_front_end() {
         members.insert(at, start(at));
         assert_ne!(members[at].address, address, "somewhere else");
         members[at].is_ready();
-        let told = client(&members[at]).run(&["get", "/a", "--print-value-only"]);
-        assert_eq!(told, format!("{value}\n"));
+        let output = client(&members[at]).run(&["get", "/a", "--print-value-only"]);
+        assert_eq!(output, format!("{value}\n"));
     }
 
     // One loses its volume, and is replaced as the manifest describes.
@@ -152,7 +152,7 @@ fn the_pods_are_a_cluster_and_its_front_end() {
     let lost = listed.lines().find(|line| line.contains(&name)).unwrap();
     // The other members have just restarted, and changes need stable connections.
     let change =
-        |words: &[&str]| wait::until("a healthy cluster", PATIENCE, || first.try_run(words));
+        |words: &[&str]| wait::until("a healthy cluster", TIMEOUT, || first.try_run(words));
     change(&["member", "remove", lost.split(',').next().unwrap()]);
     let url = format!("--peer-urls=http://{name}.muster-store-peers:2380");
     change(&["member", "add", &name, &url]);
@@ -160,8 +160,8 @@ fn the_pods_are_a_cluster_and_its_front_end() {
     let empty = Volumes::new();
     let replaced = Pod::start(&network, &store, &exists, &name, &empty);
     replaced.is_ready();
-    let told = client(&replaced).run(&["get", "/a", "--print-value-only"]);
-    assert_eq!(told, "without 0\n");
+    let output = client(&replaced).run(&["get", "/a", "--print-value-only"]);
+    assert_eq!(output, "without 0\n");
     front.end();
 }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 /// Enough for a start on a machine that is busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn shipped(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -14,7 +14,7 @@ use end_to_end::process::Process;
 use end_to_end::{http, port, programs, wait};
 use serde_json::Value;
 
-use crate::deploy::{MUSTER, PATIENCE, shipped};
+use crate::deploy::{MUSTER, TIMEOUT, shipped};
 
 /// The parts, each with a file of rules, tests of them, and a dashboard.
 pub(crate) const PARTS: [&str; 3] = ["store", "registrator", "confd"];
@@ -73,10 +73,10 @@ fn promtool(words: &[&str], files: &[PathBuf]) -> (bool, String) {
         .args(files)
         .output()
         .expect("promtool runs");
-    let said = [output.stdout, output.stderr].concat();
+    let printed = [output.stdout, output.stderr].concat();
     (
         output.status.success(),
-        String::from_utf8_lossy(&said).into_owned(),
+        String::from_utf8_lossy(&printed).into_owned(),
     )
 }
 
@@ -93,8 +93,8 @@ fn the_rules_fire_when_they_should() {
         (&["check", "rules", "--lint-fatal"], files("rules", "yaml")),
         (&["test", "rules"], files("tests", "yaml")),
     ] {
-        let (well, said) = promtool(words, &files);
-        assert!(well, "{words:?}: {said}");
+        let (passed, output) = promtool(words, &files);
+        assert!(passed, "{words:?}: {output}");
     }
     // Every alert has a test, and a rule that looks the other way fails its own.
     let copy = tempfile::tempdir().unwrap();
@@ -112,11 +112,11 @@ fn the_rules_fire_when_they_should() {
         for alert in alerts {
             assert!(tests.contains(&format!("- name: {alert} fires")), "{alert}");
         }
-        let spoilt = rules
+        let invalid = rules
             .replace(" == ", " != ")
             .replace(" > ", " < ")
             .replace(" >= ", " < ");
-        std::fs::write(copy.path().join(file("rules")), spoilt).unwrap();
+        std::fs::write(copy.path().join(file("rules")), invalid).unwrap();
         std::fs::write(copy.path().join(file("tests")), tests).unwrap();
         assert!(!promtool(&["test", "rules"], &[copy.path().join(file("tests"))]).0);
     }
@@ -182,7 +182,7 @@ impl Running {
     /// A part's metrics page.
     fn page(&self, part: &str) -> String {
         let address = self.addresses(part)[0];
-        wait::until(&format!("metrics of {part}"), PATIENCE, || {
+        wait::until(&format!("metrics of {part}"), TIMEOUT, || {
             let answer = http::get(address, "/metrics")?;
             // A round trip is measured when the first message came back.
             let whole = part != "store"
@@ -246,8 +246,8 @@ fn asked_for(expression: &str) -> BTreeSet<String> {
     }
     plain.push_str(rest);
     let words = plain.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
-    let ours = ["etcd_", "muster_", "confd_", "grpc_", "process_", "os_"];
-    let named = words.filter(|word| ours.iter().any(|prefix| word.starts_with(prefix)));
+    let own = ["etcd_", "muster_", "confd_", "grpc_", "process_", "os_"];
+    let named = words.filter(|word| own.iter().any(|prefix| word.starts_with(prefix)));
     named.map(str::to_owned).collect()
 }
 
@@ -334,7 +334,7 @@ fn metrics_used_by_the_shipped_monitoring_exist() {
     confd.stop();
 }
 
-/// promtool's complaints about a page. etcd's metric names are exempt: dashboards know them as they are. The life of a certificate
+/// promtool's complaints about a page. etcd's metric names are exempt: dashboards know them as they are. The lifetime of a certificate
 /// is counted in days, by people and by their alerts.
 fn lint(part: &str, page: &str) -> Vec<String> {
     use std::io::Write as _;
@@ -349,9 +349,10 @@ fn lint(part: &str, page: &str) -> Vec<String> {
     stdin.write_all(page.as_bytes()).unwrap();
     drop(stdin);
     let output = child.wait_with_output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    said.lines()
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    printed
+        .lines()
         .filter(|line| !line.starts_with("etcd_") && !line.trim().is_empty())
         .filter(|line| !line.starts_with("muster_tls_days_to_expiry use base unit"))
         .map(|line| format!("{part}: promtool: {line}"))

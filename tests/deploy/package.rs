@@ -67,12 +67,12 @@ impl Root {
             .args(words)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "dpkg {words:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "dpkg {words:?}: {stderr}");
     }
 
     /// The systemd calls recorded during the last of these commands.
-    fn told(&self) -> String {
+    fn systemd_calls(&self) -> String {
         std::fs::read_to_string(self.at("fake/log")).unwrap_or_default()
     }
 
@@ -106,8 +106,8 @@ fn package(out: &Path) -> PathBuf {
         .env("DEBEMAIL", "muster@example.org")
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "scripts/package.sh: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "scripts/package.sh: {stderr}");
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
 }
 
@@ -139,8 +139,8 @@ fn lintian(package: &Path) -> (bool, String) {
         .arg(package)
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    (output.status.success(), said)
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.success(), stdout)
 }
 
 #[test]
@@ -157,13 +157,13 @@ fn lintian_accepts_the_package() {
             .status();
         assert!(status.unwrap().success(), "strip");
     };
-    let (well, said) = lintian(&changed(&first, "small", small));
-    assert!(well, "{said}");
-    let (well, said) = lintian(&changed(&first, "spoilt", |tree| {
+    let (passed, output) = lintian(&changed(&first, "small", small));
+    assert!(passed, "{output}");
+    let (passed, output) = lintian(&changed(&first, "spoilt", |tree| {
         small(tree);
         std::fs::remove_file(tree.join("usr/share/doc/muster/copyright")).unwrap();
     }));
-    assert!(!well && said.contains("no-copyright-file"), "{said}");
+    assert!(!passed && output.contains("no-copyright-file"), "{output}");
 }
 
 #[test]
@@ -195,8 +195,8 @@ fn the_package_installs_upgrades_and_uninstalls() {
     }
     for unit in UNITS {
         let there = std::fs::read(root.at(&format!("usr/lib/systemd/system/{unit}"))).unwrap();
-        let ours = std::fs::read(shipped(&format!("systemd/{unit}"))).unwrap();
-        assert_eq!(there, ours, "{unit}");
+        let own = std::fs::read(shipped(&format!("systemd/{unit}"))).unwrap();
+        assert_eq!(there, own, "{unit}");
     }
     let version = Command::new(root.at("usr/bin/muster"))
         .arg("version")
@@ -212,7 +212,7 @@ fn the_package_installs_upgrades_and_uninstalls() {
     };
     assert_eq!(links(&root), Vec::<String>::new());
     assert_eq!(
-        root.told(),
+        root.systemd_calls(),
         "systemd-sysusers muster.conf\nsystemctl --system daemon-reload\n"
     );
 
@@ -233,18 +233,18 @@ fn the_package_installs_upgrades_and_uninstalls() {
     });
     root.dpkg(&["--install", &second.display().to_string()]);
     assert_eq!(std::fs::read_to_string(&settings).unwrap(), text);
-    let told = root.told();
+    let output = root.systemd_calls();
     assert!(
-        told.contains("deb-systemd-invoke try-restart muster-store.service"),
-        "{told}"
+        output.contains("deb-systemd-invoke try-restart muster-store.service"),
+        "{output}"
     );
-    assert!(!told.contains("invoke stop"), "{told}");
+    assert!(!output.contains("invoke stop"), "{output}");
 
     root.dpkg(&["--remove", "muster"]);
     assert!(!root.at("usr/bin/muster").exists());
     assert!(settings.exists() && root.at("var/lib/muster/confd/state").exists());
-    let told = root.told();
-    assert!(told.contains("deb-systemd-invoke stop"), "{told}");
+    let output = root.systemd_calls();
+    assert!(output.contains("deb-systemd-invoke stop"), "{output}");
 
     root.dpkg(&["--purge", "muster"]);
     let stored = "var/lib/muster-store/data".to_owned();
@@ -268,8 +268,8 @@ fn the_archive_is_whole_and_always_the_same() {
             .arg(&out)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "scripts/release.sh: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "scripts/release.sh: {stderr}");
         out
     });
     let sums = made

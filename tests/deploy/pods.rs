@@ -1,5 +1,5 @@
 //! Pods of the manifests as containers of this machine's engine: they run as a Kubernetes node would run a pod's description, as
-//! far as ours use it. They reach each other by the names that Services would give them.
+//! far as the shipped manifests use it. They reach each other by the names that Services would give them.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::{http, programs, wait};
 use serde_json::Value;
 
-use crate::deploy::PATIENCE;
+use crate::deploy::TIMEOUT;
 use crate::deploy::images::Images;
 
 /// The prefix of network names; the pid of the test and a number come after.
@@ -287,7 +287,7 @@ impl Pod {
     fn wait_for(&self, container: &Value, probe: &str) {
         let probe = &container[probe];
         let what = format!("{}: {probe}", container["name"]);
-        wait::until(&what, PATIENCE, || {
+        wait::until(&what, TIMEOUT, || {
             let answered = if let Some(get) = probe["httpGet"].as_object() {
                 let address = self.port(get["port"].as_str().unwrap());
                 http::get(address, get["path"].as_str().unwrap()).and_then(|answer| {
@@ -302,12 +302,12 @@ impl Pod {
                     .map(drop)
                     .map_err(|cause| cause.to_string())
             };
-            answered.map_err(|reason| format!("{reason}\n{}", self.said()))
+            answered.map_err(|reason| format!("{reason}\n{}", self.logs()))
         });
     }
 
     /// The last words of all its containers.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let logs = self.containers.iter().map(Container::logs);
         logs.collect::<Vec<_>>().join("\n---\n")
     }

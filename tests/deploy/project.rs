@@ -14,7 +14,7 @@ use crate::deploy::images::Images;
 use crate::deploy::shipped;
 
 /// Enough for a dozen containers on a machine that is busy.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The prefix of names; the pid of the test and a number come after.
 const PREFIX: &str = "mustertest";
@@ -89,21 +89,21 @@ impl Project {
         let variables = self.environment.iter();
         command.envs(variables.map(|(name, value)| (name.as_str(), value.as_str())));
         let output = command.args(words).output().unwrap();
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         match output.status.success() {
-            true => Ok(told),
+            true => Ok(stdout),
             false => Err(format!(
-                "docker-compose {words:?}: {told}{}\n{}",
+                "docker-compose {words:?}: {stdout}{}\n{}",
                 String::from_utf8_lossy(&output.stderr),
-                self.said()
+                self.logs()
             )),
         }
     }
 
     #[track_caller]
     pub(crate) fn compose(&self, words: &[&str]) -> String {
-        let told = self.try_compose(words);
-        told.unwrap_or_else(|reason| panic!("{reason}"))
+        let output = self.try_compose(words);
+        output.unwrap_or_else(|reason| panic!("{reason}"))
     }
 
     /// Ids of the containers of a service.
@@ -120,39 +120,39 @@ impl Project {
     /// Waits until the image's own check reports the service as healthy.
     #[track_caller]
     pub(crate) fn is_healthy(&self, service: &str) {
-        wait::until(&format!("{service} is healthy"), PATIENCE, || {
+        wait::until(&format!("{service} is healthy"), TIMEOUT, || {
             let containers = self.containers(service);
-            let id = containers.first().ok_or_else(|| self.said())?;
+            let id = containers.first().ok_or_else(|| self.logs())?;
             let state = self
                 .engine
                 .run(&["inspect", "--format", "{{json .State.Health}}", id])?;
             match state.contains("\"Status\":\"healthy\"") {
                 true => Ok(()),
-                false => Err(format!("{state}\n{}", self.said())),
+                false => Err(format!("{state}\n{}", self.logs())),
             }
         });
     }
 
     /// The last words of all containers.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let label = format!("label={LABEL}={}", self.name);
         let format = "{{.ID}} {{.Names}} {{.Status}}";
         let listed = self
             .engine
             .run(&["ps", "--all", "--filter", &label, "--format", format]);
-        let mut said = String::new();
+        let mut output = String::new();
         for line in listed.unwrap_or_default().lines() {
             let id = line.split(' ').next().unwrap_or_default();
             let logs = Command::new(programs::system("docker"))
                 .args(["logs", "--tail", "8", id])
                 .output();
-            said.push_str(&format!("--- {line}\n"));
+            output.push_str(&format!("--- {line}\n"));
             if let Ok(logs) = logs {
-                said.push_str(&String::from_utf8_lossy(&logs.stdout));
-                said.push_str(&String::from_utf8_lossy(&logs.stderr));
+                output.push_str(&String::from_utf8_lossy(&logs.stdout));
+                output.push_str(&String::from_utf8_lossy(&logs.stderr));
             }
         }
-        said
+        output
     }
 }
 

@@ -11,7 +11,7 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Maker, Store};
 use end_to_end::{port, wait};
 
-use crate::deploy::{MUSTER, PATIENCE, shipped};
+use crate::deploy::{MUSTER, TIMEOUT, shipped};
 
 const UNITS: [&str; 3] = ["store", "registrator", "confd"];
 
@@ -20,7 +20,7 @@ struct Manager {
     _folder: tempfile::TempDir,
     path: PathBuf,
     socket: UnixDatagram,
-    said: Vec<String>,
+    notifications: Vec<String>,
 }
 
 impl Manager {
@@ -33,7 +33,7 @@ impl Manager {
             _folder: folder,
             path,
             socket,
-            said: Vec::new(),
+            notifications: Vec::new(),
         }
     }
 
@@ -60,27 +60,33 @@ impl Manager {
         let mut bytes = [0; 4096];
         while let Ok(length) = self.socket.recv(&mut bytes) {
             let text = String::from_utf8_lossy(&bytes[..length]);
-            self.said.extend(text.lines().map(str::to_owned));
+            self.notifications.extend(text.lines().map(str::to_owned));
         }
     }
 
     /// Stops a process and keeps receiving meanwhile: a sender blocks once about ten messages are queued.
     fn stop(&mut self, process: &mut Process) {
         process.signal(Signal::TERM);
-        wait::until("the process to end", PATIENCE, || {
+        wait::until("the process to end", TIMEOUT, || {
             self.receive();
             process.exited().ok_or_else(|| process.tail())
         });
     }
 
     /// Waits until a line has been received this many times.
-    fn hears(&mut self, line: &str, times: usize) {
-        wait::until(&format!("systemd receives {line}"), PATIENCE, || {
+    fn wait_for_line(&mut self, line: &str, times: usize) {
+        wait::until(&format!("systemd receives {line}"), TIMEOUT, || {
             self.receive();
-            let heard = self.said.iter().filter(|said| said.starts_with(line));
-            match heard.count() >= times {
+            let received = self
+                .notifications
+                .iter()
+                .filter(|text| text.starts_with(line));
+            match received.count() >= times {
                 true => Ok(()),
-                false => Err(format!("{:?}", self.said.iter().collect::<BTreeSet<_>>())),
+                false => Err(format!(
+                    "{:?}",
+                    self.notifications.iter().collect::<BTreeSet<_>>()
+                )),
             }
         });
     }
@@ -99,11 +105,11 @@ fn the_store_notifies_systemd() {
         &format!("--advertise-client-urls={clients}"),
         &format!("--listen-peer-urls={}", url()),
     ]);
-    manager.hears("READY=1", 1);
-    manager.hears("WATCHDOG=1", 2);
+    manager.wait_for_line("READY=1", 1);
+    manager.wait_for_line("WATCHDOG=1", 2);
     store.signal(Signal::TERM);
-    manager.hears("STOPPING=1", 1);
-    store.wait_exit(PATIENCE);
+    manager.wait_for_line("STOPPING=1", 1);
+    store.wait_exit(TIMEOUT);
 }
 
 #[test]
@@ -120,9 +126,9 @@ fn the_registrator_notifies_systemd() {
         &endpoint,
     ];
     let mut agent = manager.start(&[&["registrator"], &flags[..]].concat());
-    manager.hears("READY=1", 1);
-    manager.hears("STATUS=0 containers registered", 1);
-    manager.hears("WATCHDOG=1", 2);
+    manager.wait_for_line("READY=1", 1);
+    manager.wait_for_line("STATUS=0 containers registered", 1);
+    manager.wait_for_line("WATCHDOG=1", 2);
     manager.stop(&mut agent);
 }
 
@@ -142,19 +148,19 @@ fn confd_notifies_systemd() {
     .unwrap();
     let resource = format!("src: a.tera\ndest: {folder}/a\nkeys: [/a]\n");
     std::fs::write(confdir.path().join("conf.d/a.yaml"), resource).unwrap();
-    let nobody = format!("http://127.0.0.1:{}", port::free());
+    let unreachable = format!("http://127.0.0.1:{}", port::free());
     let flags = ["--watch", "--confdir", &folder, "--state-dir", &folder];
-    let mut agent = manager.start(&[&["confd", "--endpoints", &nobody], &flags[..]].concat());
-    manager.hears("READY=1", 1);
-    manager.hears("STATUS=no connection to the store", 1);
-    manager.hears("WATCHDOG=1", 2);
+    let mut agent = manager.start(&[&["confd", "--endpoints", &unreachable], &flags[..]].concat());
+    manager.wait_for_line("READY=1", 1);
+    manager.wait_for_line("STATUS=no connection to the store", 1);
+    manager.wait_for_line("WATCHDOG=1", 2);
     manager.stop(&mut agent);
 
     let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
     assert_eq!(store.client().run(&["put", "/a", "1"]), "OK\n");
     let endpoint = store.endpoint();
     let mut agent = manager.start(&[&["confd", "--endpoints", &endpoint], &flags[..]].concat());
-    manager.hears("STATUS=1 files current", 1);
+    manager.wait_for_line("STATUS=1 files current", 1);
     manager.stop(&mut agent);
 }
 
@@ -177,17 +183,17 @@ fn analyze(arguments: &[&str], unit: &Path) -> String {
         .arg(unit)
         .output()
         .unwrap_or_else(|error| panic!("systemd-analyze: {error} (make deps installs it)"));
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {said}", unit.display());
-    said.into_owned()
+    let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}: {printed}", unit.display());
+    printed.into_owned()
 }
 
 #[test]
 fn systemd_finds_no_fault_in_the_units() {
     let (_folder, units) = units();
     for unit in units {
-        let said = analyze(&["verify", "--recursive-errors=no", "--man=no"], &unit);
-        assert_eq!(said, "", "{}", unit.display());
+        let printed = analyze(&["verify", "--recursive-errors=no", "--man=no"], &unit);
+        assert_eq!(printed, "", "{}", unit.display());
     }
 }
 
@@ -225,17 +231,17 @@ fn the_programs_start_with_the_shipped_settings() {
     let mut manager = Manager::new();
     let path = file.display().to_string();
     let mut store = manager.start(&["store", "--config-file", &path]);
-    manager.hears("READY=1", 1);
-    manager.hears("WATCHDOG=1", 2);
+    manager.wait_for_line("READY=1", 1);
+    manager.wait_for_line("WATCHDOG=1", 2);
 
     let text = std::fs::read_to_string(shipped("systemd/registrator.yaml")).unwrap();
     let file = folder.path().join("registrator.yaml");
     std::fs::write(&file, text.replace(":2379", &format!(":{client}"))).unwrap();
     let path = file.display().to_string();
-    manager.said.clear();
+    manager.notifications.clear();
     let flags = ["registrator", "--docker-host", "none", "--config", &path];
     let mut registrator = manager.start(&flags);
-    manager.hears("STATUS=0 containers registered", 1);
+    manager.wait_for_line("STATUS=0 containers registered", 1);
     for process in [&mut registrator, &mut store] {
         manager.stop(process);
     }

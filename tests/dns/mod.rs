@@ -614,7 +614,7 @@ fn glibc_resolves_and_clients_outside_allowed_networks_are_refused() {
         ""
     );
 
-    // This side of the cable is neither its host nor a container there.
+    // This end of the veth pair is neither its host nor a container there.
     let strange = dig(&format!("@{address} shop.muster.internal"));
     assert!(strange.contains("status: REFUSED"), "{strange}");
     server.signal(Signal::TERM);

@@ -61,9 +61,9 @@ fn the_guides_are_a_book() {
         .current_dir(programs::source())
         .output()
         .expect("mdbook runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let unwell = said.contains("WARN") || said.contains("ERROR");
-    assert!(output.status.success() && !unwell, "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let unhealthy = stderr.contains("WARN") || stderr.contains("ERROR");
+    assert!(output.status.success() && !unhealthy, "{stderr}");
     let mut pages = BTreeMap::new();
     for entry in std::fs::read_dir(folder.path())
         .expect("the book")

@@ -4,7 +4,7 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::{port, programs};
 
 use crate::guides::script::{Shell, blocks, document};
-use crate::guides::{PATIENCE, path_with};
+use crate::guides::{TIMEOUT, path_with};
 
 const DOCUMENT: &str = "migration.md";
 
@@ -24,7 +24,7 @@ fn walk(heading: &str, old: Option<&Store>) {
         ("NEW", format!("http://127.0.0.1:{}", port::free())),
     ]);
     let text = document(DOCUMENT);
-    shell.run_all(DOCUMENT, &blocks(&text, Some(heading)), PATIENCE);
+    shell.run_all(DOCUMENT, &blocks(&text, Some(heading)), TIMEOUT);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 /// 60 s for each block: a start on a machine that is busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `PATH` with the program under test in front, and these folders.
 fn path_with(folders: &[PathBuf]) -> String {

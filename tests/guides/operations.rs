@@ -4,7 +4,7 @@ use end_to_end::port;
 use end_to_end::store::{Maker, Store};
 
 use crate::guides::script::{Shell, blocks, document};
-use crate::guides::{MUSTER, PATIENCE, path_with};
+use crate::guides::{MUSTER, TIMEOUT, path_with};
 
 const DOCUMENT: &str = "operations.md";
 
@@ -18,5 +18,5 @@ fn the_backup_guide_s_commands_work() {
     ]);
     let text = document(DOCUMENT);
     let walk = blocks(&text, Some("Backups"));
-    shell.run_all(DOCUMENT, &walk, PATIENCE);
+    shell.run_all(DOCUMENT, &walk, TIMEOUT);
 }

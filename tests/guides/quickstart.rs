@@ -6,7 +6,7 @@ use end_to_end::docker::{Engine, OWNER_LABEL, WEB_IMAGE};
 use end_to_end::{port, programs};
 
 use crate::guides::script::{Shell, blocks, document, fences};
-use crate::guides::{PATIENCE, path_with};
+use crate::guides::{TIMEOUT, path_with};
 
 const DOCUMENT: &str = "quickstart.md";
 
@@ -74,7 +74,7 @@ fn every_quickstart_command_prints_its_documented_output() {
         ),
     ]);
     let _nginx = Daemon(shell.work().join("muster-tour/nginx/nginx.pid"));
-    shell.run_all(DOCUMENT, &blocks(&text, None), PATIENCE);
+    shell.run_all(DOCUMENT, &blocks(&text, None), TIMEOUT);
     let left = std::fs::read_dir(shell.work()).expect("the folder").count();
     assert_eq!(left, 0, "the quickstart leaves something behind");
 }
@@ -90,11 +90,14 @@ fn the_program_is_built_where_the_quickstart_looks_for_it() {
         .expect("a block that builds");
     assert!(commands.starts_with("make build\n"), "{commands}");
     assert!(commands.contains("$PWD/target/release:"), "{commands}");
-    let told = Command::new("make")
+    let output = Command::new("make")
         .args(["--dry-run", "build"])
         .current_dir(programs::source())
         .output()
         .expect("make runs");
-    let told = String::from_utf8_lossy(&told.stdout).into_owned();
-    assert!(told.contains("cargo build --release -p muster"), "{told}");
+    let output = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(
+        output.contains("cargo build --release -p muster"),
+        "{output}"
+    );
 }

@@ -117,9 +117,9 @@ fn spaced(line: &str) -> String {
 }
 
 /// Whether a line matches the document.
-fn is_as_said(line: &str, said: &str) -> bool {
+fn matches_document(line: &str, expected: &str) -> bool {
     let line = spaced(line);
-    let mut pieces = said.split(ANYTHING);
+    let mut pieces = expected.split(ANYTHING);
     let Some(mut rest) = pieces.next().and_then(|first| line.strip_prefix(first)) else {
         return false;
     };
@@ -138,7 +138,7 @@ fn is_as_said(line: &str, said: &str) -> bool {
 /// The first line the document promises and the output does not have.
 pub(crate) fn first_missing<'a>(expected: &'a [String], output: &[String]) -> Option<&'a str> {
     let mut lines = output.iter();
-    let missing = |said: &&String| !lines.any(|line| is_as_said(line, said));
+    let missing = |documented: &&String| !lines.any(|line| matches_document(line, documented));
     expected.iter().find(missing).map(String::as_str)
 }
 
@@ -186,23 +186,23 @@ impl Shell {
     }
 
     /// Runs all of them, and ends.
-    pub(crate) fn run_all(&mut self, document: &str, blocks: &[Block], patience: Duration) {
+    pub(crate) fn run_all(&mut self, document: &str, blocks: &[Block], timeout: Duration) {
         assert!(!blocks.is_empty(), "{document}: nothing to run");
         for block in blocks {
-            self.run(document, block, patience);
+            self.run(document, block, timeout);
         }
-        self.tell("end");
-        let status = self.process.wait_exit(patience);
+        self.send_line("end");
+        let status = self.process.wait_exit(timeout);
         assert!(status.success(), "{document}: {status}");
     }
 
-    fn run(&mut self, document: &str, block: &Block, patience: Duration) {
+    fn run(&mut self, document: &str, block: &Block, timeout: Duration) {
         let what = format!("{document}:{}: {}", block.line, block.commands);
-        let answered = wait::try_until(&what, patience, || {
-            let (status, output) = self.once(block, patience);
+        let answered = wait::try_until(&what, timeout, || {
+            let (status, output) = self.once(block, timeout);
             match first_missing(&block.expected, &output) {
                 _ if status != "0" => Err(format!("status {status}\n{}", output.join("\n"))),
-                Some(said) => Err(format!("no `{said}` in\n{}", output.join("\n"))),
+                Some(expected) => Err(format!("no `{expected}` in\n{}", output.join("\n"))),
                 None => Ok(Ok(())),
             }
             .or_else(|fault| match block.kind {
@@ -216,16 +216,16 @@ impl Shell {
     }
 
     /// Status and output of a block.
-    fn once(&mut self, block: &Block, patience: Duration) -> (String, Vec<String>) {
+    fn once(&mut self, block: &Block, timeout: Duration) -> (String, Vec<String>) {
         let file = self.folder.path().join("block");
         std::fs::write(&file, &block.commands).expect("write the block");
         let kind = match block.kind {
             Kind::Run => "run",
             Kind::Ask => "ask",
         };
-        self.tell(&format!("{kind} {}", file.display()));
+        self.send_line(&format!("{kind} {}", file.display()));
         let (process, seen) = (&mut self.process, self.seen);
-        let end = wait::until(&block.commands, patience, || {
+        let end = wait::until(&block.commands, timeout, || {
             let lines = process.lines();
             let mut new = lines.iter().skip(seen);
             let ended = new.position(|line| line.starts_with(END_OF_BLOCK));
@@ -247,7 +247,7 @@ impl Shell {
         (status, output)
     }
 
-    fn tell(&mut self, line: &str) {
+    fn send_line(&mut self, line: &str) {
         writeln!(self.pipe, "{line}").expect("write to the shell");
     }
 }

@@ -3,7 +3,7 @@
 use end_to_end::port;
 
 use crate::guides::script::{Shell, blocks, document};
-use crate::guides::{PATIENCE, path_with};
+use crate::guides::{TIMEOUT, path_with};
 
 const DOCUMENT: &str = "security.md";
 
@@ -13,7 +13,7 @@ fn walk(heading: &str, scheme: &str) {
         ("STORE", format!("{scheme}://127.0.0.1:{}", port::free())),
     ]);
     let text = document(DOCUMENT);
-    shell.run_all(DOCUMENT, &blocks(&text, Some(heading)), PATIENCE);
+    shell.run_all(DOCUMENT, &blocks(&text, Some(heading)), TIMEOUT);
 }
 
 #[test]

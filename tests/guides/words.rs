@@ -82,8 +82,8 @@ fn commands(text: &str) -> Vec<(usize, String)> {
         if block != Some(true) {
             if block.is_none() {
                 let quoted = line.split('`').skip(1).step_by(2);
-                let ours = quoted.filter(|quoted| quoted.starts_with("muster "));
-                found.extend(ours.map(|quoted| (at + 1, quoted.to_owned())));
+                let own = quoted.filter(|quoted| quoted.starts_with("muster "));
+                found.extend(own.map(|quoted| (at + 1, quoted.to_owned())));
             }
             continue;
         }

@@ -117,7 +117,7 @@ fn a_long_engine_outage_removes_no_registration() {
     scene.own.kill();
     let watch = scene.service.watch();
     kill_stranger(pid);
-    wait::stays("registered while the engine is away", AWAY, || {
+    wait::stays("registered while the engine is down", AWAY, || {
         watch.holds()
     });
     scene.own.restart();

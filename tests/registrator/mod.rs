@@ -446,7 +446,7 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
         let mut second = start(&[]);
         let says = "another agent is active for node here";
         second.wait_line(says, wait::LONG);
-        // It writes nothing and takes nothing away, also when the first one goes on working.
+        // It writes nothing and takes nothing away, also when the first one keeps working.
         let newcomer = scene.web();
         scene.service.becomes(&[&container, &newcomer]);
         has_events(1);

@@ -9,7 +9,7 @@ use end_to_end::{wait, web};
 
 use super::{MUSTER, Scene, on_both, record};
 
-/// A verb's output and exit status, with the scene's own flags.
+/// A verb's output and exit status, with the fixture's own flags.
 fn asked(scene: &Scene, words: &[&str]) -> (String, i32) {
     let mut command = scene.agent().with(words).command();
     let output = command.output().expect("run a verb");

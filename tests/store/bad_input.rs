@@ -19,7 +19,7 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::{processor, programs, wait};
 
 /// Clients that send the same at once.
-const CROWD: usize = 8;
+const CLIENTS: usize = 8;
 
 /// The most that each client sends: a hundred megabytes, fifty times the request size limit.
 const FLOOD_BYTES: usize = 100_000_000;
@@ -35,7 +35,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const GROWTH_KIB_MAX: u64 = 96 * 1024;
 
 /// Longest that an ordinary request may take beside a flood, on a machine that does other things.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn muster() -> Maker {
     let named = std::env::var_os("BAD_INPUT_MUSTER");
@@ -104,7 +104,9 @@ impl Bystander {
             let mut took = Vec::new();
             while !ended.load(Relaxed) {
                 let asked = Instant::now();
-                stream.write_all(request.as_bytes()).expect("it is taken");
+                stream
+                    .write_all(request.as_bytes())
+                    .expect("the write succeeds");
                 let answer = answer(&mut stream).expect("an answer");
                 assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
                 took.push(asked.elapsed());
@@ -118,15 +120,15 @@ impl Bystander {
     /// They were answered all along, and soon.
     fn was_served(self) {
         self.end.store(true, Relaxed);
-        let mut took = self.asked.join().expect("it was served");
+        let mut took = self.asked.join().expect("the bystander's requests succeed");
         took.sort_unstable();
-        let longest = took.last().copied().expect("it asked");
+        let longest = took.last().copied().expect("at least one request");
         let half = took[took.len() / 2];
         println!(
             "bystander: {} requests, half within {half:?}, the longest {longest:?}",
             took.len()
         );
-        assert!(longest < PATIENCE, "one of {} took {longest:?}", took.len());
+        assert!(longest < TIMEOUT, "one of {} took {longest:?}", took.len());
     }
 }
 
@@ -136,7 +138,7 @@ enum End {
     /// The connection was cut.
     Cut,
     /// Nothing more is taken.
-    HeldUp,
+    Stalled,
     /// All of it was taken.
     Taken,
 }
@@ -155,7 +157,7 @@ fn flood(stream: &mut TcpStream, time: Duration, mut piece: impl FnMut(usize) ->
         sent += bytes.len();
         if let Err(error) = stream.write_all(&bytes) {
             return match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => End::HeldUp,
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => End::Stalled,
                 _ => End::Cut,
             };
         }
@@ -164,18 +166,18 @@ fn flood(stream: &mut TcpStream, time: Duration, mut piece: impl FnMut(usize) ->
 }
 
 /// Runs the same action from many clients at once, and asserts a bound on its cost.
-fn in_a_crowd(store: &mut Store, what: &str, one: impl Fn(u16) + Sync) {
+fn from_many_clients(store: &mut Store, what: &str, one: impl Fn(u16) + Sync) {
     let port = store.port();
-    a_crowd_at(store.process(), port, what, one);
+    many_clients_at(store.process(), port, what, one);
 }
 
 /// The same at any port of a process.
-fn a_crowd_at(process: &Process, port: u16, what: &str, one: impl Fn(u16) + Sync) {
+fn many_clients_at(process: &Process, port: u16, what: &str, one: impl Fn(u16) + Sync) {
     let before = process.resident_kib();
     process.forget_peak();
     let begun = Instant::now();
     thread::scope(|scope| {
-        for _ in 0..CROWD {
+        for _ in 0..CLIENTS {
             scope.spawn(|| one(port));
         }
     });
@@ -204,7 +206,7 @@ fn refused(port: u16, request: &[u8], more: bool, status: &str) {
         let end = flood(&mut stream, wait::LONG, |_| chunk());
         assert_ne!(end, End::Taken, "all was read");
     } else {
-        sent.expect("it is taken");
+        sent.expect("the write succeeds");
     }
     match answer(&mut stream) {
         Ok(answer) => assert!(
@@ -247,36 +249,36 @@ fn oversized_requests_cost_no_memory() {
     let bystander = Bystander::start(store.port(), "");
     let announced =
         b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 100000000\r\n\r\n{\"key\":\"";
-    in_a_crowd(&mut store, "JSON announced as 100 MB", |port| {
+    from_many_clients(&mut store, "JSON announced as 100 MB", |port| {
         refused(port, announced, false, "400");
     });
     let chunked = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"key\":\"\r\n";
-    in_a_crowd(&mut store, "100 MB of JSON", |port| {
+    from_many_clients(&mut store, "100 MB of JSON", |port| {
         refused(port, chunked, true, "400");
     });
     let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nContent-Type: application/x-www-form-urlencoded\r\n\r\n6\r\nvalue=\r\n";
-    in_a_crowd(&mut store, "100 MB of a form", |port| {
+    from_many_clients(&mut store, "100 MB of a form", |port| {
         refused(port, form, true, "400");
     });
-    in_a_crowd(&mut store, "100 MB of a head", |port| {
+    from_many_clients(&mut store, "100 MB of a head", |port| {
         let mut stream = connect(port);
         stream
             .write_all(b"GET /health HTTP/1.1\r\n")
-            .expect("it is taken");
+            .expect("the write succeeds");
         let end = flood(&mut stream, wait::LONG, |number| {
             format!("X-{number}: {}\r\n", "y".repeat(1000)).into_bytes()
         });
         assert_eq!(end, End::Cut);
     });
     let deep = post("/v3/kv/txn", &vec![b'['; 3_000_000]);
-    in_a_crowd(&mut store, "JSON of three million brackets", |port| {
+    from_many_clients(&mut store, "JSON of three million brackets", |port| {
         refused(port, &deep, false, "400");
     });
     // Two and three bytes for an operation; some 130 each when decoded.
     let operations = format!("{{\"success\":[{}{{}}]}}", "{},".repeat(1_000_000));
-    let crowded = post("/v3/kv/txn", operations.as_bytes());
-    in_a_crowd(&mut store, "a million operations in JSON", |port| {
-        refused(port, &crowded, false, "400");
+    let oversized = post("/v3/kv/txn", operations.as_bytes());
+    from_many_clients(&mut store, "a million operations in JSON", |port| {
+        refused(port, &oversized, false, "400");
     });
     let operations = [
         &[0][..],
@@ -284,11 +286,11 @@ fn oversized_requests_cost_no_memory() {
         &b"\x12\0".repeat(1_000_000),
     ]
     .concat();
-    in_a_crowd(&mut store, "a million operations", |port| {
+    from_many_clients(&mut store, "a million operations", |port| {
         assert_eq!(grpc_status(port, &operations), Ok(3), "too many operations");
     });
     // Four gigabytes announced.
-    in_a_crowd(&mut store, "a length of 4 GiB", |port| {
+    from_many_clients(&mut store, "a length of 4 GiB", |port| {
         assert_eq!(
             grpc_status(port, b"\0\xff\xff\xff\xff"),
             Ok(8),
@@ -302,7 +304,7 @@ fn oversized_requests_cost_no_memory() {
 /// Sends a message as a transaction; the status it is answered with.
 fn grpc_status(port: u16, message: &[u8]) -> Result<u8, String> {
     let mut stream = connect(port);
-    stream.write_all(PREFACE).expect("it is taken");
+    stream.write_all(PREFACE).expect("the write succeeds");
     // The windows are as large as the server announces once its settings are acknowledged, behind which it enlarges that of the
     // connection (frame type 8).
     while read_frame(&mut stream)
@@ -363,12 +365,12 @@ fn frame_floods_are_disconnected_or_throttled() {
     let many = |frame: Vec<u8>| frame.repeat(1000);
     let opening = |port| {
         let mut stream = connect(port);
-        stream.write_all(PREFACE).expect("it is taken");
+        stream.write_all(PREFACE).expect("the write succeeds");
         stream
     };
     let again = |what: &str, store: &mut Store, frame: Vec<u8>| {
         let frames = many(frame);
-        in_a_crowd(store, what, |port| {
+        from_many_clients(store, what, |port| {
             let end = flood(&mut opening(port), FLOOD_TIME, |_| frames.clone());
             println!("{what}: {end:?}");
         });
@@ -377,17 +379,17 @@ fn frame_floods_are_disconnected_or_throttled() {
     again("pings", &mut store, frame(6, 0, 0, b"whatever"));
     again("priorities", &mut store, frame(2, 0, 1, b"\0\0\0\x03\x10"));
     again("unknown frames", &mut store, frame(0xbb, 0, 0, &[0; 4096]));
-    // A header block that goes on and on.
-    in_a_crowd(&mut store, "continuations", |port| {
+    // A header block that never ends.
+    from_many_clients(&mut store, "continuations", |port| {
         let mut stream = opening(port);
         let begin = frame(1, 0, 1, b"\x83\x86");
-        stream.write_all(&begin).expect("it is taken");
+        stream.write_all(&begin).expect("the write succeeds");
         let field = [b"\x40\x01a\x7f\x81\x07", &[b'v'; 256][..]].concat();
         let more = frame(9, 0, 1, &field.repeat(50)).repeat(10);
         assert_eq!(flood(&mut stream, wait::LONG, |_| more.clone()), End::Cut);
     });
     // Calls that are given up as soon as they are made.
-    in_a_crowd(&mut store, "resets", |port| {
+    from_many_clients(&mut store, "resets", |port| {
         let mut stream = opening(port);
         let end = flood(&mut stream, wait::LONG, |number| {
             let calls = (0..100).flat_map(|call| {
@@ -437,7 +439,7 @@ fn garbage_between_members_is_cut_off() {
             ("random bytes", &random[..100], &random[..]),
         ] {
             let more = more.repeat((1 << 16) / more.len() + 1);
-            a_crowd_at(cluster.process(member), port, what, |port| {
+            many_clients_at(cluster.process(member), port, what, |port| {
                 let mut stream = connect(port);
                 let _ = stream.write_all(begin);
                 assert_eq!(flood(&mut stream, wait::LONG, |_| more.clone()), End::Cut);
@@ -468,14 +470,14 @@ fn password_guessing_does_not_block_other_clients() {
     let mut stream = connect(store.port());
     stream
         .write_all(&guess("root", "Pass-of-root"))
-        .expect("it is taken");
-    let said = answer(&mut stream).expect("an answer");
-    let token = said
+        .expect("the write succeeds");
+    let output = answer(&mut stream).expect("an answer");
+    let token = output
         .split("\"token\":\"")
         .nth(1)
         .and_then(|rest| rest.split('"').next());
     let token = token
-        .unwrap_or_else(|| panic!("no token: {said}"))
+        .unwrap_or_else(|| panic!("no token: {output}"))
         .to_owned();
     let bystander = Bystander::start(store.port(), &token);
     let threads = store.process().threads();
@@ -485,7 +487,7 @@ fn password_guessing_does_not_block_other_clients() {
         let mut stream = connect(store.port());
         stream
             .write_all(&guess("root", "Wrong-one"))
-            .expect("it is taken");
+            .expect("the write succeeds");
     }
     let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
     let more = store.process().threads().saturating_sub(threads);
@@ -500,24 +502,25 @@ fn password_guessing_does_not_block_other_clients() {
                 for _ in 0..AWAITED {
                     stream
                         .write_all(&guess(name, "Wrong-one"))
-                        .expect("it is taken");
-                    let said = answer(&mut stream).expect("an answer");
-                    let clear = said.contains("authentication failed, invalid user ID or password")
-                        || said.contains("too many requests");
-                    assert!(clear, "{said}");
+                        .expect("the write succeeds");
+                    let output = answer(&mut stream).expect("an answer");
+                    let clear = output
+                        .contains("authentication failed, invalid user ID or password")
+                        || output.contains("too many requests");
+                    assert!(clear, "{output}");
                 }
             });
         }
     });
     bystander.was_served();
     let lines = store.process().lines();
-    let told = lines
+    let printed = lines
         .iter()
         .filter(|line| line.contains("refused a password"));
-    let told = told.count() as u64;
+    let printed = printed.count() as u64;
     assert!(
-        told >= 1 && told <= begun.elapsed().as_secs() + 2,
-        "{told} lines"
+        printed >= 1 && printed <= begun.elapsed().as_secs() + 2,
+        "{printed} lines"
     );
     let longest = lines.iter().map(String::len).max().unwrap_or_default();
     assert!(longest < 4096, "a line of {longest} bytes");
@@ -580,7 +583,7 @@ fn invalid_certificates_are_refused_repeatedly() {
             .arg(&config)
             .output();
         let output = output.expect("curl runs");
-        [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned())
+        [output.stdout, output.stderr].map(|printed| String::from_utf8_lossy(&printed).into_owned())
     };
     let [healthy, _] = curl(&good, 1);
     assert!(healthy.contains("\"health\""), "{healthy}");
@@ -590,9 +593,9 @@ fn invalid_certificates_are_refused_repeatedly() {
         let [out, errors] = curl(pair, ATTEMPTS);
         assert_eq!(out, "", "{what}");
         // The alert came through, where curl looks for it and where it does not: no connection was cut off.
-        let told: Vec<&str> = errors.lines().collect();
-        assert_eq!(told.len(), ATTEMPTS, "{what}: {errors}");
-        let cut = told.iter().find(|line| !line.contains("errno 0"));
+        let reported: Vec<&str> = errors.lines().collect();
+        assert_eq!(reported.len(), ATTEMPTS, "{what}: {errors}");
+        let cut = reported.iter().find(|line| !line.contains("errno 0"));
         assert_eq!(cut, None, "{what}");
         let alert = if *what == "foreign" {
             "unknown ca"
@@ -613,12 +616,12 @@ fn invalid_certificates_are_refused_repeatedly() {
         }
     });
     let lines = process.lines();
-    let told = lines
+    let reported = lines
         .iter()
         .filter(|line| line.contains("rejected connection"))
         .count() as u64;
     assert!(
-        told >= 1 && told <= begun.elapsed().as_secs() + 2,
-        "{told} lines"
+        reported >= 1 && reported <= begun.elapsed().as_secs() + 2,
+        "{reported} lines"
     );
 }

@@ -11,7 +11,7 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::{http, programs};
 
 /// A script's output when all its requests were answered correctly.
-const SAYS: &str = "all is well";
+const SUCCESS_LINE: &str = "all is well";
 
 fn store() -> Store {
     Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))))
@@ -38,13 +38,13 @@ fn run(program: &str, path_variable: &str, packages: &str, script: &str, port: u
     let output = child
         .wait_with_output()
         .unwrap_or_else(|cause| panic!("wait for {program}: {cause}"));
-    let (said, errors) = (
+    let (printed, errors) = (
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr),
     );
     assert!(
-        output.status.success() && said.contains(SAYS),
-        "{}: {}\n{said}\n{errors}",
+        output.status.success() && printed.contains(SUCCESS_LINE),
+        "{}: {}\n{printed}\n{errors}",
         script.display(),
         output.status
     );

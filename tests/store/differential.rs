@@ -1,4 +1,4 @@
-//! The same sequences to a real etcd and to ours, every answer compared field by field.
+//! The same sequences to a real etcd and to muster, every answer compared field by field.
 //!
 //! A fixed row of seeds runs in every test run. `DIFFERENTIAL_SEEDS=1000..2000` runs others; a failure names its seed,
 //! the step where the two part, and the shortest sequence found that still parts them.
@@ -7,7 +7,7 @@ mod answer;
 mod contest;
 mod excuse;
 mod generate;
-mod looking;
+mod observer;
 mod operation;
 mod pair;
 mod peer;
@@ -52,7 +52,7 @@ async fn same(series: Series) {
         if let Err(difference) = outcome {
             // The first in full, which takes many runs; the others as they were met.
             failures.push(if failures.is_empty() {
-                shrink::told(&muster, series, seed, operations, difference).await
+                shrink::failure_report(&muster, series, seed, operations, difference).await
             } else {
                 format!("seed {seed}: {difference}")
             });

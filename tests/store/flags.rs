@@ -10,7 +10,7 @@ use end_to_end::programs;
 /// Spelling of flags that were new once.
 const EXPERIMENTAL: &str = "experimental-";
 
-/// Where a default is another than that of etcd 3.5: the flag, etcd's, ours, and why.
+/// Defaults that differ from etcd 3.5: the flag, etcd's default, muster's, and the reason.
 const OTHER_DEFAULTS: &[(&str, &str, &str, &str)] = &[
     ("snapshot-count", "100000", "10000", "as etcd 3.6 and later"),
     ("max-snapshots", "5", "2", "each holds the whole state"),
@@ -18,7 +18,7 @@ const OTHER_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "auto-compaction-retention",
         "0",
         "",
-        "history is bounded when nothing is said",
+        "history is bounded by default",
     ),
     (
         "corrupt-check-time",
@@ -35,13 +35,13 @@ const OTHER_DEFAULTS: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// Defaults of flags without effect are not printed, and etcd's defaults for them do not matter.
-const UNTOLD: &str = "Accepted for compatibility; has no effect.";
+const NO_EFFECT: &str = "Accepted for compatibility; has no effect.";
 
 /// A flag of a help in etcd's shape.
 #[derive(Debug)]
 struct Flag {
     default: String,
-    said: String,
+    description: String,
 }
 
 /// The flags of a help in etcd's shape, by name.
@@ -55,13 +55,13 @@ fn flags(help: &str) -> BTreeMap<String, Flag> {
                 name.to_owned(),
                 Flag {
                     default: default.trim_matches('\'').to_owned(),
-                    said: String::new(),
+                    description: String::new(),
                 },
             );
             assert!(known.is_none(), "{name} is listed twice");
             last = Some(name);
         } else if let Some(flag) = last.and_then(|name| flags.get_mut(name)) {
-            flag.said.push_str(line.trim());
+            flag.description.push_str(line.trim());
         }
     }
     flags
@@ -90,58 +90,61 @@ fn as_etcd(folder: &Path) -> std::path::PathBuf {
 fn every_flag_of_etcd_is_known_with_its_default() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = programs::etcd_3_5("etcd");
-    let ours = as_etcd(folder.path());
-    let theirs = flags(&stdout(&etcd, "--help"));
-    let known = flags(&stdout(&ours, "--help"));
-    assert!(theirs.len() > 80, "{}", theirs.len());
+    let with_muster = as_etcd(folder.path());
+    let with_etcd = flags(&stdout(&etcd, "--help"));
+    let known = flags(&stdout(&with_muster, "--help"));
+    assert!(with_etcd.len() > 80, "{}", with_etcd.len());
     let mut wrong = Vec::new();
-    for (name, flag) in &theirs {
+    for (name, flag) in &with_etcd {
         let stable = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
-        let Some(ours) = known.get(stable) else {
+        let Some(with_muster) = known.get(stable) else {
             wrong.push(format!("--{name} is missing"));
             continue;
         };
         let other = OTHER_DEFAULTS.iter().find(|(flag, ..)| *flag == stable);
         let wanted = match other {
-            _ if ours.said == UNTOLD => continue,
-            Some((_, theirs, ours, _)) if *theirs == flag.default => ours,
+            _ if with_muster.description == NO_EFFECT => continue,
+            Some((_, with_etcd, with_muster, _)) if *with_etcd == flag.default => with_muster,
             _ => flag.default.as_str(),
         };
-        if ours.default != wanted {
-            wrong.push(format!("--{name} '{}', not '{wanted}'", ours.default));
+        if with_muster.default != wanted {
+            wrong.push(format!(
+                "--{name} '{}', not '{wanted}'",
+                with_muster.default
+            ));
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
     // All flags at once, as in a script that spells out the defaults.
     let mut words: Vec<String> = vec!["--print-config".to_owned()];
-    let given = theirs
+    let given = with_etcd
         .iter()
         .map(|(name, flag)| format!("--{name}={}", flag.default));
     words.extend(given);
-    let output = run(&ours, &words);
+    let output = run(&with_muster, &words);
     assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
 fn version_output_has_etcd_s_format() {
     let folder = tempfile::tempdir().unwrap();
-    let ours = stdout(&as_etcd(folder.path()), "--version");
-    let theirs = stdout(&programs::etcd_3_5("etcd"), "--version");
+    let muster = stdout(&as_etcd(folder.path()), "--version");
+    let etcd = stdout(&programs::etcd_3_5("etcd"), "--version");
     let names = |text: &str| -> Vec<String> {
         let lines = text.lines().filter_map(|line| line.split_once(": "));
         lines.map(|(name, _)| name.to_owned()).collect()
     };
-    assert_eq!(names(&ours), names(&theirs));
-    let first = ours.lines().next().unwrap();
+    assert_eq!(names(&muster), names(&etcd));
+    let first = muster.lines().next().unwrap();
     let release = first.strip_prefix("etcd Version: ").unwrap();
     // Client and file tool are of the same release.
     for part in ["ctl", "utl"] {
         let words = [part.to_owned(), "version".to_owned()];
-        let said = run(Path::new(env!("CARGO_BIN_EXE_muster")), &words).stdout;
-        let said = String::from_utf8(said).unwrap();
+        let description = run(Path::new(env!("CARGO_BIN_EXE_muster")), &words).stdout;
+        let description = String::from_utf8(description).unwrap();
         assert!(
-            said.starts_with(&format!("etcd{part} version: {release}\nAPI version: 3.")),
-            "{said}"
+            description.starts_with(&format!("etcd{part} version: {release}\nAPI version: 3.")),
+            "{description}"
         );
     }
 }
@@ -166,8 +169,8 @@ fn a_closed_stdout_pipe_is_not_an_error() {
             .stdout(writer)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&ended.stderr);
-        assert_eq!(said, "", "{words:?}");
+        let description = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(description, "", "{words:?}");
         assert!(ended.status.success(), "{words:?}: {}", ended.status);
     }
 }

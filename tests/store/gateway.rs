@@ -1,4 +1,4 @@
-//! `etcd gateway start` in front of real clusters: it goes on when a member ends, learns of members that were not configured, takes
+//! `etcd gateway start` in front of real clusters: it keeps serving when a member stops, learns of members that were not configured, takes
 //! its endpoints from a domain, and limits concurrent connections.
 
 use std::io::{Read as _, Write as _};
@@ -100,7 +100,7 @@ fn an_etcd_is_served_and_a_domain_s_records_name_it() {
         .args(["gateway", "start"])
         .args(flags)
         .output()
-        .expect("it runs");
+        .expect("the command runs");
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1));
     assert!(
@@ -118,8 +118,8 @@ fn connections_beyond_the_limit_wait() {
         |stream: &mut TcpStream| stream.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n");
     let open = || {
         let stream = TcpStream::connect(&address).expect("it listens");
-        let patience = Some(Duration::from_millis(300));
-        stream.set_read_timeout(patience).expect("a time");
+        let timeout = Some(Duration::from_millis(300));
+        stream.set_read_timeout(timeout).expect("a time");
         stream
     };
     let mut answer = [0; 12];
@@ -146,7 +146,7 @@ fn connections_beyond_the_limit_wait() {
 
 #[test]
 fn invalid_arguments_are_reported() {
-    for (words, status, said) in [
+    for (words, status, expected) in [
         // As etcd does: a command that needs another one shows which there are.
         (&["gateway"][..], 0, "start"),
         (
@@ -161,10 +161,13 @@ fn invalid_arguments_are_reported() {
         ),
         (&["gateway", "start", "--no-such"], 2, "--no-such"),
     ] {
-        let output = Command::new(MUSTER).args(words).output().expect("it runs");
+        let output = Command::new(MUSTER)
+            .args(words)
+            .output()
+            .expect("the command runs");
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
         assert_eq!(output.status.code(), Some(status), "{words:?}: {text}");
-        assert!(text.contains(said), "{words:?}: {text}");
+        assert!(text.contains(expected), "{words:?}: {text}");
     }
 }

@@ -1,4 +1,4 @@
-//! `etcd grpc-proxy start` in front of real stores, ours and an etcd: official clients see no difference, a hundred watchers are
+//! `etcd grpc-proxy start` in front of real stores, muster and etcd: official clients see no difference, a hundred watchers are
 //! one upstream, serializable reads are cached until their keys change, and members may go and come back.
 
 use std::net::SocketAddr;
@@ -79,13 +79,13 @@ fn makers() -> [Maker; 2] {
 }
 
 /// `muster ctl`, as a person runs it.
-fn ours(proxy: &Proxy, words: &[&str]) -> String {
+fn muster_ctl(proxy: &Proxy, words: &[&str]) -> String {
     let output = Command::new(MUSTER)
         .env_clear()
         .args(["ctl", "--endpoints", &proxy.address.to_string()])
         .args(words)
         .output()
-        .expect("it runs");
+        .expect("the command runs");
     assert!(output.status.success(), "{words:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -114,8 +114,8 @@ fn official_clients_and_our_own_see_no_difference() {
                 refused.is_err_and(|text| text.contains("required revision is a future revision"))
             );
         }
-        assert_eq!(ours(&proxy, &["put", "k", "v"]), "OK\n");
-        assert_eq!(ours(&proxy, &["get", "k"]), "k\nv\n");
+        assert_eq!(muster_ctl(&proxy, &["put", "k", "v"]), "OK\n");
+        assert_eq!(muster_ctl(&proxy, &["get", "k"]), "k\nv\n");
         let health = http::get(proxy.address, "/proxy/health").expect("an answer");
         assert_eq!(health.status, 200);
     }
@@ -134,10 +134,11 @@ fn a_hundred_watchers_are_one_upstream() {
                 .stdin(std::process::Stdio::piped())
                 .stdout(std::process::Stdio::null())
                 .stderr(std::process::Stdio::null());
-            let mut child = command.spawn().expect("it runs");
+            let mut child = command.spawn().expect("the command runs");
             let mut words = child.stdin.take().expect("its input");
             for _ in 0..25 {
-                std::io::Write::write_all(&mut words, b"watch --prefix /w/\n").expect("it reads");
+                std::io::Write::write_all(&mut words, b"watch --prefix /w/\n")
+                    .expect("write to stdin");
             }
             watchers.push((child, words));
         }
@@ -401,7 +402,7 @@ fn tls_is_used_on_both_sides() {
             .env_clear()
             .args(["ctl", "--endpoints", &url, "--cacert", &trusted, "get", "k"])
             .output()
-            .expect("it runs");
+            .expect("the command runs");
         assert_eq!(
             String::from_utf8_lossy(&direct.stdout),
             "k\nv\n",
@@ -430,10 +431,10 @@ fn a_certificate_that_names_a_user_is_refused() {
         .arg("--key")
         .arg(&named.key)
         .output()
-        .expect("it runs");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success(), "{said}");
-    assert!(said.contains("non empty Common Name (root)"), "{said}");
+        .expect("the command runs");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success(), "{stderr}");
+    assert!(stderr.contains("non empty Common Name (root)"), "{stderr}");
 }
 
 #[test]
@@ -463,7 +464,7 @@ fn store_proxy_and_gateway_connect_over_unix_sockets() {
     // A second proxy reports that the file is in use; a proxy removes its own file when it exits.
     let mut second = Command::new(MUSTER);
     second.args(["gateway", "start", "--listen-addr", &url("gateway")]);
-    let second = second.output().expect("it runs");
+    let second = second.output().expect("the command runs");
     let text = String::from_utf8_lossy(&second.stderr);
     assert_eq!(second.status.code(), Some(1), "{text}");
     assert!(text.contains("failed to listen on unix://"), "{text}");
@@ -480,7 +481,7 @@ fn muster_and_etcd_proxies_share_one_resolver_prefix() {
     let register = ["--resolver-prefix=proxies", "--resolver-ttl=3"];
     for maker in makers() {
         let mut store = Store::start(maker);
-        let told = |proxy: &Etcdctl, wanted: &[&str]| {
+        let wait_for_members = |proxy: &Etcdctl, wanted: &[&str]| {
             wait::until("the proxies to be listed", wait::LONG, || {
                 let list = proxy.try_run(&["member", "list"])?;
                 let urls = list.lines().filter_map(|line| line.split(", ").nth(4));
@@ -493,9 +494,9 @@ fn muster_and_etcd_proxies_share_one_resolver_prefix() {
             });
         };
         let one = ["--advertise-client-url=one:1"];
-        let mut ours = Proxy::start(&store.endpoint(), &[&register[..], &one].concat());
-        let client = ours.client(Release::V3_5);
-        told(&client, &["one:1"]);
+        let mut muster = Proxy::start(&store.endpoint(), &[&register[..], &one].concat());
+        let client = muster.client(Release::V3_5);
+        wait_for_members(&client, &["one:1"]);
 
         let address = format!("127.0.0.1:{}", port::free());
         let mut command = Command::new(programs::etcd_3_5("etcd"));
@@ -504,24 +505,24 @@ fn muster_and_etcd_proxies_share_one_resolver_prefix() {
             .args(["--listen-addr", &address, "--advertise-client-url=two:2"])
             .args(register);
         let _theirs = Process::spawn("grpc-proxy of etcd", &mut command);
-        let their_client = Etcdctl::new(Release::V3_5, &address);
-        told(&client, &["one:1", "two:2"]);
-        told(&their_client, &["one:1", "two:2"]);
+        let etcd_proxy_client = Etcdctl::new(Release::V3_5, &address);
+        wait_for_members(&client, &["one:1", "two:2"]);
+        wait_for_members(&etcd_proxy_client, &["one:1", "two:2"]);
 
         // After its lease is revoked, the proxy registers again with a new one.
         let leases = store.client().run(&["lease", "list"]);
         for lease in leases.lines().skip(1) {
             // In a stall the lease expires first.
-            if let Err(said) = store.client().try_run(&["lease", "revoke", lease]) {
-                assert!(said.contains("lease not found"), "{said}");
+            if let Err(output) = store.client().try_run(&["lease", "revoke", lease]) {
+                assert!(output.contains("lease not found"), "{output}");
             }
         }
-        told(&client, &["one:1", "two:2"]);
+        wait_for_members(&client, &["one:1", "two:2"]);
 
-        ours.process.signal(end_to_end::process::Signal::TERM);
-        assert!(ours.process.wait_exit(wait::LONG).success());
+        muster.process.signal(end_to_end::process::Signal::TERM);
+        assert!(muster.process.wait_exit(wait::LONG).success());
         // etcd's proxy keeps listing every proxy that it has ever seen.
-        // Its key is missing for a moment if its lease has expired in a stall. Ours must be gone at once.
+        // Its key is missing for a moment if its lease has expired in a stall. muster's must be gone at once.
         wait::until("the key of etcd's proxy", wait::LONG, || {
             let left = store.client().keys("proxies/")?;
             assert!(left.iter().all(|key| key == "proxies/two:2"), "{left:?}");
@@ -530,16 +531,16 @@ fn muster_and_etcd_proxies_share_one_resolver_prefix() {
 
         let again = Proxy::start(&store.endpoint(), &[&register[..], &one].concat());
         let client = again.client(Release::V3_5);
-        told(&client, &["one:1", "two:2"]);
+        wait_for_members(&client, &["one:1", "two:2"]);
         store.kill();
         store.restart();
-        told(&client, &["one:1", "two:2"]);
+        wait_for_members(&client, &["one:1", "two:2"]);
     }
     let refused = Command::new(MUSTER)
         .args(["grpc-proxy", "start", "--advertise-client-url=one:1"])
         .arg(register[0])
         .output()
-        .expect("it runs");
+        .expect("the command runs");
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{text}");
     assert!(text.contains("--resolver-ttl"), "{text}");

@@ -119,7 +119,7 @@ const REQUESTS: &[Request] = &[
 ];
 
 /// The first lines of a response, unparsed.
-fn said(store: &Store, (path, body, lines): Request) -> Vec<String> {
+fn response_lines(store: &Store, (path, body, lines): Request) -> Vec<String> {
     let url = format!("{}/v3/{path}", store.endpoint());
     let mut curl = Command::new(programs::system("curl"))
         // Only a lost line takes that long.
@@ -128,7 +128,7 @@ fn said(store: &Store, (path, body, lines): Request) -> Vec<String> {
         .spawn()
         .expect("curl starts");
     let answer = BufReader::new(curl.stdout.take().expect("a pipe"));
-    let said: Vec<String> = answer
+    let output: Vec<String> = answer
         .lines()
         .take(lines)
         .map(|line| masked(&line.expect("text")))
@@ -136,7 +136,7 @@ fn said(store: &Store, (path, body, lines): Request) -> Vec<String> {
     // A watch runs until it is killed.
     let _ = curl.kill();
     curl.wait().expect("curl ends");
-    said
+    output
 }
 
 /// A line without the values that differ between any two clusters.
@@ -158,41 +158,48 @@ fn masked(line: &str) -> String {
 
 #[test]
 fn gateway_responses_match_etcd_s() {
-    let ours = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
-    let theirs = Store::start(Maker::Etcd);
+    let muster = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
+    let etcd = Store::start(Maker::Etcd);
     let mut differ = Vec::new();
     for request in REQUESTS {
-        let (ours, theirs) = (said(&ours, *request), said(&theirs, *request));
-        assert_eq!(theirs.len(), request.2, "{request:?}: {theirs:?}");
-        if ours != theirs {
-            differ.push(format!("{request:?}\n ours   {ours:?}\n theirs {theirs:?}"));
+        let (muster, etcd) = (
+            response_lines(&muster, *request),
+            response_lines(&etcd, *request),
+        );
+        assert_eq!(etcd.len(), request.2, "{request:?}: {etcd:?}");
+        if muster != etcd {
+            differ.push(format!("{request:?}\n muster {muster:?}\n etcd   {etcd:?}"));
         }
     }
     assert!(differ.is_empty(), "{}", differ.join("\n"));
 }
 
 /// The first texts of an answer over a WebSocket.
-async fn said_as_websocket(store: &Store, (path, body, texts): Request) -> Vec<String> {
+async fn websocket_texts(store: &Store, (path, body, texts): Request) -> Vec<String> {
     let address = format!("127.0.0.1:{}", store.port());
     let stream = TcpStream::connect(&address).await.expect("a connection");
     let url = format!("ws://{address}/v3/{path}");
     let (mut socket, _) = client_async(url, stream).await.expect("a WebSocket");
-    socket.send(Message::text(body)).await.expect("it is taken");
-    let said = socket.take(texts).map(|text| {
+    socket
+        .send(Message::text(body))
+        .await
+        .expect("the write succeeds");
+    let output = socket.take(texts).map(|text| {
         let text = text.expect("a text");
         masked(text.to_text().expect("a text"))
     });
     // Only a lost text takes that long.
-    let said = tokio::time::timeout(Duration::from_secs(60), said.collect());
-    said.await
+    let output = tokio::time::timeout(Duration::from_secs(60), output.collect());
+    output
+        .await
         .unwrap_or_else(|_| panic!("{path} {body}: the response is incomplete"))
 }
 
 #[tokio::test]
 async fn websocket_responses_match_etcd_s() {
-    let ours = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
-    let theirs = Store::start(Maker::Etcd);
-    for store in [&ours, &theirs] {
+    let muster = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
+    let etcd = Store::start(Maker::Etcd);
+    for store in [&muster, &etcd] {
         for value in ["1", "2", "3"] {
             assert_eq!(store.client().run(&["put", "foo", value]), "OK\n");
         }
@@ -203,12 +210,12 @@ async fn websocket_responses_match_etcd_s() {
         if !matches!(request.0, "watch" | "lease/keepalive") || request.2 == 0 {
             continue;
         }
-        let said = (
-            said_as_websocket(&ours, *request).await,
-            said_as_websocket(&theirs, *request).await,
+        let output = (
+            websocket_texts(&muster, *request).await,
+            websocket_texts(&etcd, *request).await,
         );
-        assert_eq!(said.1.len(), request.2, "{request:?}");
-        assert_eq!(said.0, said.1, "{request:?}");
+        assert_eq!(output.1.len(), request.2, "{request:?}");
+        assert_eq!(output.0, output.1, "{request:?}");
         asked += 1;
     }
     assert!(asked > 4, "{asked}");

@@ -172,7 +172,7 @@ fn a_clock_that_jumps_ends_no_lease_and_loses_nothing() {
         // In a stall the lease expires before the put arrives.
         wait::until("a key with a short lease", wait::LONG, || {
             let put = client.try_run(&["put", "short", "x", "--lease", &grant("1")]);
-            put.inspect_err(|said| assert!(said.contains("lease not found"), "{said}"))
+            put.inspect_err(|output| assert!(output.contains("lease not found"), "{output}"))
         });
         wait::until("the short lease to end", wait::LONG, || {
             match client.value("short") {
@@ -406,10 +406,10 @@ impl SmallDisk {
             .arg(folder.path())
             .output()
             .expect("run mount");
-        let said = String::from_utf8_lossy(&mounted.stderr);
+        let stderr = String::from_utf8_lossy(&mounted.stderr);
         assert!(
             mounted.status.success(),
-            "mount a small file system: {said}\nhint: this test needs root, or sudo without a password"
+            "mount a small file system: {stderr}\nhint: this test needs root, or sudo without a password"
         );
         Self { folder }
     }

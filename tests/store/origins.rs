@@ -87,7 +87,7 @@ impl Server {
             .arg("doctor")
             .arg(format!("--endpoints=http://{}", self.address))
             .output();
-        String::from_utf8_lossy(&output.expect("it runs").stdout).into_owned()
+        String::from_utf8_lossy(&output.expect("the command runs").stdout).into_owned()
     }
 }
 

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 const TTL_SECONDS: u32 = 20;
 
 /// Two minutes: a takeover waits out the time to live, and all else is seconds on a machine that is not busy.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The location of Patroni's state.
 const LEADER: &str = "/service/loop/leader";
@@ -64,8 +64,8 @@ fn takes_over_and_goes_on(mut store: Store, driver: &str) {
     first.start();
     first.is("primary");
     assert_eq!(leader(&store), "first");
-    first.does("create table said (word text)");
-    first.does("insert into said values ('one')");
+    first.execute("create table words (word text)");
+    first.execute("insert into words values ('one')");
     let mut second = Node::new("second", driver);
     second.start();
     second.is("replica");
@@ -74,7 +74,7 @@ fn takes_over_and_goes_on(mut store: Store, driver: &str) {
     first.kill();
     second.is("primary");
     assert_eq!(leader(&store), "second");
-    second.does("insert into said values ('two')");
+    second.execute("insert into words values ('two')");
     first.start();
     first.is("replica");
     first.reads("one,two");
@@ -82,7 +82,7 @@ fn takes_over_and_goes_on(mut store: Store, driver: &str) {
     store.kill();
     store.restart();
     // A change of all nodes' settings goes through the store to both of them.
-    wait::until("a change of settings", PATIENCE, || {
+    wait::until("a change of settings", TIMEOUT, || {
         second.set_work_mem("7MB")
     });
     for node in [&first, &second] {
@@ -93,7 +93,7 @@ fn takes_over_and_goes_on(mut store: Store, driver: &str) {
     }
     second.is("primary");
     assert_eq!(leader(&store), "second");
-    second.does("insert into said values ('three')");
+    second.execute("insert into words values ('three')");
     first.reads("one,two,three");
 }
 
@@ -227,12 +227,12 @@ postgresql:
         let address = SocketAddr::from(([127, 0, 0, 1], self.rest_port));
         let what = format!("the {} node to be the {role}", self.name);
         let patroni = self.patroni.as_mut().expect("Patroni was started");
-        wait::until(&what, PATIENCE, || {
+        wait::until(&what, TIMEOUT, || {
             let end = patroni.exited();
             assert!(end.is_none(), "Patroni has ended: {end:?}");
             let answer = http::get(address, &format!("/{role}"))?;
-            let said = || format!("{} {}\n{}", answer.status, answer.body, patroni.tail());
-            (answer.status == 200).then_some(()).ok_or_else(said)
+            let diagnostics = || format!("{} {}\n{}", answer.status, answer.body, patroni.tail());
+            (answer.status == 200).then_some(()).ok_or_else(diagnostics)
         });
     }
 
@@ -254,7 +254,7 @@ postgresql:
         let address = SocketAddr::from(([127, 0, 0, 1], self.rest_port));
         wait::until(
             &format!("{size} at the {} node", self.name),
-            PATIENCE,
+            TIMEOUT,
             || {
                 let answer = http::get(address, "/config")?;
                 answer.body.contains(size).then_some(()).ok_or(answer.body)
@@ -271,7 +271,7 @@ postgresql:
         );
         wait::until(
             &format!("a reload of the {} node", self.name),
-            PATIENCE,
+            TIMEOUT,
             || {
                 let answer = http::request(address, &text)?;
                 (answer.status == 202).then_some(()).ok_or(answer.body)
@@ -303,24 +303,24 @@ postgresql:
 
     /// A primary serves as one a moment before it takes writes.
     #[track_caller]
-    fn does(&self, sql: &str) {
+    fn execute(&self, sql: &str) {
         let what = format!("the {} node to do `{sql}`", self.name);
-        wait::until(&what, PATIENCE, || self.query(sql));
+        wait::until(&what, TIMEOUT, || self.query(sql));
     }
 
     #[track_caller]
     fn answers(&self, sql: &str, wanted: &str) {
         let what = format!("`{wanted}` from the {} node", self.name);
-        wait::until(&what, PATIENCE, || match self.query(sql)? {
-            said if said == wanted => Ok(()),
-            said => Err(said),
+        wait::until(&what, TIMEOUT, || match self.query(sql)? {
+            diagnostics if diagnostics == wanted => Ok(()),
+            diagnostics => Err(diagnostics),
         });
     }
 
     #[track_caller]
     fn reads(&self, wanted: &str) {
         self.answers(
-            "select string_agg(word, ',' order by ctid) from said",
+            "select string_agg(word, ',' order by ctid) from words",
             wanted,
         );
     }

@@ -41,18 +41,18 @@ fn names(folder: &Path) -> Vec<String> {
 #[track_caller]
 fn refused(words: &[&str], status: i32, line: &str) -> String {
     let output = muster(words);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(status), "{words:?}: {said}");
-    let mut lines = said.lines();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(status), "{words:?}: {stderr}");
+    let mut lines = stderr.lines();
     let first = lines.next().unwrap_or_default();
-    assert!(first.starts_with(line), "{words:?}: {said}");
+    assert!(first.starts_with(line), "{words:?}: {stderr}");
     let rest: Vec<&str> = lines.collect();
     assert!(
         rest.len() <= 1 && rest.iter().all(|line| line.starts_with("hint: ")),
-        "{words:?}: {said}"
+        "{words:?}: {stderr}"
     );
-    assert_eq!(output.stdout, b"", "{words:?}: {said}");
-    said
+    assert_eq!(output.stdout, b"", "{words:?}: {stderr}");
+    stderr
 }
 
 #[test]
@@ -165,11 +165,11 @@ fn missing_or_silent_servers_are_reported_within_the_timeout() {
             } else {
                 1
             };
-            let said = refused(&words, status, line);
+            let output = refused(&words, status, line);
             // The error names the endpoint and the cause, for users who gave several.
             assert!(
-                said.contains(why) || said.lines().count() == 1,
-                "{words:?}: {said}"
+                output.contains(why) || output.lines().count() == 1,
+                "{words:?}: {output}"
             );
         }
     }
@@ -178,8 +178,8 @@ fn missing_or_silent_servers_are_reported_within_the_timeout() {
     let silence = ["--keepalive-time=200ms", "--keepalive-timeout=200ms"];
     let words = ["snapshot", "save", &file];
     let all = [&["ctl", "--endpoints", &half_open][..], &silence, &words].concat();
-    let said = refused(&all, 1, "Error: ");
-    assert!(said.contains("hint: "), "{said}");
+    let output = refused(&all, 1, "Error: ");
+    assert!(output.contains("hint: "), "{output}");
     assert_eq!(
         names(folder.path()),
         [""; 0],
@@ -289,15 +289,15 @@ fn an_interrupted_snapshot_download_keeps_the_existing_file() {
         let (relay, ended) = cutting(&store.endpoint(), limit);
         let output = muster(&["ctl", "--endpoints", &relay, "snapshot", "save", &shown]);
         ended.join().expect("the relay ends");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
             matches!(output.status.code(), Some(1..=5)),
-            "{limit}: {said}"
+            "{limit}: {stderr}"
         );
-        assert!(said.starts_with("Error: "), "{limit}: {said}");
-        assert_eq!(output.stdout, b"", "{limit}: {said}");
+        assert!(stderr.starts_with("Error: "), "{limit}: {stderr}");
+        assert_eq!(output.stdout, b"", "{limit}: {stderr}");
         assert_eq!(names(folder.path()), ["s.db"], "{limit}");
-        let kept = std::fs::read(&file).expect("it is there");
+        let kept = std::fs::read(&file).expect("the file exists");
         assert_eq!(kept, b"the one before", "{limit}");
     }
     let missing = folder.path().join("no/such/folder/s.db");
@@ -325,7 +325,7 @@ fn invalid_snapshot_files_are_refused_and_nothing_is_overwritten() {
     let good = path("good.db");
     let saved = muster(&["ctl", "--endpoints", &endpoint, "snapshot", "save", &good]);
     assert!(saved.status.success(), "{saved:?}");
-    let bytes = std::fs::read(&good).expect("it is there");
+    let bytes = std::fs::read(&good).expect("the file exists");
     let mut flipped = bytes.clone();
     let middle = flipped.len() / 2;
     flipped[middle] ^= 1;
@@ -356,7 +356,7 @@ fn invalid_snapshot_files_are_refused_and_nothing_is_overwritten() {
     );
     refused(&["utl", "snapshot", "status", &gone], 1, "Error: stat ");
     // A non-empty folder is never overwritten.
-    std::fs::create_dir(&out).expect("made");
+    std::fs::create_dir(&out).expect("create the folder");
     std::fs::write(path("out/mine"), "kept").expect("written");
     refused(
         &["utl", "snapshot", "restore", &good, "--data-dir", &out],
@@ -390,18 +390,24 @@ fn bars_and_colours_are_for_terminals() {
     let (file, out, again) = (path("s.db"), path("out"), path("again"));
     let save = ["ctl", "--endpoints", &endpoint, "snapshot", "save", &file];
     let restore = ["utl", "snapshot", "restore", &file, "--data-dir"];
-    let told = on_a_terminal(&save);
-    assert!(told.contains("] ") && told.contains(" % of "), "{told:?}");
-    let told = on_a_terminal(&[&restore[..], &[&out]].concat());
-    assert!(told.contains("] ") && told.contains(" % of "), "{told:?}");
+    let printed = on_a_terminal(&save);
+    assert!(
+        printed.contains("] ") && printed.contains(" % of "),
+        "{printed:?}"
+    );
+    let printed = on_a_terminal(&[&restore[..], &[&out]].concat());
+    assert!(
+        printed.contains("] ") && printed.contains(" % of "),
+        "{printed:?}"
+    );
     for words in [save.to_vec(), [&restore[..], &[&again]].concat()] {
         let output = muster(&words);
-        let told = [output.stdout, output.stderr].concat();
-        let told = String::from_utf8_lossy(&told).into_owned();
-        assert!(output.status.success(), "{told}");
+        let printed = [output.stdout, output.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed).into_owned();
+        assert!(output.status.success(), "{printed}");
         assert!(
-            !told.contains(" % of ") && !told.contains('\x1b'),
-            "{told:?}"
+            !printed.contains(" % of ") && !printed.contains('\x1b'),
+            "{printed:?}"
         );
     }
     let status = ["status", "--endpoints", &endpoint];

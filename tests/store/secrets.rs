@@ -75,9 +75,9 @@ fn no_password_and_no_token_is_ever_logged() {
     let mut nonsense = nonsense.unwrap_or_else(|cause| panic!("connect to the store: {cause}"));
     let _ = nonsense.write_all(b"no request at all\r\n\r\n");
     store.process().wait_line("connection ended", LINE_WAIT_MAX);
-    let said = store.process().lines().join("\n");
+    let log = store.process().lines().join("\n");
     for secret in ["Pass-of-root", "Pass-of-bob", "Wrong-one", &token] {
-        assert!(!said.contains(secret), "{secret} is logged:\n{said}");
+        assert!(!log.contains(secret), "{secret} is logged:\n{log}");
     }
 }
 
@@ -108,12 +108,12 @@ fn guessing_tokens_costs_the_store_no_memory() {
         .arg(&folder)
         .output()
         .unwrap_or_else(|cause| panic!("run curl: {cause}"));
-    let said = String::from_utf8_lossy(&output.stdout);
-    let refused = said.matches("invalid auth token").count();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let refused = stdout.matches("invalid auth token").count();
     assert!(
         refused >= GUESSES,
         "{refused} refused: {}",
-        &said[..said.len().min(500)]
+        &stdout[..stdout.len().min(500)]
     );
     let after = store.process().resident_kib();
     assert!(

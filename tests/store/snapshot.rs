@@ -39,10 +39,10 @@ fn an_etcd_data_folder_is_left_untouched_and_the_hinted_restore_works() {
     let mut store = Store::prepare(muster()).with_data(etcd.data());
     let refused = store.spawn();
     assert!(!refused.wait_exit(wait::LONG).success());
-    let said = refused.tail();
-    assert!(said.contains("contains etcd data"), "{said}");
+    let log = refused.tail();
+    assert!(log.contains("contains etcd data"), "{log}");
     let (folder, file) = (folder(), etcd.data().join("member/snap/db"));
-    assert!(said.contains(text(&file)), "{said}");
+    assert!(log.contains(text(&file)), "{log}");
     let new = folder.path().join("new");
     let words = [&restore_into(&file, &new)[..], &["--skip-hash-check"]].concat();
     let _ = printed(utl(), &words);
@@ -92,22 +92,22 @@ fn ctl(store: &Store) -> Command {
 
 /// Runs a client command and ignores its output.
 #[track_caller]
-fn tell(client: &Etcdctl, words: &[&str]) {
+fn run_ok(client: &Etcdctl, words: &[&str]) {
     let _ = client.run(words);
 }
 
 /// Keys with history, deletes, a large value, a lease and a compaction.
 fn fill(client: &Etcdctl) {
-    tell(client, &["put", "first", "1"]);
-    tell(client, &["put", "first", "2"]);
-    tell(client, &["put", "large", &"x".repeat(100_000)]);
-    tell(client, &["del", "large"]);
+    run_ok(client, &["put", "first", "1"]);
+    run_ok(client, &["put", "first", "2"]);
+    run_ok(client, &["put", "large", &"x".repeat(100_000)]);
+    run_ok(client, &["del", "large"]);
     let granted = client.run(&["lease", "grant", "3600"]);
     let lease = granted.split(' ').nth(1).expect("the lease's id");
-    tell(client, &["put", "leased", "3", "--lease", lease]);
-    tell(client, &["compaction", "3"]);
+    run_ok(client, &["put", "leased", "3", "--lease", lease]);
+    run_ok(client, &["compaction", "3"]);
     for number in 0..20 {
-        tell(client, &["put", &format!("many/{number}"), "v"]);
+        run_ok(client, &["put", &format!("many/{number}"), "v"]);
     }
 }
 
@@ -131,65 +131,68 @@ fn revision(client: &Etcdctl) -> i64 {
 
 #[test]
 fn etcd_runs_from_a_muster_snapshot() {
-    let ours = Store::start(muster());
-    fill(&ours.client());
+    let with_muster = Store::start(muster());
+    fill(&with_muster.client());
     let dir = folder();
-    let [by_theirs, by_ours] = ["theirs.db", "ours.db"].map(|name| dir.path().join(name));
+    let [by_etcd, by_muster] = ["theirs.db", "ours.db"].map(|name| dir.path().join(name));
     for release in RELEASES {
-        let client = Etcdctl::new(release, &ours.endpoint());
-        let saved = client.run(&["snapshot", "save", text(&by_theirs)]);
-        assert_eq!(
-            saved,
-            format!("Snapshot saved at {}\n", by_theirs.display())
-        );
+        let client = Etcdctl::new(release, &with_muster.endpoint());
+        let saved = client.run(&["snapshot", "save", text(&by_etcd)]);
+        assert_eq!(saved, format!("Snapshot saved at {}\n", by_etcd.display()));
     }
-    let saved = run(ctl(&ours), &["snapshot", "save", text(&by_ours)]);
+    let saved = run(ctl(&with_muster), &["snapshot", "save", text(&by_muster)]);
     assert_eq!(
         String::from_utf8_lossy(&saved.stderr),
         "",
         "quiet in a pipe"
     );
-    let line = format!("Snapshot saved at {}\nServer version 3.", by_ours.display());
-    let said = String::from_utf8_lossy(&saved.stdout).into_owned();
-    assert!(said.starts_with(&line), "{said}");
-    assert_eq!(std::fs::read(&by_theirs).ok(), std::fs::read(&by_ours).ok());
-    // Its tool checks every page, ours prints the same in every form.
+    let line = format!(
+        "Snapshot saved at {}\nServer version 3.",
+        by_muster.display()
+    );
+    let output = String::from_utf8_lossy(&saved.stdout).into_owned();
+    assert!(output.starts_with(&line), "{output}");
+    assert_eq!(std::fs::read(&by_etcd).ok(), std::fs::read(&by_muster).ok());
+    // etcd's tool checks every page; muster's prints the same in every form.
     for format in ["simple", "fields", "json", "table"] {
-        let words = ["snapshot", "status", text(&by_ours), "-w", format];
-        let said = printed(utl(), &words);
+        let words = ["snapshot", "status", text(&by_muster), "-w", format];
+        let output = printed(utl(), &words);
         if programs::given_etcd("etcdutl").is_some() {
-            assert_eq!(said, printed(etcdutl(), &words));
+            assert_eq!(output, printed(etcdutl(), &words));
         } else if format == "json" {
             // Release 3.5 counts versions of keys, and has no version of the layout.
-            let [ours, theirs]: [Value; 2] = [said, printed(etcdutl(), &words)]
-                .map(|said| serde_json::from_str(&said).expect("JSON"));
+            let [with_muster, with_etcd]: [Value; 2] = [output, printed(etcdutl(), &words)]
+                .map(|output| serde_json::from_str(&output).expect("JSON"));
             for name in ["hash", "revision", "totalSize"] {
-                assert_eq!(ours[name], theirs[name], "{name}");
+                assert_eq!(with_muster[name], with_etcd[name], "{name}");
             }
         }
     }
     let data = dir.path().join("etcd");
-    let restore = restore_into(&by_ours, &data);
+    let restore = restore_into(&by_muster, &data);
     printed(etcdutl(), &restore);
-    let mut theirs = Store::prepare(Maker::Etcd).with_data(&data);
-    theirs.restart();
-    assert_eq!(content(&theirs.client()), content(&ours.client()));
-    assert_eq!(revision(&theirs.client()), revision(&ours.client()));
+    let mut with_etcd = Store::prepare(Maker::Etcd).with_data(&data);
+    with_etcd.restart();
+    assert_eq!(content(&with_etcd.client()), content(&with_muster.client()));
+    assert_eq!(
+        revision(&with_etcd.client()),
+        revision(&with_muster.client())
+    );
     let old = ["get", "first", "--rev", "4", "--print-value-only"];
-    assert_eq!(theirs.client().run(&old), ours.client().run(&old));
-    let gone = theirs.client().try_run(&["get", "first", "--rev", "2"]);
+    assert_eq!(with_etcd.client().run(&old), with_muster.client().run(&old));
+    let gone = with_etcd.client().try_run(&["get", "first", "--rev", "2"]);
     assert!(gone.is_err_and(|reason| reason.contains("has been compacted")));
-    tell(&theirs.client(), &["put", "first", "4"]);
+    run_ok(&with_etcd.client(), &["put", "first", "4"]);
 }
 
 #[test]
 fn muster_runs_from_an_etcd_snapshot() {
-    let theirs = Store::start(Maker::Etcd);
-    fill(&theirs.client());
+    let with_etcd = Store::start(Maker::Etcd);
+    fill(&with_etcd.client());
     let dir = folder();
     let file = dir.path().join("etcd.db");
-    printed(ctl(&theirs), &["snapshot", "save", text(&file)]);
-    let last = revision(&theirs.client());
+    printed(ctl(&with_etcd), &["snapshot", "save", text(&file)]);
+    let last = revision(&with_etcd.client());
     for (flags, raised, compacted) in [
         (&[][..], BUMP, true),
         (&["--bump-revision", "0"], 0, false),
@@ -199,30 +202,30 @@ fn muster_runs_from_an_etcd_snapshot() {
         let data = dir.path().join(format!("data{raised}{compacted}"));
         let restore = restore_into(&file, &data);
         printed(utl(), &[&restore, flags].concat());
-        let mut ours = Store::prepare(muster()).with_data(&data);
-        ours.restart();
-        let client = ours.client();
-        assert_eq!(content(&client), content(&theirs.client()));
+        let mut with_muster = Store::prepare(muster()).with_data(&data);
+        with_muster.restart();
+        let client = with_muster.client();
+        assert_eq!(content(&client), content(&with_etcd.client()));
         assert_eq!(revision(&client), last + raised);
         let old = client.try_run(&["get", "first", "--rev", "4"]);
         assert_eq!(old.is_err(), compacted, "{old:?}");
-        tell(&client, &["put", "first", "4"]);
+        run_ok(&client, &["put", "first", "4"]);
         assert_eq!(revision(&client), last + raised + 1);
         // As long as it had, or a little less.
         let lease = client.run(&["lease", "list"]);
         let lease = lease.lines().nth(1).expect("a lease");
-        tell(&client, &["lease", "revoke", lease]);
+        run_ok(&client, &["lease", "revoke", lease]);
         assert_eq!(client.value("leased"), Ok(None));
     }
 }
 
 #[test]
 fn an_etcd_snapshot_keeps_its_content_through_export() {
-    let theirs = Store::start(Maker::Etcd);
-    fill(&theirs.client());
+    let etcd = Store::start(Maker::Etcd);
+    fill(&etcd.client());
     let dir = folder();
     let [file, exported] = ["etcd.db", "exported.db"].map(|name| dir.path().join(name));
-    tell(&theirs.client(), &["snapshot", "save", text(&file)]);
+    run_ok(&etcd.client(), &["snapshot", "save", text(&file)]);
     let export = [
         "snapshot",
         "export",
@@ -242,31 +245,34 @@ fn an_etcd_snapshot_keeps_its_content_through_export() {
     printed(etcdutl(), &restore);
     let mut back = Store::prepare(Maker::Etcd).with_data(&data);
     back.restart();
-    assert_eq!(content(&back.client()), content(&theirs.client()));
+    assert_eq!(content(&back.client()), content(&etcd.client()));
 }
 
 /// That of the server that wrote the file. etcd 3.5 has none at the revision of the compaction itself, later ones do.
 #[test]
 fn the_checksum_of_a_snapshot_is_etcds() {
-    let theirs = Store::start(Maker::Etcd);
-    let client = theirs.client();
+    let etcd = Store::start(Maker::Etcd);
+    let client = etcd.client();
     fill(&client);
     let dir = folder();
     let file = dir.path().join("etcd.db");
-    tell(&client, &["snapshot", "save", text(&file)]);
+    run_ok(&client, &["snapshot", "save", text(&file)]);
     let json = |printed: String| -> Value { serde_json::from_str(&printed).expect("JSON") };
     for rev in ["0", "4", "5", "6", "20"] {
-        let told = json(client.run(&["endpoint", "hashkv", "--rev", rev, "-w", "json"]));
-        let ours = printed(utl(), &["hashkv", text(&file), "--rev", rev, "-w", "json"]);
-        let ours = json(ours);
-        assert_eq!(ours["hash"], told[0]["HashKV"]["hash"], "revision {rev}");
-        assert_eq!(ours["compactRevision"], 3);
+        let output = json(client.run(&["endpoint", "hashkv", "--rev", rev, "-w", "json"]));
+        let muster = printed(utl(), &["hashkv", text(&file), "--rev", rev, "-w", "json"]);
+        let muster = json(muster);
+        assert_eq!(
+            muster["hash"], output[0]["HashKV"]["hash"],
+            "revision {rev}"
+        );
+        assert_eq!(muster["compactRevision"], 3);
     }
-    for (rev, said) in [("2", "has 3 to"), ("1000", "has 3 to")] {
+    for (rev, expected) in [("2", "has 3 to"), ("1000", "has 3 to")] {
         let refused = run(utl(), &["hashkv", text(&file), "--rev", rev]);
         let complaint = String::from_utf8_lossy(&refused.stderr);
         assert!(
-            !refused.status.success() && complaint.contains(said),
+            !refused.status.success() && complaint.contains(expected),
             "{complaint}"
         );
     }
@@ -274,23 +280,23 @@ fn the_checksum_of_a_snapshot_is_etcds() {
 
 #[test]
 fn users_and_roles_survive_import_and_export() {
-    let theirs = Store::start(Maker::Etcd);
-    let client = theirs.client();
-    tell(&client, &["put", "open", "1"]);
-    tell(&client, &["put", "closed", "1"]);
-    tell(&client, &["user", "add", "root:secret"]);
-    tell(&client, &["user", "grant-role", "root", "root"]);
-    tell(&client, &["role", "add", "some"]);
-    tell(
+    let with_etcd = Store::start(Maker::Etcd);
+    let client = with_etcd.client();
+    run_ok(&client, &["put", "open", "1"]);
+    run_ok(&client, &["put", "closed", "1"]);
+    run_ok(&client, &["user", "add", "root:secret"]);
+    run_ok(&client, &["user", "grant-role", "root", "root"]);
+    run_ok(&client, &["role", "add", "some"]);
+    run_ok(
         &client,
         &["role", "grant-permission", "some", "readwrite", "open"],
     );
-    tell(&client, &["user", "add", "one:password"]);
-    tell(&client, &["user", "grant-role", "one", "some"]);
-    tell(&client, &["auth", "enable"]);
+    run_ok(&client, &["user", "add", "one:password"]);
+    run_ok(&client, &["user", "grant-role", "one", "some"]);
+    run_ok(&client, &["auth", "enable"]);
     let dir = folder();
     let [file, exported] = ["etcd.db", "exported.db"].map(|name| dir.path().join(name));
-    tell(
+    run_ok(
         &client,
         &["--user", "root:secret", "snapshot", "save", text(&file)],
     );
@@ -300,19 +306,21 @@ fn users_and_roles_survive_import_and_export() {
     printed(etcdutl(), &restore);
     let mut back = Store::prepare(Maker::Etcd).with_data(&data);
     back.restart();
-    asks_who_calls(&back.client());
+    enable_auth(&back.client());
     let data = dir.path().join("ours");
     let restore = restore_into(&file, &data);
     printed(utl(), &restore);
-    let mut ours = Store::prepare(muster()).with_data(&data);
-    ours.restart();
-    asks_who_calls(&ours.client());
+    let mut with_muster = Store::prepare(muster()).with_data(&data);
+    with_muster.restart();
+    enable_auth(&with_muster.client());
     // A snapshot that muster saves has the same content again.
     let again = dir.path().join("again.db");
-    let anybody = ours.client().try_run(&["snapshot", "save", text(&again)]);
-    assert!(anybody.is_err() && !again.exists());
-    tell(
-        &ours.client(),
+    let anonymous = with_muster
+        .client()
+        .try_run(&["snapshot", "save", text(&again)]);
+    assert!(anonymous.is_err() && !again.exists());
+    run_ok(
+        &with_muster.client(),
         &["--user", "root:secret", "snapshot", "save", text(&again)],
     );
     let data = dir.path().join("third");
@@ -320,12 +328,12 @@ fn users_and_roles_survive_import_and_export() {
     printed(etcdutl(), &restore);
     let mut third = Store::prepare(Maker::Etcd).with_data(&data);
     third.restart();
-    asks_who_calls(&third.client());
+    enable_auth(&third.client());
 }
 
 /// A user has the permissions of its role, and an anonymous caller has none.
 #[track_caller]
-fn asks_who_calls(client: &Etcdctl) {
+fn enable_auth(client: &Etcdctl) {
     let one = |words: &[&str]| client.try_run(&[&["--user", "one:password"], words].concat());
     let open = one(&["get", "open", "--print-value-only"]);
     assert_eq!(open, Ok("1\n".to_owned()));
@@ -338,26 +346,26 @@ fn asks_who_calls(client: &Etcdctl) {
 
 #[test]
 fn a_file_out_of_a_data_folder_of_etcd_is_restored() {
-    let mut theirs = Store::start(Maker::Etcd);
-    fill(&theirs.client());
-    let expected = content(&theirs.client());
-    theirs.process().signal(Signal::TERM);
-    theirs.process().wait_exit(wait::LONG);
-    let file = theirs.data().join("member/snap/db");
+    let mut with_etcd = Store::start(Maker::Etcd);
+    fill(&with_etcd.client());
+    let expected = content(&with_etcd.client());
+    with_etcd.process().signal(Signal::TERM);
+    with_etcd.process().wait_exit(wait::LONG);
+    let file = with_etcd.data().join("member/snap/db");
     let dir = folder();
     let data = dir.path().join("data");
     let restore = restore_into(&file, &data);
     let refused = run(utl(), &restore);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(
-        said.contains("snapshot missing hash but --skip-hash-check=false"),
-        "{said}"
+        stderr.contains("snapshot missing hash but --skip-hash-check=false"),
+        "{stderr}"
     );
     assert!(!data.exists());
     printed(utl(), &[&restore[..], &["--skip-hash-check"]].concat());
-    let mut ours = Store::prepare(muster()).with_data(&data);
-    ours.restart();
-    assert_eq!(content(&ours.client()), expected);
+    let mut with_muster = Store::prepare(muster()).with_data(&data);
+    with_muster.restart();
+    assert_eq!(content(&with_muster.client()), expected);
 }
 
 /// As with etcd: written there from the first start or by a restore, found again after a `kill -9`, copied from there by
@@ -374,19 +382,19 @@ fn a_log_may_have_a_folder_of_its_own() {
             .into_iter()
             .any(|name| text(Path::new(&name)).ends_with(".wal"))
     };
-    let mut ours = Store::prepare(muster())
+    let mut with_muster = Store::prepare(muster())
         .with_data(&of("data"))
         .with_option(with_log("log"));
-    ours.restart();
-    fill(&ours.client());
-    let expected = content(&ours.client());
-    ours.kill();
-    ours.restart();
-    assert_eq!(content(&ours.client()), expected);
+    with_muster.restart();
+    fill(&with_muster.client());
+    let expected = content(&with_muster.client());
+    with_muster.kill();
+    with_muster.restart();
+    assert_eq!(content(&with_muster.client()), expected);
     assert!(holds_log("log") && !holds_log("data"));
 
     let file = of("saved.db");
-    printed(ctl(&ours), &["snapshot", "save", text(&file)]);
+    printed(ctl(&with_muster), &["snapshot", "save", text(&file)]);
     let data = of("restored");
     let restore = restore_into(&file, &data);
     let flags = [&*with_log("restored-log"), "--bump-revision=0"];
@@ -397,8 +405,8 @@ fn a_log_may_have_a_folder_of_its_own() {
     restored.restart();
     assert_eq!(content(&restored.client()), expected);
 
-    ours.process().signal(Signal::TERM);
-    ours.process().wait_exit(wait::LONG);
+    with_muster.process().signal(Signal::TERM);
+    with_muster.process().wait_exit(wait::LONG);
     let (data, copy) = (of("data"), of("copy"));
     let backup = [
         "backup",
@@ -415,10 +423,10 @@ fn a_log_may_have_a_folder_of_its_own() {
     let mut lost = Store::prepare(muster()).with_data(&data);
     let process = lost.spawn();
     assert!(!process.wait_exit(wait::LONG).success());
-    let said = process.lines().join("\n");
+    let log = process.lines().join("\n");
     assert!(
-        said.contains("every log file is missing") && said.contains("--wal-dir"),
-        "{said}"
+        log.contains("every log file is missing") && log.contains("--wal-dir"),
+        "{log}"
     );
 }
 
@@ -428,7 +436,7 @@ fn members_restored_from_one_file_are_one_cluster() {
     fill(&store.client());
     let dir = folder();
     let file = dir.path().join("saved.db");
-    tell(&store.client(), &["snapshot", "save", text(&file)]);
+    run_ok(&store.client(), &["snapshot", "save", text(&file)]);
     let mut cluster = Cluster::prepare(Path::new(MUSTER), 3);
     for member in cluster.all() {
         let mut restore = utl();
@@ -446,11 +454,11 @@ fn members_restored_from_one_file_are_one_cluster() {
     for member in cluster.all() {
         assert_eq!(content(&cluster.client(member)), expected);
     }
-    tell(&cluster.client(0), &["put", "later", "1"]);
+    run_ok(&cluster.client(0), &["put", "later", "1"]);
     let leader = cluster.leader_among(&cluster.all());
     cluster.kill(leader);
     let left = cluster.others(leader);
-    wait::until("the others to go on", wait::LONG, || {
+    wait::until("the other members to keep serving", wait::LONG, || {
         let client = cluster.client(left[0]);
         client.try_run(&["put", "later", "2"]).map(|_| ())
     });
@@ -467,7 +475,7 @@ fn an_invalid_restore_is_refused_before_any_change() {
     let dir = folder();
     let path = |name: &str| dir.path().join(name);
     let file = path("saved.db");
-    tell(&store.client(), &["snapshot", "save", text(&file)]);
+    run_ok(&store.client(), &["snapshot", "save", text(&file)]);
     let bytes = std::fs::read(&file).expect("the snapshot");
     let mut tampered = bytes.clone();
     tampered[bytes.len() / 2] ^= 1;
@@ -513,18 +521,18 @@ fn an_invalid_restore_is_refused_before_any_change() {
         let file = path(name);
         let restore = restore_into(&file, &vacant);
         let refused = run(utl(), &[&restore, flags].concat());
-        let said = String::from_utf8_lossy(&refused.stderr);
+        let stderr = String::from_utf8_lossy(&refused.stderr);
         assert!(!refused.status.success(), "{name}");
         assert!(
-            said.starts_with("Error: ") && said.contains(wanted),
-            "{name}: {said}"
+            stderr.starts_with("Error: ") && stderr.contains(wanted),
+            "{name}: {stderr}"
         );
         assert!(!vacant.exists(), "{name} {flags:?}");
     }
     let restore = restore_into(&file, &occupied);
     let refused = run(utl(), &restore);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("found \"mine\""), "{said}");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(stderr.contains("found \"mine\""), "{stderr}");
     let left = std::fs::read_dir(&occupied).expect("a folder").count();
     assert_eq!(left, 1);
 }
@@ -553,7 +561,7 @@ enum Left {
 
 /// Starts a member on the leftover folder.
 #[track_caller]
-fn judge(dir: &Path, expected: &(Value, Value)) -> Left {
+fn inspect_folder(dir: &Path, expected: &(Value, Value)) -> Left {
     if weight(dir) == 0 {
         return Left::Nothing;
     }
@@ -565,13 +573,13 @@ fn judge(dir: &Path, expected: &(Value, Value)) -> Left {
     }
     let before = weight(dir);
     let status = store.spawn().wait_exit(wait::LONG);
-    let said = store.process().lines().join("\n");
-    assert!(!status.success(), "{said}");
+    let log = store.process().lines().join("\n");
+    assert!(!status.success(), "{log}");
     for wanted in [
         "contains an interrupted restore",
         "restore again into the same folder",
     ] {
-        assert!(said.contains(wanted), "{said}");
+        assert!(log.contains(wanted), "{log}");
     }
     assert_eq!(weight(dir), before, "the refused folder was touched");
     Left::Half
@@ -594,13 +602,13 @@ fn a_killed_restore_leaves_nothing_a_detectable_partial_or_all_data() {
             .spawn()
             .expect("etcdctl runs");
         let mut stdin = put.stdin.take().expect("its stdin");
-        std::io::Write::write_all(&mut stdin, &vec![b'v'; 1_000_000]).expect("it reads");
+        std::io::Write::write_all(&mut stdin, &vec![b'v'; 1_000_000]).expect("write to stdin");
         drop(stdin);
         assert!(put.wait().expect("it ends").success());
     }
     let dir = folder();
     let file = dir.path().join("saved.db");
-    tell(&store.client(), &["snapshot", "save", text(&file)]);
+    run_ok(&store.client(), &["snapshot", "save", text(&file)]);
     let expected = content(&store.client());
     let restore = |into: &Path| {
         let mut command = utl();
@@ -619,16 +627,16 @@ fn a_killed_restore_leaves_nothing_a_detectable_partial_or_all_data() {
             std::hint::spin_loop();
         }
         process.kill();
-        if judge(&into, &expected) == Left::Half && half.is_none() {
+        if inspect_folder(&into, &expected) == Left::Half && half.is_none() {
             half = Some(into);
         } else if into.exists() {
-            std::fs::remove_dir_all(&into).expect("room for the next");
+            std::fs::remove_dir_all(&into).expect("remove the folder");
         }
     }
     let half = half.expect("a restore that was killed half-way");
     // The way out that was named.
     printed(restore(&half), &[]);
-    assert_eq!(judge(&half, &expected), Left::All);
+    assert_eq!(inspect_folder(&half, &expected), Left::All);
 }
 
 #[test]
@@ -643,7 +651,7 @@ fn an_interrupted_save_leaves_nothing() {
             .spawn()
             .expect("etcdctl runs");
         let mut stdin = put.stdin.take().expect("its stdin");
-        std::io::Write::write_all(&mut stdin, &vec![b'v'; 1_000_000]).expect("it reads");
+        std::io::Write::write_all(&mut stdin, &vec![b'v'; 1_000_000]).expect("write to stdin");
         drop(stdin);
         assert!(put.wait().expect("it ends").success());
     }

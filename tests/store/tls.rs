@@ -100,7 +100,7 @@ fn a_login_counts_at_the_gateway_beside_a_certificate_with_a_name() {
         assert_ne!(etcdctl.run(&with(&words, &line)), "");
     }
     let ask = |path: &str, question: &str, token: &str| {
-        let said = Command::new(programs::system("curl"))
+        let output = Command::new(programs::system("curl"))
             .args(["-sS", "-d", question, "-H"])
             .arg(format!("Authorization: {token}"))
             .args(["--cacert", text(&secured.authority_file())])
@@ -109,7 +109,7 @@ fn a_login_counts_at_the_gateway_beside_a_certificate_with_a_name() {
             .arg(format!("{}/v3/{path}", secured.url()))
             .output()
             .expect("curl runs");
-        String::from_utf8_lossy(&said.stdout).into_owned()
+        String::from_utf8_lossy(&output.stdout).into_owned()
     };
     // curl leaves a header without a value out.
     let refused = ask("kv/range", r#"{"key":"aw=="}"#, "");
@@ -137,7 +137,7 @@ fn official_clients_are_served_over_tls() {
     }
     // curl uses HTTP/2 or HTTP/1, by its own choice or as its option demands.
     for version in ["--http2", "--http1.1"] {
-        let said = Command::new(programs::system("curl"))
+        let output = Command::new(programs::system("curl"))
             .args(["-sS", version, "-d", r#"{"key":"aw=="}"#])
             .args(["--cacert", text(&secured.authority_file())])
             .args(["--cert", text(&client.certificate)])
@@ -145,21 +145,25 @@ fn official_clients_are_served_over_tls() {
             .arg(format!("{}/v3/kv/range", secured.url()))
             .output()
             .expect("curl runs");
-        let said = String::from_utf8_lossy(&said.stdout).into_owned();
-        assert!(said.contains(r#""value":"dg==""#), "{version}: {said}");
+        let output = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(output.contains(r#""value":"dg==""#), "{version}: {output}");
     }
-    // Ours, with the same words, and with the bare address.
+    // muster's client, with the same arguments, and with the bare address.
     for endpoint in [secured.url(), format!("127.0.0.1:{}", secured.port)] {
-        let said = Command::new(MUSTER)
+        let output = Command::new(MUSTER)
             .args(["ctl", "--endpoints", &endpoint])
             .args(&words)
             .args(["get", "k"])
             .output()
             .expect("muster runs");
-        assert_eq!(String::from_utf8_lossy(&said.stdout), "k\nv\n", "{said:?}");
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout),
+            "k\nv\n",
+            "{output:?}"
+        );
     }
     // The error names the untrusted certificate, unless verification is off.
-    let stranger = |more: &[&str]| {
+    let outsider = |more: &[&str]| {
         Command::new(MUSTER)
             .args(["ctl", "--endpoints", &secured.url()])
             .args(&words[1..])
@@ -170,18 +174,18 @@ fn official_clients_are_served_over_tls() {
     };
     // In a stall the timeout comes before the first handshake ends, and there is no cause to name.
     wait::until("the cause of the refusal", wait::LONG, || {
-        let said = stranger(&["--command-timeout=1s"]);
-        assert!(!said.status.success());
-        let said = String::from_utf8_lossy(&said.stderr).into_owned();
-        said.contains("UnknownIssuer").then_some(()).ok_or(said)
+        let output = outsider(&["--command-timeout=1s"]);
+        assert!(!output.status.success());
+        let output = String::from_utf8_lossy(&output.stderr).into_owned();
+        output.contains("UnknownIssuer").then_some(()).ok_or(output)
     });
-    assert!(stranger(&["--insecure-skip-tls-verify"]).status.success());
+    assert!(outsider(&["--insecure-skip-tls-verify"]).status.success());
     // Without a certificate every client is refused; the store logs the client and the reason.
     let etcdctl = Etcdctl::new(RELEASES[1], &secured.url());
-    let nobody = format!("--cacert={}", text(&secured.authority_file()));
+    let ca_only = format!("--cacert={}", text(&secured.authority_file()));
     // The store logs one rejected connection per second, so it may skip an attempt.
     wait::until("the reason in the log", wait::LONG, || {
-        let refused = etcdctl.try_run(&[&nobody, "--command-timeout=2s", "get", "k"]);
+        let refused = etcdctl.try_run(&[&ca_only, "--command-timeout=2s", "get", "k"]);
         assert!(refused.is_err());
         let log = secured.process.lines().join("\n");
         let logged = log.contains("peer sent no certificates");
@@ -252,40 +256,43 @@ fn names_in_certificates_are_users() {
                 curl.args(["-sS", "-w", " %{http_code}", "-d", r#"{"key":"YQ=="}"#]);
                 let words = words.iter().flat_map(|(flag, file)| [*flag, file]);
                 let output = curl.args(words).arg(format!("{url}/v3/kv/range")).output();
-                let said = String::from_utf8(output.expect("curl runs").stdout).expect("text");
+                let printed = String::from_utf8(output.expect("curl runs").stdout).expect("text");
                 // The objects differ, the texts in them do not.
-                let (body, status) = said.rsplit_once(' ').expect("a status");
+                let (body, status) = printed.rsplit_once(' ').expect("a status");
                 let object = serde_json::from_str(body).unwrap_or(serde_json::Value::Null);
                 let text = object["error"].as_str().unwrap_or(body);
                 return format!("{who}: {step}: {status} {text}");
             }
             let words = words.map(|(flag, file)| format!("{flag}={file}"));
             let output = client.output(&with(&words, &step.split(' ').collect::<Vec<_>>()));
-            let said = [output.stdout, output.stderr].map(|text| {
+            let printed = [output.stdout, output.stderr].map(|text| {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 // The client's log lines differ in times and addresses.
                 let lines = text.lines().filter(|line| !line.starts_with("{\"level\""));
                 lines.collect::<Vec<_>>().join(" ")
             });
-            format!("{who}: {step}: {}", said.concat())
+            format!("{who}: {step}: {}", printed.concat())
         };
         steps.iter().map(answer).collect::<Vec<_>>()
     };
-    let ours = play(Maker::Muster(MUSTER.into()));
-    let mut theirs = play(Maker::Etcd);
+    let muster = play(Maker::Muster(MUSTER.into()));
+    let mut etcd = play(Maker::Etcd);
     // A certificate without a name is a user with an empty name in etcd, and an anonymous caller here.
-    for said in &mut theirs {
-        if said.starts_with("nobody: get a: ") {
-            *said = said.replace("permission denied", "user name is empty");
+    for printed in &mut etcd {
+        if printed.starts_with("nobody: get a: ") {
+            *printed = printed.replace("permission denied", "user name is empty");
         }
     }
-    assert_eq!(ours, theirs);
-    for told in [
+    assert_eq!(muster, etcd);
+    for reported in [
         "ann: get a: a 1",
         "ann: put a 2: Error: etcdserver: permission denied",
         "nobody: get a: Error: etcdserver: user name is empty",
     ] {
-        assert!(ours.iter().any(|said| said == told), "{ours:#?}");
+        assert!(
+            muster.iter().any(|printed| printed == reported),
+            "{muster:#?}"
+        );
     }
 }
 
@@ -383,13 +390,13 @@ fn invalid_tls_settings_are_refused_at_the_start() {
             .args(&flags)
             .output()
             .expect("muster runs");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!output.status.success());
         assert!(
-            said.contains(line) && said.contains(hint),
-            "{flags:?}: {said}"
+            stderr.contains(line) && stderr.contains(hint),
+            "{flags:?}: {stderr}"
         );
-        assert!(!said.contains("PRIVATE KEY"));
+        assert!(!stderr.contains("PRIVATE KEY"));
     }
 }
 
@@ -404,18 +411,18 @@ fn v2_and_grpc_share_a_tls_port() {
         ("--cert-file", text(&shown.certificate)),
         ("--key-file", text(&shown.key)),
     ];
-    let said = |mut command: Command, words: &[&str]| {
-        let output = command.args(words).output().expect("it runs");
+    let printed = |mut command: Command, words: &[&str]| {
+        let output = command.args(words).output().expect("the command runs");
         let err = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{words:?}: {err}");
         String::from_utf8(output.stdout).expect("text")
     };
     let clients = || {
-        let mut ours = Command::new(MUSTER);
-        ours.env_clear().arg("ctl");
-        let mut theirs = Command::new(programs::etcdctl_of_distribution());
-        theirs.env_clear();
-        [ours, theirs].map(|mut command| {
+        let mut muster = Command::new(MUSTER);
+        muster.env_clear().arg("ctl");
+        let mut etcd = Command::new(programs::etcdctl_of_distribution());
+        etcd.env_clear();
+        [muster, etcd].map(|mut command| {
             command.env("ETCDCTL_API", "2").args(["--endpoints", &url]);
             command.args(["--timeout=20s", "--total-timeout=60s"]);
             command.args(files.map(|(flag, file)| format!("{flag}={file}")));
@@ -423,7 +430,7 @@ fn v2_and_grpc_share_a_tls_port() {
         })
     };
     for client in clients() {
-        assert_eq!(said(client, &["set", "/a", "1"]), "1\n");
+        assert_eq!(printed(client, &["set", "/a", "1"]), "1\n");
     }
     for version in ["--http1.1", "--http2"] {
         let mut curl = Command::new(programs::system("curl"));
@@ -431,13 +438,13 @@ fn v2_and_grpc_share_a_tls_port() {
             .args(["--cacert", text(&ca), "--cert", text(&shown.certificate)])
             .args(["--key", text(&shown.key)]);
         let value = format!("value={version}");
-        let put = said(
+        let put = printed(
             curl,
             &["-X", "PUT", &format!("{url}/v2/keys/a"), "-d", &value],
         );
         assert!(put.contains(&format!("\"value\":\"{version}\"")), "{put}");
         for client in clients() {
-            assert_eq!(said(client, &["get", "/a"]), format!("{version}\n"));
+            assert_eq!(printed(client, &["get", "/a"]), format!("{version}\n"));
         }
         let client = Etcdctl::new(RELEASES[1], &url);
         let words = secured.words(&shown);
@@ -470,12 +477,12 @@ fn a_write_with_a_rejected_certificate_is_retried() {
     assert_eq!(put(&both, &with(&words, &[])), "OK\n");
     // In a stall the timeout comes before the first rejection, and there is no cause to name.
     wait::until("the hint about the certificate", wait::LONG, || {
-        let said = put(&rejecting.url(), &["--command-timeout=1s"]);
+        let printed = put(&rejecting.url(), &["--command-timeout=1s"]);
         assert!(
-            said.starts_with("Error: context deadline exceeded\n"),
-            "{said}"
+            printed.starts_with("Error: context deadline exceeded\n"),
+            "{printed}"
         );
-        let hinted = said.ends_with("set --cert and --key\n");
-        hinted.then_some(()).ok_or(said)
+        let hinted = printed.ends_with("set --cert and --key\n");
+        hinted.then_some(()).ok_or(printed)
     });
 }

@@ -4,9 +4,9 @@
 mod auth;
 mod clients;
 mod commands;
-mod figures;
 mod migrate;
 mod sequences;
+mod statistics;
 mod view;
 
 use std::net::SocketAddr;
@@ -19,11 +19,11 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::wait;
 use serde_json::Value;
 
-fn ours() -> Store {
+fn start_muster() -> Store {
     Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()))
 }
 
-fn theirs() -> Store {
+fn start_etcd() -> Store {
     let mut store = Store::prepare(Maker::Etcd).with_option("--enable-v2");
     store.restart();
     // Its index also counts its own internal writes after its start.
@@ -70,7 +70,7 @@ fn send(store: &Store, user: &str, method: &str, path: &str, kind: &str, body: &
 
 /// The content of a response, with indexes counted from `base`. Omits the intended differences: `createdIndex` of an overwritten
 /// node, which is kept here, and the expiration time, which is never the same.
-fn said(response: &Response, base: i64) -> (u16, Value, Option<i64>) {
+fn normalize(response: &Response, base: i64) -> (u16, Value, Option<i64>) {
     let mut value = serde_json::from_str(&response.body).unwrap_or(Value::Null);
     shift(&mut value, base);
     let index = response.header("x-etcd-index").map(|index| {
@@ -130,10 +130,10 @@ fn ordered(text: &str, base: i64) -> String {
     text.split('/').map(name).collect::<Vec<_>>().join("/")
 }
 
-/// Two stores count a time to live down from different moments. Takes over the expected one where ours differs by no
+/// Two stores count a time to live down from different moments. Takes over the expected one where muster's differs by no
 /// more than the whole seconds that have passed since the first write.
-fn align_ttls(told: &mut Value, expected: &Value, began: Instant) {
-    match told {
+fn align_ttls(output: &mut Value, expected: &Value, began: Instant) {
+    match output {
         Value::Array(list) => {
             for (place, one) in list.iter_mut().enumerate() {
                 align_ttls(one, &expected[place], began);
@@ -143,10 +143,10 @@ fn align_ttls(told: &mut Value, expected: &Value, began: Instant) {
             for (name, one) in map {
                 let other = &expected[name];
                 match (name.as_str(), one.as_i64(), other.as_i64()) {
-                    ("ttl", Some(ours), Some(theirs))
-                        if ours.abs_diff(theirs) <= began.elapsed().as_secs() =>
+                    ("ttl", Some(muster_ttl), Some(etcd_ttl))
+                        if muster_ttl.abs_diff(etcd_ttl) <= began.elapsed().as_secs() =>
                     {
-                        *one = theirs.into();
+                        *one = etcd_ttl.into();
                     }
                     _ => align_ttls(one, other, began),
                 }
@@ -166,13 +166,13 @@ fn base(store: &Store) -> i64 {
 /// Both stores give the same response to each line.
 #[track_caller]
 fn same<'l>(lines: impl IntoIterator<Item = &'l str>) {
-    let (ours, theirs) = (ours(), theirs());
-    let (our_base, their_base) = (base(&ours), base(&theirs));
+    let (muster, etcd) = (start_muster(), start_etcd());
+    let (muster_base, etcd_base) = (base(&muster), base(&etcd));
     let began = Instant::now();
     for line in lines {
-        let mut told = said(&ask(&ours, line), our_base);
-        let expected = said(&ask(&theirs, line), their_base);
-        align_ttls(&mut told.1, &expected.1, began);
-        assert_eq!(told, expected, "{line}");
+        let mut output = normalize(&ask(&muster, line), muster_base);
+        let expected = normalize(&ask(&etcd, line), etcd_base);
+        align_ttls(&mut output.1, &expected.1, began);
+        assert_eq!(output, expected, "{line}");
     }
 }

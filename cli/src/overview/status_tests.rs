@@ -100,12 +100,12 @@ fn the_status_is_rendered_as_json_and_as_changes() {
     after.leader = 0xa2;
     after.revision += 1;
     after.leases = Ok(Leases::default());
-    let told: Vec<String> = changed_facts(&before.facts(), &after.facts())
+    let actual: Vec<String> = changed_facts(&before.facts(), &after.facts())
         .into_iter()
         .map(|(what, was, is)| format!("{what}: {was:?} -> {is:?}"))
         .collect();
     assert_eq!(
-        told,
+        actual,
         [
             r#"lease 70: Some("near its end (/services/web/a)") -> None"#,
             r#"member n1: Some("leader 3.7.0") -> Some("follower 3.7.0")"#,

@@ -141,27 +141,27 @@ mod tests {
     #[test]
     fn events_and_listings_both_produce_changes() {
         let mut rows = Rows::new();
-        let mut told = |key: &[u8], value: Option<&[u8]>| {
+        let mut changes = |key: &[u8], value: Option<&[u8]>| {
             let change = apply(&Words, &mut rows, key, value.map(|value| (value, 1)));
             change.map(|change| (change.line(&Words, 0), change.json(&Words, 0).to_string()))
         };
         let pair = |line: &str, json: &str| Some((line.to_owned(), json.to_owned()));
         assert_eq!(
-            told(b"a", Some(b"1")),
+            changes(b"a", Some(b"1")),
             pair("+ 1", r#"{"change":"added","word":"1"}"#)
         );
-        assert_eq!(told(b"a", Some(b"1")), None);
+        assert_eq!(changes(b"a", Some(b"1")), None);
         assert_eq!(
-            told(b"a", Some(b"2")),
+            changes(b"a", Some(b"2")),
             pair("~ 2", r#"{"change":"changed","word":"2"}"#)
         );
         // A row whose value no longer parses is removed.
         assert_eq!(
-            told(b"a", Some(b"\xff")),
+            changes(b"a", Some(b"\xff")),
             pair("- 2", r#"{"change":"removed","word":"2"}"#)
         );
-        assert_eq!(told(b"b", None), None);
-        assert!(told(b"b", Some(b"3")).is_some() && told(b"c", Some(b"4")).is_some());
+        assert_eq!(changes(b"b", None), None);
+        assert!(changes(b"b", Some(b"3")).is_some() && changes(b"c", Some(b"4")).is_some());
         let listed = BTreeMap::from([
             (b"c".to_vec(), (b"5".to_vec(), 1)),
             (b"d".to_vec(), (b"6".to_vec(), 1)),

@@ -508,7 +508,7 @@ async fn consul_serves_hundreds_of_resources_over_a_few_connections() {
                 let next = std::future::poll_fn(|context| source.poll_next(context)).await;
                 let Some(Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = next
                 else {
-                    panic!("the source goes on")
+                    panic!("the source is still running")
                 };
                 let wanted = value.to_string();
                 let new = snapshot.iter().filter(|(_, entry)| entry.value == wanted);

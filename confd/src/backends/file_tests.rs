@@ -22,7 +22,7 @@ async fn next(source: &mut Box<dyn Source>) -> Event {
     tokio::time::timeout(Duration::from_secs(30), next)
         .await
         .expect("an event")
-        .expect("the source goes on")
+        .expect("the source is still running")
 }
 
 #[test]

@@ -383,7 +383,7 @@ mod tests {
             // A name like that of a backend.
             ("render env", "render env"),
             ("--resource env diff", "--resource=env diff"),
-            // Ours pass, with one dash too.
+            // muster's own flags pass, also with one dash.
             (
                 "--state-dir /s -state-dir=/t --endpoints x",
                 "--state-dir /s --state-dir=/t --endpoints=x",

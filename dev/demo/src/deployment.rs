@@ -147,7 +147,7 @@ impl Deployment {
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         let expected = self.expected();
         let (journal, proxy, muster) = (self.journal.clone(), self.proxy, &mut self.muster);
-        let ours = |named: &dyn Fn(&str) -> bool| -> BTreeSet<String> {
+        let own = |named: &dyn Fn(&str) -> bool| -> BTreeSet<String> {
             let started = self.started.iter();
             started.filter(|id| named(id)).cloned().collect()
         };
@@ -157,7 +157,7 @@ impl Deployment {
                 return Ok(Err(reason));
             }
             let registry = journal.registry();
-            let registered = ours(&|id| registry.keys().any(|key| key.contains(id)));
+            let registered = own(&|id| registry.keys().any(|key| key.contains(id)));
             if registered != expected {
                 return Err(format!(
                     "the store has {registered:?}, expected {expected:?}"
@@ -175,7 +175,7 @@ impl Deployment {
             }
             // Each nginx worker balances independently, so reaching all instances takes several rounds.
             let responding = web::instances_of(proxy, &host_name(proxy), 4 * registry.len())?;
-            let responding = ours(&|id| responding.contains(id));
+            let responding = own(&|id| responding.contains(id));
             if responding != expected {
                 return Err(format!(
                     "nginx routes to {responding:?}, expected {expected:?}"

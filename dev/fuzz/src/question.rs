@@ -11,7 +11,6 @@ use hickory_proto::rr::Name;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-/// See the module.
 ///
 /// # Panics
 /// When a response does not match its query, or a removed instance leaves traces.

@@ -81,7 +81,7 @@ fn check(path: &str, decoded: Decoded) {
             let machine = guarded();
             let shown = machine.range(&range).map(|reply| reply.kvs);
             if machine
-                .authorize(Some(&somebody(&machine)), Access::Range(&range))
+                .authorize(Some(&restricted_user(&machine)), Access::Range(&range))
                 .is_ok()
             {
                 shown.iter().flatten().for_each(permitted);
@@ -91,7 +91,7 @@ fn check(path: &str, decoded: Decoded) {
             let machine = guarded();
             let shown = machine.read_txn(&txn);
             if machine
-                .authorize(Some(&somebody(&machine)), Access::Txn(&txn))
+                .authorize(Some(&restricted_user(&machine)), Access::Txn(&txn))
                 .is_ok()
                 && let Ok(reply) = shown
             {
@@ -103,7 +103,8 @@ fn check(path: &str, decoded: Decoded) {
             let mut encoded = Vec::new();
             command.encode(&mut encoded);
             assert_eq!(Command::decode(Bytes::from(encoded)).as_ref(), Ok(&command));
-            let may = machine.authorize(Some(&somebody(&machine)), Access::Command(&command));
+            let may =
+                machine.authorize(Some(&restricted_user(&machine)), Access::Command(&command));
             let next = Index(machine.applied().0 + 1);
             // With authentication off: an authorized user would get the same result.
             disable(&mut machine);
@@ -138,7 +139,7 @@ fn permitted_txn(txn: &TxnReply) {
 }
 
 /// A user who may read and write from [`FROM`] to before [`TO`].
-fn somebody(machine: &Machine) -> Actor {
+fn restricted_user(machine: &Machine) -> Actor {
     Actor::User {
         name: Arc::from("u"),
         revision: machine.auth().revision(),

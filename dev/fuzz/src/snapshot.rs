@@ -42,7 +42,7 @@ pub fn run(data: &[u8]) {
     );
     let again = again.finish().map(|machine| self::written(&machine));
     assert_eq!(again, Ok(written));
-    use_it(&mut machine);
+    exercise(&mut machine);
 }
 
 fn written(machine: &Machine) -> Vec<u8> {
@@ -55,7 +55,7 @@ fn written(machine: &Machine) -> Vec<u8> {
 }
 
 /// Answers may be anything, as long as there is one.
-fn use_it(machine: &mut Machine) {
+fn exercise(machine: &mut Machine) {
     let all = KeyRange {
         start: Bytes::new(),
         end: RangeEnd::Open,

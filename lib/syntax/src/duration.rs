@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn invalid_durations_are_refused_with_go_s_messages() {
-        for (text, said) in [
+        for (text, expected) in [
             ("", r#"time: invalid duration """#),
             ("-", r#"time: invalid duration "-""#),
             ("s", r#"time: invalid duration "s""#),
@@ -243,7 +243,7 @@ mod tests {
             ("3000000h", r#"time: invalid duration "3000000h""#),
         ] {
             let refused = parse(text).map_err(|why| why.to_string());
-            assert_eq!(refused, Err(said.to_owned()), "{text}");
+            assert_eq!(refused, Err(expected.to_owned()), "{text}");
         }
     }
 

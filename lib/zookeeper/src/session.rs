@@ -362,14 +362,14 @@ mod tests {
 
     #[test]
     fn a_watch_matches_only_paths_in_its_tree() {
-        for (path, root, heard) in [
+        for (path, root, expected) in [
             ("/a", "/a", true),
             ("/a/b/c", "/a", true),
             ("/ab", "/a", false),
             ("/", "/a", false),
             ("/a", "/", true),
         ] {
-            assert_eq!(at_or_below(path, root), heard, "{path} below {root}");
+            assert_eq!(at_or_below(path, root), expected, "{path} below {root}");
         }
     }
 }

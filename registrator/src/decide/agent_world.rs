@@ -339,7 +339,7 @@ impl World {
         }
     }
 
-    /// Fair weather until nothing moves any more.
+    /// Runs without faults until the agent is idle.
     fn calm(&mut self) {
         if !self.engine_up {
             self.engine_up = true;

@@ -150,14 +150,14 @@ fn addresses_of_published_ports() {
             "= 10.9.9.9:10000",
         ),
         (
-            "told, bound elsewhere",
+            "configured, bound elsewhere",
             &["10.1.1.1:10000"],
             &["10.9.9.9"],
             v4,
             "= 10.9.9.9:10000",
         ),
         (
-            "told the other family",
+            "configured for the other family",
             &["[::]:10000"],
             &["10.9.9.9"],
             v4,
@@ -171,14 +171,14 @@ fn addresses_of_published_ports() {
             "published on 127.0.0.1 only",
         ),
         (
-            "local, told another",
+            "local, another address configured",
             &["127.0.0.1:10000"],
             &["10.9.9.9"],
             v4,
             "published on 127.0.0.1 only",
         ),
         (
-            "local, told so",
+            "local, configured as such",
             &["127.0.0.1:10000"],
             &["127.0.0.1"],
             v4,

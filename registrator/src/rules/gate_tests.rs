@@ -56,7 +56,7 @@ fn the_wait_for_a_first_result_ends() {
         (Health::Starting, 4 * SECOND, true, Some(1_000)),
         (Health::Starting, 5 * SECOND, false, None),
         (Health::Starting, i64::MAX, false, None),
-        // The engine's clock is ahead of ours.
+        // The engine's clock is ahead of the agent's.
         (Health::Starting, -SECOND, true, Some(5_000)),
         // A result counts whenever it comes.
         (Health::Unhealthy, 9 * SECOND, true, None),

@@ -173,7 +173,7 @@ mod tests {
                 "--loglevel critical --logfile /l",
                 "--log-level=error --log-file=/l",
             ),
-            // Ours pass, and URLs that are theirs.
+            // muster's own flags pass, and so do the original's URLs.
             ("--layout native --node n", "--layout native --node n"),
             (
                 "--docker-host tcp://h:1 etcd://h",

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::scene::{GENTLE, Running, Scene};
 
-/// The services this Consul has of the scene, by id.
+/// The services this Consul has of the fixture, by id.
 fn services(consul: &Consul, scene: &Scene) -> BTreeMap<String, Value> {
     let text = consul.get("/v1/agent/services");
     let mut all: BTreeMap<String, Value> = serde_json::from_str(&text).unwrap();
@@ -76,7 +76,7 @@ fn a_service_with_its_checks_comes_and_goes() {
     assert_eq!(service["Port"], 80);
     let at = container.inspect("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}");
     assert_eq!(service["Address"], at.trim());
-    // One check that Consul makes and one that only the agent's signs of life keep.
+    // One check that Consul makes and one that only the agent's heartbeats keep passing.
     wait::until("both checks to pass", wait::LONG, || {
         let checks = checks(&consul, id);
         if checks.len() == 2 && checks.values().all(|status| status == "passing") {
@@ -264,7 +264,7 @@ fn services_are_registered_again_after_consul_loses_its_data() {
     }
 }
 
-/// Keys and values of the scene's service, with the session that holds them.
+/// Keys and values of the fixture's service, with the session that holds them.
 fn keys(consul: &Consul, scene: &Scene) -> Vec<(String, Value)> {
     let text = consul.get(&format!("/v1/kv/services/{}/?recurse", scene.service));
     if text.is_empty() {
@@ -437,7 +437,7 @@ fn upstream_s_leftover_entries_are_adopted_or_removed_on_request() {
     agent.stop(StopPolicy::Revoke);
 }
 
-/// Keys of the scene's service, and whether a session holds each.
+/// Keys of the fixture's service, and whether a session holds each.
 fn keys_and_holders(consul: &Consul, scene: &Scene) -> Vec<(String, bool)> {
     let mut found: Vec<(String, bool)> = keys(consul, scene)
         .into_iter()

@@ -63,10 +63,10 @@ fn an_idle_agent_sends_only_pings_and_keep_alives() {
     });
     // The agent publishes its status once, within seconds. After that, with a TTL of three seconds, it sends one keep-alive per
     // second and nothing else.
-    let (pings, signs) = wait::until("five signs of life alone", wait::LONG * 2, || {
+    let (pings, signs) = wait::until("five heartbeats alone", wait::LONG * 2, || {
         let revision = scene.revision();
         let (asked, before) = (fake.counts(), calls(&scene));
-        let said = wait::until("five signs of life", wait::LONG, || {
+        let said = wait::until("five heartbeats", wait::LONG, || {
             let more = since(&before, calls(&scene));
             match more.get("LeaseKeepAlive") {
                 Some(signs) if *signs >= 5 => Ok(more),

@@ -41,7 +41,7 @@ impl Drop for Network<'_> {
     }
 }
 
-/// Waits until the one record of the scene has this address, or no record exists.
+/// Waits until the one record of the fixture has this address, or no record exists.
 fn address_becomes(scene: &Scene, want: Option<&str>) {
     wait::until("the address", wait::LONG, || {
         let keys = scene.keys();

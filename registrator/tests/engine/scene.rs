@@ -90,7 +90,7 @@ impl Scene {
         Running::start(self.config())
     }
 
-    /// A container of this scene's service that exposes port 80 and runs `script`.
+    /// A container of this fixture's service that exposes port 80 and runs `script`.
     pub(crate) fn container(&self, options: &[&str], script: &str) -> Container {
         let owner = format!("{OWNER_LABEL}={}", std::process::id());
         let name = format!("SERVICE_NAME={}", self.service);
@@ -112,7 +112,7 @@ impl Scene {
         }
     }
 
-    /// Keys and values of this scene's service.
+    /// Keys and values of this fixture's service.
     pub(crate) fn keys(&self) -> Vec<(String, String)> {
         self.keys_below(&format!("/services/{}/", self.service))
     }
@@ -182,7 +182,7 @@ impl Scene {
         answer.header().unwrap().revision()
     }
 
-    /// Events under this scene's service since `revision`, oldest first: true for a put.
+    /// Events under this fixture's service since `revision`, oldest first: true for a put.
     pub(crate) fn events_since(&self, revision: i64) -> Vec<(bool, String)> {
         let mut client = self.client.clone();
         // Beside the service's keys, within the watched prefix: everything before it has been seen

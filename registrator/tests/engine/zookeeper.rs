@@ -14,7 +14,7 @@ use zookeeper::{Client, Error, Options};
 
 use crate::scene::{GENTLE, Running, Scene};
 
-/// The scene's nodes on the server.
+/// The fixture's nodes on the server.
 struct Nodes {
     runtime: Runtime,
     client: Client,

@@ -167,8 +167,8 @@ fn a_damaged_file_is_refused_with_a_reason() {
         (&|file| file[leaf + 16 + 4] = 0, "non-overlapping"),
         (&|file| file[leaf + 16] = 1, "no nested bucket"),
     ] {
-        let said = changed(change);
-        assert!(said.contains(wanted), "{said} instead of {wanted}");
+        let actual = changed(change);
+        assert!(actual.contains(wanted), "{actual} instead of {wanted}");
     }
 }
 
@@ -195,8 +195,8 @@ fn a_page_cycle_is_refused() {
         let mut file = file.clone();
         let id = (branch as u64).to_le_bytes();
         file[at + 16 + 8..][..8].copy_from_slice(&id);
-        let said = read(&file).unwrap_err().to_string();
-        assert!(said.contains("no page to be referenced twice"), "{said}");
+        let error = read(&file).unwrap_err().to_string();
+        assert!(error.contains("no page to be referenced twice"), "{error}");
         tried += 1;
     }
     assert!(tried > 1, "{tried}");

@@ -51,14 +51,17 @@ impl Watch for Front {
             })
         });
         let requests = request.into_inner().map_while(Result::ok);
-        let told = WatchClient::new(self.store.clone()).watch(requests).await?;
+        let responses = WatchClient::new(self.store.clone()).watch(requests).await?;
         // The client of a cancelled watch stays on the stream and receives no more events for this watch.
         let mut ended = false;
-        let answers = told.into_inner().merge(cancelled).filter(move |answer| {
-            let was_ended = ended;
-            ended |= matches!(answer, Ok(answer) if answer.canceled);
-            !was_ended
-        });
+        let answers = responses
+            .into_inner()
+            .merge(cancelled)
+            .filter(move |answer| {
+                let was_ended = ended;
+                ended |= matches!(answer, Ok(answer) if answer.canceled);
+                !was_ended
+            });
         Ok(Response::new(Box::pin(answers)))
     }
 }
@@ -117,7 +120,7 @@ async fn put(store: &Channel, numbers: Range<u64>) {
 }
 
 /// Waits until these are delivered, each once and in order.
-async fn told(feed: &mut Feed, mut numbers: Range<u64>) {
+async fn expect_events(feed: &mut Feed, mut numbers: Range<u64>) {
     while !numbers.is_empty() {
         let Some(Event::Advanced { mut changes, .. }) = feed.next().await else {
             panic!("keys were read again, or the feed has ended, before {numbers:?}");
@@ -155,7 +158,7 @@ async fn a_watch_that_was_cancelled_goes_on_where_it_ended() {
     for time in 0..TIMES {
         let first = time * 100;
         put(&front.store, first..first + 10).await;
-        told(&mut feed, first..first + 10).await;
+        expect_events(&mut feed, first..first + 10).await;
         put(&front.store, first + 10..first + 20).await;
         assert_eq!(
             front.cancel.send("too slow").unwrap(),
@@ -163,7 +166,7 @@ async fn a_watch_that_was_cancelled_goes_on_where_it_ended() {
             "number of watchers"
         );
         put(&front.store, first + 20..first + 100).await;
-        told(&mut feed, first + 10..first + 100).await;
+        expect_events(&mut feed, first + 10..first + 100).await;
     }
     assert_eq!(feed.status().borrow().stats.resumes, TIMES);
 }

@@ -116,7 +116,7 @@ async fn a_holder_sends_keep_alives_and_detects_a_lost_lease() {
     let lease = Lease::acquire(&client, 77, 1).await.unwrap().lease;
     // etcd's minimum TTL is longer than the requested one, and etcd returns it.
     assert_eq!(lease.ttl, Duration::from_secs(2));
-    let (beats, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let (beats, mut received) = tokio::sync::mpsc::unbounded_channel();
     let holder = client.clone();
     let held = tokio::spawn(async move {
         lease
@@ -127,7 +127,7 @@ async fn a_holder_sends_keep_alives_and_detects_a_lost_lease() {
     });
     // Keep-alives for twice the TTL: the lease survives only because of them.
     for _ in 0..6 {
-        heard.recv().await.unwrap();
+        received.recv().await.unwrap();
     }
     lease.revoke(&client).await.unwrap();
     assert!(matches!(held.await.unwrap(), KeepAliveEnd::Lost));
@@ -153,7 +153,7 @@ async fn a_holder_learns_that_the_store_is_gone() {
         .unwrap()
         .client;
     let lease = Lease::acquire(&client, 78, 60).await.unwrap().lease;
-    let (beats, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let (beats, mut received) = tokio::sync::mpsc::unbounded_channel();
     let holder = client.clone();
     let held = tokio::spawn(async move {
         lease
@@ -162,7 +162,7 @@ async fn a_holder_learns_that_the_store_is_gone() {
             })
             .await
     });
-    heard.recv().await.unwrap();
+    received.recv().await.unwrap();
     store.kill();
     assert!(matches!(held.await.unwrap(), KeepAliveEnd::Broken(_)));
 }

@@ -413,7 +413,7 @@ mod tests {
             judge(4, &registration(4, "d")).unwrap(),
             RegistrationState::Unknown
         );
-        for (size, registration, said) in [
+        for (size, registration, expected) in [
             (
                 3,
                 registration(4, "d"),
@@ -427,7 +427,7 @@ mod tests {
             ),
         ] {
             let error = judge(size, &registration).unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

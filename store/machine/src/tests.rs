@@ -1,7 +1,7 @@
 //! The machine as a whole: tables for the rules of the reference, and a reference model that does the same by brute force.
 
 pub(crate) mod dump;
+mod model;
+mod model_comparison;
 pub(crate) mod rules;
 pub(crate) mod strategies;
-mod twin;
-mod twins;

@@ -236,13 +236,13 @@ mod tests {
             ("Vl", MemberChange::Promote { id: 2 }, (2, 2, 2, 1), vec![]),
             ("V.v", add(false), (3, 2, 1, 1), vec![2]),
         ] {
-            let told = view(members).shortfall(&change);
+            let actual = view(members).shortfall(&change);
             assert_eq!(
-                (told.voters, told.quorum, told.started, told.active),
+                (actual.voters, actual.quorum, actual.started, actual.active),
                 numbers,
                 "{members} {change:?}"
             );
-            assert_eq!(told.inactive, away, "{members} {change:?}");
+            assert_eq!(actual.inactive, away, "{members} {change:?}");
         }
     }
 

@@ -253,7 +253,7 @@ mod tests {
             machine
                 .apply(Index(1), Command::Put(put))
                 .reply
-                .expect("room");
+                .expect("the quota allows it");
         }
         let quota = Command::Space(SpaceChange::Quota { bytes: 1_000 });
         machine.apply(Index(2), quota).reply.expect("a quota");
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn each_threshold_warns_once_until_usage_falls_well_below_it() {
         let mut space = Space::new(&Machine::new(Limits::NONE));
-        for (bytes, said) in [
+        for (bytes, expected) in [
             (799, None),
             (800, Some(80)),
             (850, None),
@@ -282,7 +282,7 @@ mod tests {
                 Notice::SpaceUsed { percent, .. } => percent,
                 other => panic!("{other:?}"),
             });
-            assert_eq!(percent, said, "{bytes}");
+            assert_eq!(percent, expected, "{bytes}");
         }
     }
 

@@ -98,8 +98,8 @@ mod tests {
             [Effect::Upstream(7), Effect::Upstream(8)]
         );
         leases.on_upstream_response(&answer(7));
-        let told = [1, 2, 2].map(|client| Effect::Client(client, answer(7)));
-        assert_eq!(leases.take_effects(), told);
+        let responses = [1, 2, 2].map(|client| Effect::Client(client, answer(7)));
+        assert_eq!(leases.take_effects(), responses);
         assert_eq!(leases.coalesced(), 2);
         leases.on_upstream_response(&answer(7));
         assert!(leases.take_effects().is_empty());
@@ -117,13 +117,13 @@ mod tests {
         ) {
             let mut leases = KeepAlives::default();
             let mut asked: BTreeMap<(Client, i64), usize> = BTreeMap::new();
-            let mut told: BTreeMap<(Client, i64), usize> = BTreeMap::new();
+            let mut responses: BTreeMap<(Client, i64), usize> = BTreeMap::new();
             let mut under_way: Vec<i64> = Vec::new();
             let mut settle = |leases: &mut KeepAlives, under_way: &mut Vec<i64>| {
                 for effect in leases.take_effects() {
                     match effect {
                         Effect::Upstream(lease) => under_way.push(lease),
-                        Effect::Client(client, answer) => *told.entry((client, answer.id)).or_default() += 1,
+                        Effect::Client(client, answer) => *responses.entry((client, answer.id)).or_default() += 1,
                     }
                 }
             };
@@ -147,7 +147,7 @@ mod tests {
                 leases.on_upstream_response(&answer(lease));
                 settle(&mut leases, &mut under_way);
             }
-            prop_assert_eq!(told, asked);
+            prop_assert_eq!(responses, asked);
         }
     }
 }

@@ -91,7 +91,9 @@ mod tests {
     fn the_documented_exit_statuses_match_the_code() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
         let text = std::fs::read_to_string(path).expect("docs/cli.md");
-        let (_, table) = text.split_once("## Exit statuses").expect("its part");
+        let (_, table) = text
+            .split_once("## Exit statuses")
+            .expect("the section on exit statuses");
         let rows: Vec<&str> = table
             .lines()
             .skip_while(|line| !line.starts_with("|---"))

@@ -1,18 +1,18 @@
 //! Crash images: a workload is cut off at every single operation, and every possible disk state is reopened.
 //!
-//! Promises: everything synced is there; nothing is there that was not appended; the order is kept, so the log is a prefix of the
+//! Invariants: synced entries survive; only appended entries exist; the order is kept, so the log is a prefix of the
 //! appends; an append is there whole or not at all; a torn tail is never taken for damage.
 
-mod twin;
+mod model;
 
 use bytes::Bytes;
+use model::{IDENTITY, Model, config, entry, in_both_places, open, try_open};
 use store_wal::sim::{Operation, SimDisk, Tear};
 use store_wal::{Record, Vote, Wal, WalError};
-use twin::{IDENTITY, Twin, config, entry, in_both_places, open, try_open};
 
 /// States the log may be in after a cut: the last one known durable, and each one appended since.
 struct History {
-    states: Vec<Twin>,
+    states: Vec<Model>,
     durable: usize,
 }
 
@@ -20,13 +20,13 @@ struct History {
 /// snapshot, a purge with reuse, a snapshot from elsewhere. Stops where the power is cut.
 struct Run {
     history: History,
-    twin: Twin,
+    model: Model,
 }
 
 impl Run {
     fn append(&mut self, wal: &mut Wal<SimDisk>, records: &[Record]) -> Result<(), WalError> {
-        self.twin.append(records);
-        self.history.states.push(self.twin.clone());
+        self.model.append(records);
+        self.history.states.push(self.model.clone());
         wal.append(records)
     }
 
@@ -44,8 +44,8 @@ impl Run {
         for chunk in &chunks {
             writer.write(chunk)?;
         }
-        self.twin.snapshot(index, term, chunks);
-        self.history.states.push(self.twin.clone());
+        self.model.snapshot(index, term, chunks);
+        self.history.states.push(self.model.clone());
         wal.snapshot_finish(writer)?;
         self.history.durable = self.history.states.len() - 1;
         Ok(())
@@ -141,12 +141,12 @@ fn run_until(operations: Option<u64>) -> (SimDisk, History, bool) {
         disk.cut_power_after(operations);
     }
     let history = History {
-        states: vec![Twin::default()],
+        states: vec![Model::default()],
         durable: 0,
     };
     let mut run = Run {
         history,
-        twin: Twin::default(),
+        model: Model::default(),
     };
     let done = run.work(&disk).is_ok();
     (disk, run.history, done)
@@ -156,7 +156,7 @@ fn check(image: &SimDisk, history: &History, context: &str) -> bool {
     let (mut wal, recovered) =
         try_open(image).unwrap_or_else(|error| panic!("{context}: refused: {error}"));
     let cut = recovered.torn_tail.is_some();
-    let found = Twin::of(recovered);
+    let found = Model::of(recovered);
     let allowed = &history.states[history.durable..];
     assert!(
         allowed.contains(&found),
@@ -167,21 +167,21 @@ fn check(image: &SimDisk, history: &History, context: &str) -> bool {
     let again = image.after_power_cut(Tear::Lose, 0);
     let (_, recovered) = open(&again);
     assert!(recovered.torn_tail.is_none(), "{context}: cut again");
-    assert_eq!(Twin::of(recovered), found, "{context}: opened again");
-    // The log goes on where it stopped: with frames as long as those cut off, so that their remains would fit.
-    let mut twin = found;
+    assert_eq!(Model::of(recovered), found, "{context}: opened again");
+    // The log continues where it stopped: with frames as long as those cut off, so that their remains would fit.
+    let mut model = found;
     for _ in 0..6 {
-        let last = twin.entries.keys().last().copied();
-        let last = last.or(twin.snapshot.as_ref().map(|s| s.0)).unwrap_or(0);
+        let last = model.entries.keys().last().copied();
+        let last = last.or(model.snapshot.as_ref().map(|s| s.0)).unwrap_or(0);
         let records = [entry(last + 1, 9, 600)];
-        twin.append(&records);
+        model.append(&records);
         wal.append(&records)
             .unwrap_or_else(|error| panic!("{context}: append: {error}"));
     }
     wal.sync()
         .unwrap_or_else(|error| panic!("{context}: sync: {error}"));
     let (_, recovered) = open(&image.after_power_cut(Tear::Lose, 0));
-    assert_eq!(Twin::of(recovered), twin, "{context}: gone on");
+    assert_eq!(Model::of(recovered), model, "{context}: gone on");
     cut
 }
 
@@ -224,11 +224,11 @@ fn kills() {
         for seed in 0..40 {
             let disk = SimDisk::new();
             let (mut wal, _) = open(&disk);
-            let mut states = vec![Twin::default()];
+            let mut states = vec![Model::default()];
             for index in 1..=4 {
                 let mut next = states[states.len() - 1].clone();
                 let records = [entry(index, 1, 600)];
-                wal.append(&records).expect("room");
+                wal.append(&records).expect("disk space");
                 next.append(&records);
                 states.push(next);
             }
@@ -237,7 +237,7 @@ fn kills() {
             let opened = try_open(&disk).is_ok();
             let (_, recovered) = try_open(&disk.after_power_cut(Tear::Sectors, seed))
                 .unwrap_or_else(|error| panic!("cut at {operations}, seed {seed}: {error}"));
-            let found = Twin::of(recovered);
+            let found = Model::of(recovered);
             assert!(states.contains(&found));
             assert!(
                 !opened || found == states[4],
@@ -260,19 +260,19 @@ fn failed_syncs() {
     for appends in 1..6 {
         let disk = SimDisk::new();
         let (mut wal, _) = open(&disk);
-        wal.append(&[entry(1, 1, 300)]).expect("room");
+        wal.append(&[entry(1, 1, 300)]).expect("disk space");
         wal.sync().expect("a sync");
         for index in 2..2 + appends {
-            wal.append(&[entry(index, 1, 300)]).expect("room");
+            wal.append(&[entry(index, 1, 300)]).expect("disk space");
         }
         disk.fail(Operation::Sync, 1, std::io::ErrorKind::Other);
         wal.sync().expect_err("the disk fails");
         drop(wal);
         let (wal, recovered) = open(&disk);
-        let read = Twin::of(recovered);
+        let read = Model::of(recovered);
         drop(wal);
         let (_, recovered) = open(&disk.after_power_cut(Tear::Lose, 0));
-        assert_eq!(Twin::of(recovered), read, "after {appends} appends");
+        assert_eq!(Model::of(recovered), read, "after {appends} appends");
     }
 }
 
@@ -282,9 +282,11 @@ fn a_segment_used_again_shows_no_torn_tail() {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk);
     let records: Vec<_> = (1..=5).map(|index| entry(index, 1, 700)).collect();
-    wal.append(&records).expect("room");
-    wal.append(&[entry(6, 1, 700)]).expect("room");
-    let writer = wal.snapshot_begin(5, 1, b"meta 5").expect("begun");
+    wal.append(&records).expect("disk space");
+    wal.append(&[entry(6, 1, 700)]).expect("disk space");
+    let writer = wal
+        .snapshot_begin(5, 1, b"meta 5")
+        .expect("the snapshot begins");
     wal.snapshot_finish(writer).expect("finished");
     assert_eq!(wal.purge(5).expect("purged"), 1);
     wal.close().expect("a clean end");
@@ -298,7 +300,7 @@ fn a_segment_used_again_shows_no_torn_tail() {
         );
         if restarts == 0 {
             let records: Vec<_> = (7..=11).map(|index| entry(index, 1, 650)).collect();
-            wal.append(&records).expect("room");
+            wal.append(&records).expect("disk space");
             assert_eq!(wal.segments(), 2);
             wal.sync().expect("a sync");
         }
@@ -317,19 +319,19 @@ fn every_set_of_sectors_is_classified_as_a_torn_tail_or_damage() {
     for synced in [false, true] {
         let disk = SimDisk::new();
         let (mut wal, _) = open(&disk);
-        wal.append(&[entry(1, 1, 100)]).expect("room");
+        wal.append(&[entry(1, 1, 100)]).expect("disk space");
         wal.sync().expect("a sync");
         let before = disk.content(file).expect("the segment");
         let mut ends = Vec::new();
         for index in 2..=4 {
-            wal.append(&[entry(index, 1, 700)]).expect("room");
+            wal.append(&[entry(index, 1, 700)]).expect("disk space");
             let content = disk.content(file).expect("the segment");
             ends.push(content.iter().rposition(|byte| *byte != 0).expect("bytes") + 1);
         }
         if synced {
             wal.sync().expect("a sync");
             // In sectors of its own.
-            wal.append(&[entry(5, 1, 700)]).expect("room");
+            wal.append(&[entry(5, 1, 700)]).expect("disk space");
         }
         drop(wal);
         let after = disk.content(file).expect("the segment");
@@ -355,11 +357,12 @@ fn every_set_of_sectors_is_classified_as_a_torn_tail_or_damage() {
             image.damage(file, |bytes| *bytes = content.clone());
             // Where the head of the fourth begins: on the next multiple of eight.
             let fourth = ends[2].next_multiple_of(8);
-            let says_synced = synced && content[fourth..fourth + 32] == after[fourth..fourth + 32];
+            let is_marked_synced =
+                synced && content[fourth..fourth + 32] == after[fourth..fourth + 32];
             let whole = ends.iter().filter(|end| **end <= missing).count();
             match try_open(&image) {
                 Ok((_, recovered)) => {
-                    assert!(!says_synced || whole == 3, "set {set:b}: accepted");
+                    assert!(!is_marked_synced || whole == 3, "set {set:b}: accepted");
                     let found = recovered.entries.len() - 1;
                     assert!(
                         found == whole || found == 4,
@@ -367,7 +370,7 @@ fn every_set_of_sectors_is_classified_as_a_torn_tail_or_damage() {
                     );
                     assert!(found < 4 || set + 1 == 1 << sectors.len(), "set {set:b}");
                 }
-                Err(error) => assert!(says_synced && whole < 3, "set {set:b}: {error}"),
+                Err(error) => assert!(is_marked_synced && whole < 3, "set {set:b}: {error}"),
             }
         }
     }

@@ -1,29 +1,29 @@
 //! Damage: every byte of a small log is changed, every file removed. Either the log is refused, naming the place, or the truncated
 //! part was never acknowledged; a wrong record never comes back.
 
-mod twin;
+mod model;
 
 use std::path::{Path, PathBuf};
 
+use model::{IDENTITY, Model, config, entry, open, try_open};
 use store_wal::sim::{SimDisk, Tear};
 use store_wal::{Identity, OpenError, Record, Vote, Wal, WalConfig};
-use twin::{IDENTITY, Twin, config, entry, open, try_open};
 
 /// A log of two segments and a snapshot, closed; the states it went through, and whether all of it was closed cleanly.
-fn small_log(close: bool) -> (SimDisk, Vec<Twin>) {
+fn small_log(close: bool) -> (SimDisk, Vec<Model>) {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk);
-    let mut twin = Twin::default();
-    let mut states = vec![twin.clone()];
-    let mut append = |wal: &mut Wal<SimDisk>, twin: &mut Twin, records: &[Record]| {
-        wal.append(records).expect("room");
+    let mut model = Model::default();
+    let mut states = vec![model.clone()];
+    let mut append = |wal: &mut Wal<SimDisk>, model: &mut Model, records: &[Record]| {
+        wal.append(records).expect("disk space");
         wal.sync().expect("a sync");
-        twin.append(records);
-        states.push(twin.clone());
+        model.append(records);
+        states.push(model.clone());
     };
     append(
         &mut wal,
-        &mut twin,
+        &mut model,
         &[Record::Vote(Vote {
             term: 1,
             vote: 3,
@@ -33,7 +33,7 @@ fn small_log(close: bool) -> (SimDisk, Vec<Twin>) {
     for index in 1..=4 {
         append(
             &mut wal,
-            &mut twin,
+            &mut model,
             &[entry(index, 1, 450), entry(index + 1, 1, 450)],
         );
     }
@@ -41,11 +41,11 @@ fn small_log(close: bool) -> (SimDisk, Vec<Twin>) {
     writer.write(&[7; 40]).expect("a chunk");
     writer.write(&[8; 40]).expect("a chunk");
     wal.snapshot_finish(writer).expect("a mark");
-    twin.snapshot(3, 1, vec![vec![7; 40].into(), vec![8; 40].into()]);
-    append(&mut wal, &mut twin, &[entry(6, 2, 100)]);
+    model.snapshot(3, 1, vec![vec![7; 40].into(), vec![8; 40].into()]);
+    append(&mut wal, &mut model, &[entry(6, 2, 100)]);
     append(
         &mut wal,
-        &mut twin,
+        &mut model,
         &[
             entry(7, 2, 100),
             Record::Vote(Vote {
@@ -90,7 +90,7 @@ fn a_changed_byte_is_refused_or_truncates_the_last_append() {
                         Ok((_, recovered)) => {
                             let was_cut = recovered.torn_tail.is_some();
                             let refused_snapshot = !recovered.snapshots_refused.is_empty();
-                            let found = Twin::of(recovered);
+                            let found = Model::of(recovered);
                             cut += usize::from(was_cut);
                             harmless += usize::from(!was_cut);
                             if refused_snapshot {
@@ -158,7 +158,7 @@ fn a_damaged_middle_names_file_record_and_offset() {
 
 #[test]
 fn a_missing_file_is_refused() {
-    for (remove, says) in [
+    for (remove, mentions) in [
         ("0000000000000001.wal", None),
         ("0000000000000002.wal", None),
         ("identity", Some("the file identity is missing")),
@@ -169,7 +169,8 @@ fn a_missing_file_is_refused() {
         store_wal::Disk::remove(&disk, &path).expect("a file");
         match try_open(&disk) {
             Err(error) => assert!(
-                says.is_none_or(|says| error.to_string().contains(says)) && error.hint().is_some(),
+                mentions.is_none_or(|mentions| error.to_string().contains(mentions))
+                    && error.hint().is_some(),
                 "{remove}: {error}"
             ),
             // Without the snapshot, the whole log is there; without the last segment, the loss of its entries cannot be detected.
@@ -179,7 +180,7 @@ fn a_missing_file_is_refused() {
             }
             Ok((_, recovered)) => {
                 assert!(remove.contains("2.wal"), "{remove} is not missed");
-                assert!(states.contains(&Twin::of(recovered)));
+                assert!(states.contains(&Model::of(recovered)));
             }
         }
     }
@@ -190,7 +191,7 @@ fn a_hole_in_the_row_of_segments_is_refused() {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk);
     for index in 1..=9 {
-        wal.append(&[entry(index, 1, 1500)]).expect("room");
+        wal.append(&[entry(index, 1, 1500)]).expect("disk space");
     }
     assert!(wal.segments() > 3);
     wal.close().expect("a clean end");
@@ -259,11 +260,11 @@ fn a_damaged_snapshot_is_passed_over_if_the_log_goes_back_far_enough() {
         };
         let (mut wal, _) = open(&disk);
         for index in 1..=20 {
-            wal.append(&[entry(index, 1, 900)]).expect("room");
+            wal.append(&[entry(index, 1, 900)]).expect("disk space");
             if index % 6 == 0 {
                 let mut writer = wal
                     .snapshot_begin(index, 1, format!("meta {index}").as_bytes())
-                    .expect("begun");
+                    .expect("the snapshot begins");
                 writer.write(b"content").expect("a chunk");
                 wal.snapshot_finish(writer).expect("finished");
                 wal.purge(if purge {
@@ -288,7 +289,7 @@ fn a_damaged_snapshot_is_passed_over_if_the_log_goes_back_far_enough() {
             Ok((_, recovered)) => {
                 assert!(!purge);
                 assert_eq!(recovered.snapshots_refused.len(), 1);
-                let found = Twin::of(recovered);
+                let found = Model::of(recovered);
                 assert_eq!(found.snapshot.map(|s| s.0), Some(12));
                 assert_eq!(
                     found.entries.keys().copied().collect::<Vec<_>>(),

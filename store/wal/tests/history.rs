@@ -1,13 +1,13 @@
-//! Random histories against the twin, with the log closed, killed, cut off and opened again in between; on a disk in memory
+//! Random histories against the reference model, with the log closed, killed, cut off and opened again in between; on a disk in memory
 //! and, shorter, on a real one.
 
-mod twin;
+mod model;
 
 use bytes::Bytes;
+use model::{IDENTITY, Model, config, entry};
 use proptest::prelude::*;
 use store_wal::sim::{SimDisk, Tear};
 use store_wal::{Disk, Entry, OpenError, RealDisk, Record, Vote, Wal, WalConfig};
-use twin::{IDENTITY, Twin, config, entry};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -59,10 +59,10 @@ struct Run<D: Disk> {
     disk: D,
     config: WalConfig,
     wal: Option<Wal<D>>,
-    twin: Twin,
+    model: Model,
     term: u64,
     /// States since the last sync, oldest first.
-    since: Vec<Twin>,
+    since: Vec<Model>,
 }
 
 impl<D: Disk> Run<D> {
@@ -74,9 +74,9 @@ impl<D: Disk> Run<D> {
             disk,
             config,
             wal: Some(wal),
-            twin: Twin::default(),
+            model: Model::default(),
             term: 1,
-            since: vec![Twin::default()],
+            since: vec![Model::default()],
         }
     }
 
@@ -85,11 +85,11 @@ impl<D: Disk> Run<D> {
     }
 
     fn snapshot_index(&self) -> u64 {
-        self.twin.snapshot.as_ref().map_or(0, |s| s.0)
+        self.model.snapshot.as_ref().map_or(0, |s| s.0)
     }
 
     fn last(&self) -> u64 {
-        self.twin
+        self.model
             .entries
             .keys()
             .last()
@@ -98,7 +98,7 @@ impl<D: Disk> Run<D> {
     }
 
     fn synced(&mut self) {
-        self.since = vec![self.twin.clone()];
+        self.since = vec![self.model.clone()];
     }
 
     fn reopen(&mut self) {
@@ -106,14 +106,14 @@ impl<D: Disk> Run<D> {
         let opened = Wal::open(self.disk.clone(), self.config.clone(), IDENTITY);
         let (wal, recovered) = opened.unwrap_or_else(|error| panic!("refused: {error}"));
         assert!(recovered.snapshots_refused.is_empty());
-        let found = Twin::of(recovered);
+        let found = Model::of(recovered);
         assert!(
             self.since.contains(&found),
             "found {found:?}\nexpected one of {:?}",
             self.since
         );
         self.wal = Some(wal);
-        self.twin = found;
+        self.model = found;
         self.synced();
     }
 
@@ -142,20 +142,20 @@ impl<D: Disk> Run<D> {
                         commit: 0,
                     }));
                 }
-                self.wal().append(&records).expect("room");
-                self.twin.append(&records);
-                self.since.push(self.twin.clone());
+                self.wal().append(&records).expect("disk space");
+                self.model.append(&records);
+                self.since.push(self.model.clone());
             }
             Op::Sync => {
                 self.wal().sync().expect("a sync");
                 self.synced();
             }
             Op::Prepare => {
-                self.wal().prepare_reserve().expect("room");
+                self.wal().prepare_reserve().expect("disk space");
             }
             Op::Snapshot { back } => {
                 let index = self.last().saturating_sub(*back);
-                if let Some(entry) = self.twin.entries.get(&index) {
+                if let Some(entry) = self.model.entries.get(&index) {
                     self.snapshot(index, entry.term);
                 }
             }
@@ -170,7 +170,7 @@ impl<D: Disk> Run<D> {
                 self.reopen();
             }
             Op::Kill => {
-                self.since = vec![self.twin.clone()];
+                self.since = vec![self.model.clone()];
                 self.reopen();
             }
             // Only a disk in memory can do that.
@@ -182,7 +182,7 @@ impl<D: Disk> Run<D> {
         let mut writer = self
             .wal()
             .snapshot_begin(index, term, format!("meta {index}").as_bytes())
-            .expect("begun");
+            .expect("the snapshot begins");
         let chunks = vec![
             Bytes::from(vec![index as u8; 700]),
             Bytes::from_static(b"end"),
@@ -191,7 +191,7 @@ impl<D: Disk> Run<D> {
             writer.write(chunk).expect("a chunk");
         }
         self.wal().snapshot_finish(writer).expect("finished");
-        self.twin.snapshot(index, term, chunks);
+        self.model.snapshot(index, term, chunks);
         self.synced();
     }
 }
@@ -249,7 +249,7 @@ fn a_mark_whose_entry_is_purged_keeps_the_log() {
         run.step(&op);
     }
     assert_eq!(
-        run.twin.entries.keys().copied().collect::<Vec<_>>(),
+        run.model.entries.keys().copied().collect::<Vec<_>>(),
         [5, 6, 7]
     );
 }
@@ -268,7 +268,7 @@ fn a_real_folder_is_locked_and_private() {
         .expect_err("in use");
     assert!(matches!(error, OpenError::Locked { .. }), "{error}");
     drop(held);
-    Wal::open(RealDisk, config.clone(), IDENTITY).expect("free again");
+    Wal::open(RealDisk, config.clone(), IDENTITY).expect("the folder is unlocked");
     for path in [config.dir.clone(), config.dir.join("0000000000000001.wal")] {
         let mode = std::fs::metadata(&path)
             .expect("a file")
@@ -299,13 +299,13 @@ fn a_log_may_have_a_folder_of_its_own() {
         Ok(_) => panic!("taken"),
         Err(error) => error,
     };
-    let ours = of("data", Some("log"));
-    let (mut wal, found) = Wal::open(RealDisk, ours.clone(), IDENTITY).expect("a new log");
+    let own = of("data", Some("log"));
+    let (mut wal, found) = Wal::open(RealDisk, own.clone(), IDENTITY).expect("a new log");
     assert!(found.fresh);
-    wal.append(&[entry(1, 1, 100)]).expect("room");
-    wal.sync().expect("a sound disk");
+    wal.append(&[entry(1, 1, 100)]).expect("disk space");
+    wal.sync().expect("the sync succeeds");
     // In use, from whichever side.
-    for config in [ours.clone(), of("other", Some("log"))] {
+    for config in [own.clone(), of("other", Some("log"))] {
         let error = refused(config);
         assert!(matches!(error, OpenError::Locked { .. }), "{error}");
     }
@@ -318,6 +318,6 @@ fn a_log_may_have_a_folder_of_its_own() {
         assert!(matches!(error, OpenError::NoLog { .. }), "{error}");
         assert!(error.hint().is_some_and(|hint| hint.contains("--wal-dir")));
     }
-    let (_, found) = Wal::open(RealDisk, ours, IDENTITY).expect("its log");
+    let (_, found) = Wal::open(RealDisk, own, IDENTITY).expect("its log");
     assert_eq!(found.entries.len(), 1);
 }

@@ -1,11 +1,11 @@
 //! A restore that is cut off at every single operation: the folder counts whole or not at all, and a new restore into the remains succeeds.
 
-mod twin;
+mod model;
 
 use bytes::Bytes;
+use model::{IDENTITY, Model, config, entry, in_both_places, open, try_open};
 use store_wal::sim::{SimDisk, Tear};
 use store_wal::{Identity, OpenError, RestoreError, Vote, Wal, WalConfig};
-use twin::{IDENTITY, Twin, config, entry, in_both_places, open, try_open};
 
 const VOTE: Vote = Vote {
     term: 1,
@@ -35,7 +35,7 @@ fn a_restored_folder_begins_with_the_snapshot() {
     let (snapshot, vote) = (recovered.snapshot.as_ref().unwrap(), recovered.vote);
     assert_eq!((snapshot.index, snapshot.term), (2, 1));
     assert_eq!((&snapshot.meta[..], vote), (&b"meta 2"[..], Some(VOTE)));
-    let found = Twin::of(recovered);
+    let found = Model::of(recovered);
     assert_eq!(found.snapshot.unwrap().2.len(), 4);
 }
 
@@ -45,7 +45,7 @@ fn no_store_starts_on_part_of_a_restore() {
         let whole = SimDisk::new();
         restore(&whole, IDENTITY).unwrap();
         let (_, recovered) = open(&whole);
-        let expected = Twin::of(recovered);
+        let expected = Model::of(recovered);
         let operations = whole.operations();
         let (mut refused, mut untouched) = (0, 0);
         for at in 0..operations {
@@ -62,7 +62,7 @@ fn no_store_starts_on_part_of_a_restore() {
                 let started = Wal::identity(&image, &config().dir).unwrap().is_some();
                 let begun = image.files().len() > 1;
                 match try_open(&image.after_power_cut(Tear::Keep, 0)) {
-                    Ok((_, recovered)) if started => assert_eq!(Twin::of(recovered), expected),
+                    Ok((_, recovered)) if started => assert_eq!(Model::of(recovered), expected),
                     Ok((_, recovered)) => {
                         // Nothing of it is there, at most the lock.
                         assert!(recovered.fresh && !begun && !done, "cut at {at}, {tear:?}");
@@ -77,7 +77,7 @@ fn no_store_starts_on_part_of_a_restore() {
                 if !started {
                     restore(&image, IDENTITY).unwrap();
                     let (_, recovered) = open(&image.after_power_cut(Tear::Lose, 0));
-                    assert_eq!(Twin::of(recovered), expected, "cut at {at}, {tear:?}");
+                    assert_eq!(Model::of(recovered), expected, "cut at {at}, {tear:?}");
                 }
             }
         }

@@ -140,7 +140,7 @@ impl Store {
                     write!(text, "events {} at {revision}: {}", id.0, events.join(" "))
                 }
             }
-            .expect("a string takes everything");
+            .expect("writing to a string cannot fail");
             text.push('\n');
         }
         text

@@ -49,13 +49,13 @@ fn toml_lines(map: &Map<String, Value>) -> String {
     })
 }
 
-fn said(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 fn write(folder: &Path, path: &str, text: &str) {
     let path = folder.join(path);
-    std::fs::create_dir_all(path.parent().expect("a folder")).expect("made");
+    std::fs::create_dir_all(path.parent().expect("a folder")).expect("create the folder");
     std::fs::write(path, text).expect("written");
 }
 
@@ -103,11 +103,11 @@ fn resources_take_their_keys() {
             &["confd", "--check-config", "--confdir", "."],
             &[],
         );
-        let said = said(&output);
+        let reported = printed(&output);
         let wanted = format!("{} resources, 0 with faults", examples.len());
         assert!(
-            output.status.success() && said.contains(&wanted),
-            "{ending}: {said}"
+            output.status.success() && reported.contains(&wanted),
+            "{ending}: {reported}"
         );
     }
 }
@@ -130,11 +130,11 @@ fn settings_are_taken_from_files() {
         &["store", "--config-file=store.yaml", "--print-config"],
         &[],
     );
-    let shown = said(&output);
+    let shown = printed(&output);
     for (name, value) in &store {
-        let is_said = value.as_str().is_some_and(|text| !text.is_empty());
+        let has_text = value.as_str().is_some_and(|text| !text.is_empty());
         // It names this file.
-        if is_said && name != "config-file" {
+        if has_text && name != "config-file" {
             let is_line = |line: &str| {
                 line.starts_with(&format!("{name}: ")) && line.ends_with("# configuration file")
             };
@@ -151,7 +151,7 @@ fn settings_are_taken_from_files() {
         write(folder, "store.yaml", &text);
         let words = ["store", "--config-file=store.yaml", "--print-config"];
         let output = run_in(folder, "muster", &words, &[]);
-        let shown = said(&output);
+        let shown = printed(&output);
         // An empty example sets nothing, but has to be accepted.
         let is_taken = match text.ends_with(":\"\"}}") {
             true => output.status.success(),
@@ -177,7 +177,7 @@ fn settings_are_taken_from_files() {
             file,
         ];
         let output = run_in(folder, "muster", &words, &[]);
-        assert!(output.status.success(), "{file}: {}", said(&output));
+        assert!(output.status.success(), "{file}: {}", printed(&output));
     }
 
     // Names are checked before their values, and some of the examples name files that are not here.
@@ -192,12 +192,15 @@ fn settings_are_taken_from_files() {
         let words = ["registrator", "overrides", "--config", "registrator.yaml"];
         let output = run_in(folder, "muster", &words, &[]);
         assert_eq!(output.status.code(), Some(2), "{output:?}");
-        said(&output)
+        printed(&output)
     };
-    let told = refused("family");
-    assert!(!told.contains("unknown option"), "{told}");
-    let told = refused("no-such-key");
-    assert!(told.contains("unknown option \"no-such-key\""), "{told}");
+    let reported = refused("family");
+    assert!(!reported.contains("unknown option"), "{reported}");
+    let reported = refused("no-such-key");
+    assert!(
+        reported.contains("unknown option \"no-such-key\""),
+        "{reported}"
+    );
 }
 
 /// Names are looked up when a template is compiled, so a branch that is never taken shows whether they are known.
@@ -239,7 +242,7 @@ fn all_released_template_functions_still_compile() {
         &["confd", "--check-config", "--confdir", "."],
         &[],
     );
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
 }
 
 /// The keys that a registrator would write for the containers of an engine, one per line.
@@ -258,7 +261,7 @@ fn planned(engine: &FakeEngine, store: &Store) -> Vec<String> {
     ];
     let output = run("muster", &words, &[]);
     assert_eq!(output.status.code(), Some(2), "{output:?}");
-    said(&output).lines().map(str::to_owned).collect()
+    printed(&output).lines().map(str::to_owned).collect()
 }
 
 #[test]
@@ -268,17 +271,17 @@ fn labels_are_read() {
         .iter()
         .filter_map(|label| label.split_once('='))
         .collect();
-    let (ours, others): (Vec<_>, Vec<_>) = labels
+    let (own, others): (Vec<_>, Vec<_>) = labels
         .into_iter()
         .partition(|(name, _)| name.starts_with("muster."));
     let (upstream, engines): (Vec<_>, Vec<_>) = others
         .into_iter()
         .partition(|(name, _)| name.starts_with("SERVICE_"));
-    assert!(ours.len() > 30 && upstream.len() > 20 && engines.len() > 5);
+    assert!(own.len() > 30 && upstream.len() > 20 && engines.len() > 5);
 
     // A muster label that is unknown or has a wrong value is a fault.
     let folder = tempfile::tempdir().expect("a folder");
-    let services = ours.iter().enumerate().map(|(number, (name, value))| {
+    let services = own.iter().enumerate().map(|(number, (name, value))| {
         let labels = json!({"muster.ports.web.port": "80", *name: value});
         (
             format!("service-{number}"),
@@ -297,7 +300,7 @@ fn labels_are_read() {
         &["registrator", "lint", "compose.yml"],
         &[],
     );
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
 
     // Each of upstream's labels changes the entry of its container.
     let store = Store::start(Maker::Muster(MUSTER.into()));

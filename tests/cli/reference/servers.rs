@@ -20,7 +20,7 @@ use tonic_prost::ProstCodec;
 use super::{MUSTER, kept};
 
 /// 2 s: a route that takes longer is waiting for an event, so it exists.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Every server there is, by its name in the lists.
 struct Servers {
@@ -43,7 +43,7 @@ impl Servers {
         let store = cluster.address(0);
         let endpoint = format!("http://{store}");
         let folder = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir(folder.path().join("conf.d")).expect("made");
+        std::fs::create_dir(folder.path().join("conf.d")).expect("create the folder");
         let here = || SocketAddr::from(([127, 0, 0, 1], port::free()));
         let (registrator, confd, dns, proxy) = (here(), here(), here(), here());
         let services = "services:\n- {name: web, address: 10.0.0.9, port: 80}\n";
@@ -84,13 +84,13 @@ impl Servers {
 
 /// Whether a response is that server's "unknown path" error; a missing key or user gives a different error.
 fn is_unknown(answer: &Response) -> bool {
-    const SAID: [&str; 4] = [
+    const MESSAGES: [&str; 4] = [
         "\"Not Found\"",
         "404 page not found",
         "known",
         "no such file",
     ];
-    answer.status == 404 && SAID.iter().any(|text| answer.body.contains(text))
+    answer.status == 404 && MESSAGES.iter().any(|text| answer.body.contains(text))
 }
 
 /// A name in place of `<…>`.
@@ -114,7 +114,7 @@ async fn has_method(store: SocketAddr, path: &str) -> bool {
         let mut answers = client.streaming(request, path, codec).await?.into_inner();
         answers.next().await.transpose()
     };
-    match tokio::time::timeout(PATIENCE, asked).await {
+    match tokio::time::timeout(TIMEOUT, asked).await {
         Ok(Err(status)) => status.code() != Code::Unimplemented,
         _ => true,
     }
@@ -131,7 +131,7 @@ fn all_released_routes_and_metrics_are_still_served() {
         let (address, path) = (servers.addresses[words[0]], filled(words[2]));
         let is_there = match words[1] {
             "grpc" => runtime.block_on(has_method(address, &path)),
-            verb => match http::ask(address, &format!("{verb} {path}"), "{}", PATIENCE) {
+            verb => match http::ask(address, &format!("{verb} {path}"), "{}", TIMEOUT) {
                 Ok(answer) => !is_unknown(&answer),
                 // A stream that waits.
                 Err(_) => true,

@@ -1,6 +1,6 @@
 //! The model check of confd with real processes: three members, a confd and a service, while keys change, checks and reloads fail,
 //! templates break, confd is killed at each step of its way, and the store loses its leader, its history and the confd's token.
-//! Whenever all is well again, each file equals its template's output for the current keys, and the service runs on it; it never
+//! After each recovery, each file equals its template's output for the current keys, and the service runs on it; it never
 //! sees half a transaction or a file that the check refuses.
 //!
 //! The events of a round follow from the seed, which is printed: `FAULT_SEED=7` begins with it, `FAULT_MINUTES=10` goes on with the
@@ -30,9 +30,9 @@ const ROUNDS_UNTIL_PEACE: usize = 4;
 /// Seed of the run in `make test`: any will do.
 const SEED: u64 = 7;
 /// How long confd is waited for to come to the step at which it is to be killed; then it is killed wherever it is.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 /// Time to recover: confd waits up to 30 s before it tries anything again.
-const PEACE: Duration = Duration::from_secs(60);
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// 2 s: runs out several times in a run.
 const TOKEN_SECONDS: &str = "2";
 const USER: &str = "root:secret";
@@ -117,7 +117,7 @@ enum Write {
 enum Moment {
     Never,
     /// Its book was saved, the file not yet replaced, or just so.
-    Booked,
+    StateSaved,
     /// A new file is staged beside the old one.
     Staged,
     /// The file was replaced.
@@ -134,7 +134,7 @@ enum Moment {
 
 /// A fault of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum Fault {
     None,
     LeaderKilled,
     AllKilled,
@@ -152,7 +152,7 @@ enum Trouble {
 struct Round {
     writes: Vec<Write>,
     moment: Moment,
-    trouble: Trouble,
+    fault: Fault,
     /// Files in the folder `faults` while it lasts.
     faults: Vec<&'static str>,
     edit: Option<Edit>,
@@ -195,10 +195,10 @@ impl Plan {
     }
 
     fn round(&mut self) -> Round {
-        use Moment::{Before, Booked, Command, Later, Never, Paused, Replaced, Staged};
+        use Moment::{Before, Command, Later, Never, Paused, Replaced, Staged, StateSaved};
         let moments = [
             Never,
-            Booked,
+            StateSaved,
             Staged,
             Replaced,
             Command("check"),
@@ -209,17 +209,17 @@ impl Plan {
             Before,
             Paused,
         ];
-        let troubles = [
-            Trouble::None,
-            Trouble::None,
-            Trouble::None,
-            Trouble::LeaderKilled,
-            Trouble::AllKilled,
-            Trouble::LeaderCutOff,
-            Trouble::LeaderUnplugged,
-            Trouble::Compacted,
-            Trouble::Compacted,
-            Trouble::Quiet,
+        let store_faults = [
+            Fault::None,
+            Fault::None,
+            Fault::None,
+            Fault::LeaderKilled,
+            Fault::AllKilled,
+            Fault::LeaderCutOff,
+            Fault::LeaderUnplugged,
+            Fault::Compacted,
+            Fault::Compacted,
+            Fault::Quiet,
         ];
         let faults: [&[&str]; 8] = [
             &[],
@@ -242,14 +242,14 @@ impl Plan {
         Round {
             writes: writes.collect(),
             moment: self.one(&moments),
-            trouble: self.one(&troubles),
+            fault: self.one(&store_faults),
             faults: self.one(&faults).to_vec(),
             edit: self.one(&edits),
         }
     }
 }
 
-struct Scene {
+struct Fixture {
     // In the order in which they go away.
     confd: Agent,
     service: Option<Process>,
@@ -258,7 +258,7 @@ struct Scene {
     edition: u32,
 }
 
-impl Scene {
+impl Fixture {
     fn start() -> Self {
         let mut cluster = Cluster::prepare_in(Net::new(3), Path::new(MUSTER))
             .with_option("--auth-token-ttl")
@@ -319,16 +319,16 @@ impl Scene {
             .collect();
         let confd =
             Agent::confd(MUSTER, confdir.path(), &endpoints.join(",")).with(&["--user", USER]);
-        let mut scene = Self {
+        let mut fixture = Self {
             confd,
             service: None,
             confdir,
             cluster,
             edition: 0,
         };
-        scene.start_service();
-        scene.confd.start();
-        scene
+        fixture.start_service();
+        fixture.confd.start();
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -359,8 +359,8 @@ impl Scene {
                 let input = format!("\nput /app/left {value}\nput /app/right {value}\n\n\n");
                 let words = [&head[..], &["txn"]].concat();
                 match client.output_with_input(&words, &input) {
-                    (0, said, _) => Ok(said),
-                    (_, _, said) => Err(said),
+                    (0, output, _) => Ok(output),
+                    (_, _, output) => Err(output),
                 }
             }
         }
@@ -384,31 +384,31 @@ impl Scene {
         }
         let all = self.cluster.all();
         let leader = leader(&self.cluster);
-        let members = match round.trouble {
-            Trouble::LeaderKilled => {
+        let members = match round.fault {
+            Fault::LeaderKilled => {
                 self.cluster.kill(leader);
                 self.cluster.others(leader)
             }
-            Trouble::LeaderCutOff => {
+            Fault::LeaderCutOff => {
                 self.cluster.net().isolate(leader);
                 self.cluster.others(leader)
             }
-            Trouble::LeaderUnplugged => {
+            Fault::LeaderUnplugged => {
                 self.cluster.net().unplug(leader);
                 self.cluster.others(leader)
             }
-            Trouble::AllKilled => {
+            Fault::AllKilled => {
                 for &member in &all {
                     self.cluster.kill(member);
                 }
                 self.cluster.start_all();
                 all
             }
-            Trouble::Quiet => {
+            Fault::Quiet => {
                 wait::stays("the quiet", Duration::from_secs(3), || Ok(()));
                 all
             }
-            Trouble::None | Trouble::Compacted => all,
+            Fault::None | Fault::Compacted => all,
         };
         match round.moment {
             Moment::Before => self.confd.kill(),
@@ -422,7 +422,7 @@ impl Scene {
             for write in &round.writes {
                 let _ = Self::write(cluster, &members, write);
             }
-            if round.trouble == Trouble::Compacted {
+            if round.fault == Fault::Compacted {
                 compact(cluster, &members);
             }
             killer.join().expect("the killing thread");
@@ -440,9 +440,9 @@ impl Scene {
 
     /// Everything that was broken is repaired.
     fn lift(&mut self, round: &Round, leader: usize) {
-        match round.trouble {
-            Trouble::LeaderKilled => self.cluster.restart(leader),
-            Trouble::LeaderCutOff | Trouble::LeaderUnplugged => self.cluster.net().heal(),
+        match round.fault {
+            Fault::LeaderKilled => self.cluster.restart(leader),
+            Fault::LeaderCutOff | Fault::LeaderUnplugged => self.cluster.net().heal(),
             _ => {}
         }
         for fault in &round.faults {
@@ -475,7 +475,7 @@ impl Scene {
     }
 
     /// Writes valid values, then checks that everything has converged.
-    fn is_at_peace(&self, number: u32) {
+    fn assert_converges(&self, number: u32) {
         let all = self.cluster.all();
         let good = format!("peace-{number}");
         let mut writes = vec![Write::Pair(good.clone())];
@@ -488,19 +488,23 @@ impl Scene {
         let keys = wait::until("the keys", wait::LONG, || self.keys());
         let fresh = rendered(self.edition, &keys);
         let read = |name: &str| std::fs::read_to_string(self.path(name)).unwrap_or_default();
-        wait::until("files and service to be as the keys are", PEACE, || {
-            let (web, loaded) = (read("out/web"), read("loaded"));
-            if (web.as_str(), loaded.as_str()) != (&fresh, &fresh) {
-                return Err(format!(
-                    "expected {fresh:?}, the file is {web:?}, the service runs on {loaded:?}"
-                ));
-            }
-            let plain = rendered(0, &keys);
-            match read("out/plain") == plain && self.sites() == sites(&keys) {
-                true => Ok(()),
-                false => Err(format!("{:?} {:?}", read("out/plain"), self.sites())),
-            }
-        });
+        wait::until(
+            "files and service to be as the keys are",
+            RECOVERY_TIME,
+            || {
+                let (web, loaded) = (read("out/web"), read("loaded"));
+                if (web.as_str(), loaded.as_str()) != (&fresh, &fresh) {
+                    return Err(format!(
+                        "expected {fresh:?}, the file is {web:?}, the service runs on {loaded:?}"
+                    ));
+                }
+                let plain = rendered(0, &keys);
+                match read("out/plain") == plain && self.sites() == sites(&keys) {
+                    true => Ok(()),
+                    false => Err(format!("{:?} {:?}", read("out/plain"), self.sites())),
+                }
+            },
+        );
         // A fresh run of confd must agree.
         let output = Command::new(MUSTER)
             .args(["confd", "render", "web", "--user", USER, "--confdir"])
@@ -587,8 +591,8 @@ fn kill_at(moment: Moment, confd: &mut Agent, confdir: &Confdir) {
     let staged = here.join("out/.web.staged");
     let before = (read("state/state.json"), read("out/web"));
     let began = Instant::now();
-    let has_come = |confd: &mut Agent| match moment {
-        Moment::Booked => read("state/state.json") != before.0,
+    let is_reached = |confd: &mut Agent| match moment {
+        Moment::StateSaved => read("state/state.json") != before.0,
         Moment::Staged => staged.exists(),
         Moment::Replaced => read("out/web") != before.1,
         Moment::Command(_) => confd.process().exited().is_some(),
@@ -596,7 +600,7 @@ fn kill_at(moment: Moment, confd: &mut Agent, confdir: &Confdir) {
         Moment::Never | Moment::Before | Moment::Paused => true,
     };
     // It comes and goes within a millisecond: nothing is slept here.
-    while began.elapsed() < PATIENCE && !has_come(confd) {
+    while began.elapsed() < TIMEOUT && !is_reached(confd) {
         std::thread::yield_now();
     }
     if !matches!(moment, Moment::Never | Moment::Before | Moment::Paused) {
@@ -604,24 +608,24 @@ fn kill_at(moment: Moment, confd: &mut Agent, confdir: &Confdir) {
     }
 }
 
-fn trial(seed: u64) {
+fn run_seed(seed: u64) {
     eprintln!("confd's model check: FAULT_SEED={seed}");
     let mut plan = Plan {
         random: SmallRng::seed_from_u64(seed),
         number: 0,
     };
-    let mut scene = Scene::start();
-    scene.is_at_peace(0);
+    let mut fixture = Fixture::start();
+    fixture.assert_converges(0);
     for number in 1..=ROUNDS {
         let round = plan.round();
         eprintln!("round {number}: {round:?}");
-        scene.run(&round);
+        fixture.run(&round);
         if number % ROUNDS_UNTIL_PEACE == 0 {
             plan.number += 1;
-            scene.is_at_peace(plan.number);
+            fixture.assert_converges(plan.number);
         }
     }
-    scene.confd.stop();
+    fixture.confd.stop();
 }
 
 #[test]
@@ -633,7 +637,7 @@ fn files_match_the_keys_after_any_faults() {
     let began = Instant::now();
     let mut seed = number("FAULT_SEED").unwrap_or(SEED);
     loop {
-        trial(seed);
+        run_seed(seed);
         if began.elapsed() >= long {
             return;
         }

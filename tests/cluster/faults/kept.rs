@@ -40,11 +40,11 @@ fn data_folders_of_earlier_versions_still_work() {
         let data = folder.path().join("data");
         let mut store = Store::prepare(Maker::Muster(MUSTER.into())).with_data(&data);
         store.restart();
-        goes_on(&store);
+        assert_data_is_usable(&store);
         if folder.path().join("confd").exists() {
             with_agents += 1;
             registrations_go_on(&store, folder.path());
-            files_go_on(&store, folder.path());
+            assert_files_render(&store, folder.path());
         }
         if !store.client().keys(ROUTED).expect("the keys").is_empty() {
             with_routes += 1;
@@ -61,7 +61,7 @@ fn data_folders_of_earlier_versions_still_work() {
 }
 
 /// All that the script has written is there, and more can be.
-fn goes_on(store: &Store) {
+fn assert_data_is_usable(store: &Store) {
     let client = store.client();
     let value = |words: &[&str]| client.run(&[&["get", "--print-value-only"], words].concat());
     assert_eq!(value(&["/kept/versions"]), "second\n");
@@ -74,17 +74,17 @@ fn goes_on(store: &Store) {
     assert_eq!(value(&["/kept/gone", "--rev=4"]), "x\n");
     let leases = client.run(&["lease", "list"]);
     let leases = leases.lines().skip(1);
-    let told: Vec<String> = leases
+    let output: Vec<String> = leases
         .map(|lease| client.run(&["lease", "timetolive", lease, "--keys"]))
         .collect();
-    let is_kept = |told: &String| {
-        told.contains("granted with TTL(9000000000s)") && told.contains("/kept/leased")
+    let is_kept = |output: &String| {
+        output.contains("granted with TTL(9000000000s)") && output.contains("/kept/leased")
     };
-    assert!(told.iter().any(is_kept), "{told:?}");
-    let told = client.run(&["user", "get", "kept"]);
-    assert!(told.contains("Roles: kept"), "{told}");
-    let told = client.run(&["role", "get", "kept"]);
-    assert!(told.contains("[/kept/, /kept0)"), "{told}");
+    assert!(output.iter().any(is_kept), "{output:?}");
+    let output = client.run(&["user", "get", "kept"]);
+    assert!(output.contains("Roles: kept"), "{output}");
+    let output = client.run(&["role", "get", "kept"]);
+    assert!(output.contains("[/kept/, /kept0)"), "{output}");
     assert_eq!(client.run(&["put", "/kept/new", "now"]), "OK\n");
 }
 
@@ -172,12 +172,12 @@ fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
 
 /// A confd knows which content its service runs on, so it reloads nothing; it follows the next change, and can go back to the
 /// earlier version's files.
-fn files_go_on(store: &Store, folder: &Path) {
+fn assert_files_render(store: &Store, folder: &Path) {
     let confdir = folder.join("confd");
     let here = folder.display().to_string();
     for file in ["conf.d/web.yaml", "state/state.json"] {
         let file = confdir.join(file);
-        let text = std::fs::read_to_string(&file).expect("it was kept");
+        let text = std::fs::read_to_string(&file).expect("the kept file exists");
         assert!(text.contains(FOLDER), "{text}");
         std::fs::write(&file, text.replace(FOLDER, &here)).expect("written");
     }

@@ -12,7 +12,7 @@ use end_to_end::process::Signal;
 use end_to_end::{http, wait};
 use tempfile::TempDir;
 
-use super::{ENOUGH, MUSTER, Trial, scenario};
+use super::{MUSTER, Scenario, WRITES_BETWEEN_FAULTS, scenario};
 
 /// Names the program of an earlier version.
 const EARLIER: &str = "MUSTER_EARLIER";
@@ -29,9 +29,9 @@ struct Version {
 impl Version {
     fn of(program: &Path) -> Self {
         let output = Command::new(program).arg("--version").output();
-        let said = output.unwrap_or_else(|cause| panic!("{}: {cause}", program.display()));
-        let said = String::from_utf8_lossy(&said.stdout).into_owned();
-        let number = said.trim().strip_prefix("muster ");
+        let printed = output.unwrap_or_else(|cause| panic!("{}: {cause}", program.display()));
+        let printed = String::from_utf8_lossy(&printed.stdout).into_owned();
+        let number = printed.trim().strip_prefix("muster ");
         Self {
             program: program.to_owned(),
             number: number.expect("its name and version").to_owned(),
@@ -79,35 +79,35 @@ fn may_go_to(cluster: &Cluster, to: &Version) -> String {
             .args(["--endpoints", &endpoint])
             .output()
             .map_err(|cause| cause.to_string())?;
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         match output.status.code() {
-            Some(0 | 1) => Ok(told),
-            _ => Err(format!("{told}{output:?}")),
+            Some(0 | 1) => Ok(stdout),
+            _ => Err(format!("{stdout}{output:?}")),
         }
     })
 }
 
 /// Another program for one member after the other, the leader's last.
-fn bring(trial: &mut Trial, from: &Version, to: &Version) {
-    let leader = trial.leader();
-    let mut order = trial.cluster.others(leader);
+fn bring(run: &mut Scenario, from: &Version, to: &Version) {
+    let leader = run.leader();
+    let mut order = run.cluster.others(leader);
     order.push(leader);
     for (done, member) in order.into_iter().enumerate() {
-        let told = may_go_to(&trial.cluster, to);
+        let output = may_go_to(&run.cluster, to);
         let mixed = done > 0 && from.number != to.number;
-        assert_eq!(told.contains("run side by side"), mixed, "{told}");
-        trial.cluster.process(member).signal(Signal::TERM);
-        let ended = trial.cluster.process(member).wait_exit(wait::LONG);
+        assert_eq!(output.contains("run side by side"), mixed, "{output}");
+        run.cluster.process(member).signal(Signal::TERM);
+        let ended = run.cluster.process(member).wait_exit(wait::LONG);
         assert!(ended.success(), "{ended}");
-        trial.traffic.more(ENOUGH);
+        run.traffic.more(WRITES_BETWEEN_FAULTS);
         if done == 0 {
             // By members of the other version.
-            trial.traffic.burn(MISSED_MEGABYTES);
+            run.traffic.burn(MISSED_MEGABYTES);
         }
-        trial.cluster.run_by(member, &to.program);
-        trial.cluster.restart(member);
-        trial.all_go_on();
-        let metrics = http::get(trial.cluster.address(member), "/metrics").expect("its metrics");
+        run.cluster.run_by(member, &to.program);
+        run.cluster.restart(member);
+        run.all_recover();
+        let metrics = http::get(run.cluster.address(member), "/metrics").expect("its metrics");
         let line = format!("muster_build_info{{version=\"{}\"}} 1", to.number);
         assert!(metrics.body.lines().any(|had| had == line), "{line}");
     }
@@ -123,8 +123,8 @@ fn members_that_go_to_another_version_and_back() {
         let cluster = Cluster::prepare(&other.program, 3)
             .with_option("--snapshot-count=50")
             .with_option("--snapshot-catchup-entries=5");
-        let mut trial = Trial::start(cluster);
-        let client = trial.cluster.client_of(&trial.cluster.all());
+        let mut run = Scenario::start(cluster);
+        let client = run.cluster.client_of(&run.cluster.all());
         for words in [
             &["role", "add", "kept"][..],
             &["user", "add", "kept", "--no-password"],
@@ -132,12 +132,12 @@ fn members_that_go_to_another_version_and_back() {
         ] {
             let _ = client.run(words);
         }
-        bring(&mut trial, &other, &own);
-        bring(&mut trial, &own, &other);
-        for member in trial.cluster.all() {
-            let told = trial.cluster.client(member).run(&["user", "get", "kept"]);
-            assert!(told.contains("Roles: kept"), "{told}");
+        bring(&mut run, &other, &own);
+        bring(&mut run, &own, &other);
+        for member in run.cluster.all() {
+            let output = run.cluster.client(member).run(&["user", "get", "kept"]);
+            assert!(output.contains("Roles: kept"), "{output}");
         }
-        trial
+        run
     });
 }

@@ -7,14 +7,15 @@ use end_to_end::wait;
 use serde_json::Value;
 
 use super::{
-    LASTING, MORTAL, NO_GRACE, PATIENT, Scene, WHILE_HELD, ends_well, lines, number, on_both,
+    Fixture, LONG_TIMEOUT, LONG_TTL, NO_GRACE, SHORT_TTL, WHILE_HELD, assert_succeeds, lines,
+    number, on_both,
 };
 
 #[test]
 fn configuration_is_read_once_and_followed_through_compaction() {
-    on_both(|scene| {
-        let first = scene.run(&["publish", "/config/app", "one"]);
-        let log = scene.file("log");
+    on_both(|fixture| {
+        let first = fixture.run(&["publish", "/config/app", "one"]);
+        let log = fixture.file("log");
         let script = "echo \"$MUSTER_EVENT $MUSTER_REVISION $(cat)\" >> \"$0\"";
         let words = [
             "subscribe",
@@ -25,7 +26,7 @@ fn configuration_is_read_once_and_followed_through_compaction() {
             script,
             log.to_str().unwrap(),
         ];
-        let mut subscriber = scene.spawn(&words);
+        let mut subscriber = fixture.spawn(&words);
         let becomes = |wanted: &str| {
             wait::until(
                 &format!("the command to see {wanted:?}"),
@@ -38,10 +39,10 @@ fn configuration_is_read_once_and_followed_through_compaction() {
             );
         };
         becomes(&format!("PUT {} one", first.trim()));
-        let second = scene.run(&["publish", "/config/app", "two", "--after", first.trim()]);
+        let second = fixture.run(&["publish", "/config/app", "two", "--after", first.trim()]);
         becomes(&format!("PUT {} two", second.trim()));
         let (status, _, err) =
-            scene.said(&["publish", "/config/app", "lost", "--after", first.trim()]);
+            fixture.outcome(&["publish", "/config/app", "lost", "--after", first.trim()]);
         assert_eq!(status, 1);
         assert!(
             err.starts_with(&format!(
@@ -52,26 +53,26 @@ fn configuration_is_read_once_and_followed_through_compaction() {
         );
         // The events that it missed are compacted by the time it comes back.
         subscriber.signal(Signal::STOP);
-        scene.restart();
+        fixture.restart();
         let mut last = String::new();
         for value in ["three", "four"] {
-            last = scene.run(&["publish", "/config/app", value]);
+            last = fixture.run(&["publish", "/config/app", value]);
         }
-        scene.run(&["compaction", "--physical", last.trim()]);
+        fixture.run(&["compaction", "--physical", last.trim()]);
         subscriber.signal(Signal::CONT);
         becomes(&format!("PUT {} four", last.trim()));
-        scene.run(&["del", "/config/app"]);
+        fixture.run(&["del", "/config/app"]);
         let gone = last.trim().parse::<i64>().unwrap() + 1;
         becomes(&format!("DELETE {gone} "));
         assert_eq!(lines(&log).len(), 4, "each once: {:?}", lines(&log));
-        ends_well(&mut subscriber);
+        assert_succeeds(&mut subscriber);
     });
 }
 
 #[test]
 fn a_monitor_reports_the_death_of_a_group_member() {
-    on_both(|scene| {
-        let log = scene.file("log");
+    on_both(|fixture| {
+        let log = fixture.file("log");
         let script = "if [ $MUSTER_EVENT = left ]; then echo \"left $MUSTER_ID\" >> \"$0\"; fi";
         let words = [
             "monitor",
@@ -83,16 +84,16 @@ fn a_monitor_reports_the_death_of_a_group_member() {
             script,
             log.to_str().unwrap(),
         ];
-        let mut watcher = scene.spawn(&words);
+        let mut watcher = fixture.spawn(&words);
         let join = |id: &str, ttl: &str| {
-            scene.spawn(&[
+            fixture.spawn(&[
                 "monitor", "join", "crew", id, "--ttl", ttl, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
             ])
         };
-        let (mut a, mut b) = (join("a", MORTAL), join("b", LASTING));
+        let (mut a, mut b) = (join("a", SHORT_TTL), join("b", LONG_TTL));
         let token = number(&mut a, "holding");
         number(&mut b, "holding");
-        let alive = scene.run(&["monitor", "list", "crew", "-w", "json"]);
+        let alive = fixture.run(&["monitor", "list", "crew", "-w", "json"]);
         let alive: Value = serde_json::from_str(&alive).unwrap();
         assert_eq!(
             (
@@ -102,13 +103,14 @@ fn a_monitor_reports_the_death_of_a_group_member() {
             ),
             (&Value::from("a"), &Value::from(token), Some(2))
         );
-        let (status, _, err) = scene.said(&["monitor", "join", "crew", "a", "--try", "--", "true"]);
+        let (status, _, err) =
+            fixture.outcome(&["monitor", "join", "crew", "a", "--try", "--", "true"]);
         assert!(
             status == 1 && err.starts_with("Error: already held by "),
             "{err}"
         );
-        let mut births = scene.spawn(&["monitor", "watch", "crew", "--only", "joined"]);
-        births.wait_line("joined\tb", wait::LONG);
+        let mut joins = fixture.spawn(&["monitor", "watch", "crew", "--only", "joined"]);
+        joins.wait_line("joined\tb", wait::LONG);
         watcher.wait_line("joined\ta", wait::LONG);
         a.kill();
         let becomes = |wanted: &[&str]| {
@@ -119,36 +121,36 @@ fn a_monitor_reports_the_death_of_a_group_member() {
         };
         becomes(&["left a"]);
         // The next of that name is another one.
-        let mut heir = join("a", "10");
-        assert!(number(&mut heir, "holding") > token);
-        scene.restart();
+        let mut successor = join("a", "10");
+        assert!(number(&mut successor, "holding") > token);
+        fixture.restart();
         b.signal(Signal::TERM);
         becomes(&["left a", "left b"]);
-        heir.kill();
+        successor.kill();
         becomes(&["left a", "left b", "left a"]);
         assert!(
-            births
+            joins
                 .lines()
                 .iter()
                 .all(|line| line.starts_with("joined\t"))
         );
-        ends_well(&mut births);
-        ends_well(&mut watcher);
+        assert_succeeds(&mut joins);
+        assert_succeeds(&mut watcher);
     });
 }
 
 #[test]
 fn a_task_reports_its_progress_and_liveness() {
-    on_both(|scene| {
-        let watched = |scene: &Scene, task: &str| {
-            let out = scene.run(&["progress", "show", task]);
+    on_both(|fixture| {
+        let watched = |fixture: &Fixture, task: &str| {
+            let out = fixture.run(&["progress", "show", task]);
             let cells: Vec<String> = out.trim_end().split('\t').map(str::to_owned).collect();
             (cells[1].clone(), cells.get(3).cloned().unwrap_or_default())
         };
-        assert_eq!(watched(scene, "t").0, "waiting");
-        let becomes = |scene: &Scene, stage: &str, progress: &str| {
+        assert_eq!(watched(fixture, "t").0, "waiting");
+        let becomes = |fixture: &Fixture, stage: &str, progress: &str| {
             wait::until(&format!("{stage} {progress}"), wait::LONG, || {
-                let seen = watched(scene, "t");
+                let seen = watched(fixture, "t");
                 (seen == (stage.to_owned(), progress.to_owned()))
                     .then_some(())
                     .ok_or(format!("{seen:?}"))
@@ -159,19 +161,19 @@ fn a_task_reports_its_progress_and_liveness() {
             WHILE_HELD.replace("echo holding", ": ")
         );
         let words = [
-            "progress", "run", "t", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", &script,
+            "progress", "run", "t", "--ttl", SHORT_TTL, NO_GRACE, "--", "sh", "-c", &script,
         ];
-        let mut worker = scene.spawn(&words);
-        becomes(scene, "running", "50%");
-        let mut watcher = scene.spawn(&["progress", "watch", "t"]);
+        let mut worker = fixture.spawn(&words);
+        becomes(fixture, "running", "50%");
+        let mut watcher = fixture.spawn(&["progress", "watch", "t"]);
         watcher.wait_line("t\trunning\t", wait::LONG);
-        let (status, _, err) = scene.said(&["progress", "run", "t", "--try", "--", "true"]);
+        let (status, _, err) = fixture.outcome(&["progress", "run", "t", "--try", "--", "true"]);
         assert!(
             status == 1 && err.starts_with("Error: already held by "),
             "{err}"
         );
         worker.kill();
-        becomes(scene, "lost", "50%");
+        becomes(fixture, "lost", "50%");
         watcher.wait_line("t\tlost\t", wait::LONG);
         // The next one takes over; the former's token is worth nothing.
         let script = format!(
@@ -179,43 +181,43 @@ fn a_task_reports_its_progress_and_liveness() {
             muster = super::MUSTER
         );
         let words = ["progress", "run", "t", "--", "sh", "-c", &script];
-        let (status, _, err) = scene.said(&words);
+        let (status, _, err) = fixture.outcome(&words);
         assert_eq!(status, 5, "{err}");
         assert!(
             err.contains("Error: this worker no longer holds t\n"),
             "{err}"
         );
-        becomes(scene, "failed", "99%");
-        scene.run(&["progress", "run", "t", "--", "echo", "all"]);
-        becomes(scene, "done", "all");
+        becomes(fixture, "failed", "99%");
+        fixture.run(&["progress", "run", "t", "--", "echo", "all"]);
+        becomes(fixture, "done", "all");
         watcher.wait_line("t\tdone\t", wait::LONG);
-        ends_well(&mut watcher);
+        assert_succeeds(&mut watcher);
     });
 }
 
 #[test]
 fn a_barrier_blocks_all_waiters_until_it_is_released() {
-    on_both(|scene| {
+    on_both(|fixture| {
         // A barrier that does not exist blocks no waiter.
-        scene.run(&["barrier", "wait", "b"]);
+        fixture.run(&["barrier", "wait", "b"]);
         let words = [
-            "barrier", "hold", "b", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
+            "barrier", "hold", "b", "--ttl", SHORT_TTL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
         ];
         for hold in [true, false] {
-            let mut holder = hold.then(|| scene.spawn(&words));
+            let mut holder = hold.then(|| fixture.spawn(&words));
             match &mut holder {
                 Some(holder) => {
                     number(holder, "holding");
                 }
                 None => {
-                    scene.run(&["barrier", "set", "b"]);
+                    fixture.run(&["barrier", "set", "b"]);
                 }
             }
             let mut waiting: Vec<Process> = (0..2)
-                .map(|_| scene.spawn(&[PATIENT, "barrier", "wait", "b"]))
+                .map(|_| fixture.spawn(&[LONG_TIMEOUT, "barrier", "wait", "b"]))
                 .collect();
             if !hold {
-                scene.restart();
+                fixture.restart();
             }
             wait::stays("all wait", Duration::from_millis(200), || {
                 let ended = waiting.iter_mut().any(|one| one.exited().is_some());
@@ -229,7 +231,7 @@ fn a_barrier_blocks_all_waiters_until_it_is_released() {
                 // A dead holder blocks waiters only until its lease expires.
                 Some(holder) => holder.kill(),
                 None => {
-                    scene.run(&["barrier", "release", "b"]);
+                    fixture.run(&["barrier", "release", "b"]);
                 }
             }
             for one in &mut waiting {
@@ -241,8 +243,8 @@ fn a_barrier_blocks_all_waiters_until_it_is_released() {
 
 #[test]
 fn double_barrier_participants_begin_and_end_together() {
-    on_both(|scene| {
-        let log = scene.file("log");
+    on_both(|fixture| {
+        let log = fixture.file("log");
         let script = "echo in >> \"$0\"; sleep 0.$1; echo out >> \"$0\"";
         let enter = |nap: &str, ttl: &str| {
             let words = [
@@ -261,52 +263,52 @@ fn double_barrier_participants_begin_and_end_together() {
                 log.to_str().unwrap(),
                 nap,
             ];
-            scene.spawn(&words)
+            fixture.spawn(&words)
         };
         let there = |wanted: usize| {
             wait::until(&format!("{wanted} participants"), wait::LONG, || {
-                let there = scene.run(&["get", "--prefix", "/barriers/d/", "--keys-only"]);
+                let there = fixture.run(&["get", "--prefix", "/barriers/d/", "--keys-only"]);
                 let found = there.matches("/participants/").count();
                 (found == wanted).then_some(()).ok_or(there)
             });
         };
-        let mut mortal = enter("1", MORTAL);
+        let mut short_lived = enter("1", SHORT_TTL);
         there(1);
-        mortal.kill();
+        short_lived.kill();
         there(0);
         // Twice: a finished round leaves nothing behind.
         for round in 1..=2 {
-            let mut all = vec![enter("1", LASTING), enter("4", LASTING)];
+            let mut all = vec![enter("1", LONG_TTL), enter("4", LONG_TTL)];
             there(2);
             assert_eq!(lines(&log).len(), 6 * (round - 1), "two are not three");
-            all.push(enter("1", LASTING));
+            all.push(enter("1", LONG_TTL));
             for one in &mut all {
                 assert_eq!(one.wait_exit(wait::LONG).code(), Some(0), "{}", one.tail());
                 // None has ended before all commands have; their start times depend on the machine.
                 let seen = lines(&log);
                 assert_eq!(seen.len(), 6 * round, "{seen:?}");
             }
-            assert_eq!(scene.run(&["get", "--prefix", "/barriers/"]), "");
+            assert_eq!(fixture.run(&["get", "--prefix", "/barriers/"]), "");
         }
     });
 }
 
 #[test]
 fn an_interrupted_watch_waits_for_its_command_and_starts_no_other() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for key in ["/groups/crew/a", "/groups/crew/b"] {
-            scene.run(&["put", key, "x"]);
+            fixture.run(&["put", key, "x"]);
         }
         let script = format!("trap 'sleep 0.2; echo ended >> \"$0\"; exit' TERM; {WHILE_HELD}");
         for watch in [
             ["subscribe", "--prefix", "/groups/"],
             ["monitor", "watch", "crew"],
         ] {
-            let log = scene.file(watch[0]);
+            let log = fixture.file(watch[0]);
             let hook = ["--", "sh", "-c", &script, log.to_str().unwrap()];
-            let mut watcher = scene.spawn(&[&watch[..], &hook].concat());
+            let mut watcher = fixture.spawn(&[&watch[..], &hook].concat());
             watcher.wait_line("holding", wait::LONG);
-            ends_well(&mut watcher);
+            assert_succeeds(&mut watcher);
             assert_eq!(lines(&log), ["ended"], "{watch:?}");
         }
     });

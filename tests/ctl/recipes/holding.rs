@@ -8,27 +8,30 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::{processor, wait};
 
 use super::{
-    LASTING, MORTAL, MUSTER, NO_GRACE, Scene, WHILE_HELD, ctl_at, ends_well, lines, number, on_both,
+    Fixture, LONG_TTL, MUSTER, NO_GRACE, SHORT_TTL, WHILE_HELD, assert_succeeds, ctl_at, lines,
+    number, on_both,
 };
 
 /// Both kinds of lock.
 const KINDS: [&[&str]; 2] = [&["lock"], &["lock", "--exclusive"]];
 
-fn lock(scene: &Scene, kind: &[&str], ttl: &str, more: &[&str]) -> Process {
+fn lock(fixture: &Fixture, kind: &[&str], ttl: &str, more: &[&str]) -> Process {
     let mut words = kind.to_vec();
     words.extend(["--ttl", ttl, NO_GRACE]);
     words.extend(more);
-    scene.spawn(&words)
+    fixture.spawn(&words)
 }
 
 #[test]
 fn a_lock_runs_one_command_at_a_time() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for (round, kind) in KINDS.iter().enumerate() {
-            let log = scene.file(&format!("log{round}"));
+            let log = fixture.file(&format!("log{round}"));
             let script = "echo in $MUSTER_FENCING_TOKEN >> \"$0\"; sleep 0.02; echo out >> \"$0\"";
             let more = ["critical", "--", "sh", "-c", script, log.to_str().unwrap()];
-            let mut all: Vec<Process> = (0..5).map(|_| lock(scene, kind, LASTING, &more)).collect();
+            let mut all: Vec<Process> = (0..5)
+                .map(|_| lock(fixture, kind, LONG_TTL, &more))
+                .collect();
             for one in &mut all {
                 assert_eq!(one.wait_exit(wait::LONG).code(), Some(0));
             }
@@ -46,13 +49,13 @@ fn a_lock_runs_one_command_at_a_time() {
 
 #[test]
 fn a_lock_outlives_its_holder_by_its_lease_only() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for kind in KINDS {
             let more = ["mortal", "--", "sh", "-c", WHILE_HELD];
-            let mut holder = lock(scene, kind, MORTAL, &more);
+            let mut holder = lock(fixture, kind, SHORT_TTL, &more);
             let first = number(&mut holder, "holding");
-            let mut waiter = lock(scene, kind, LASTING, &more);
-            let mut refused = lock(scene, kind, LASTING, &["--try", "mortal", "true"]);
+            let mut waiter = lock(fixture, kind, LONG_TTL, &more);
+            let mut refused = lock(fixture, kind, LONG_TTL, &["--try", "mortal", "true"]);
             assert_eq!(refused.wait_exit(wait::LONG).code(), Some(1));
             assert!(refused.lines()[0].starts_with("Error: already held by "));
             holder.kill();
@@ -65,18 +68,18 @@ fn a_lock_outlives_its_holder_by_its_lease_only() {
 
 #[test]
 fn a_lock_is_held_through_a_restart() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for kind in KINDS {
             let words = ["--ttl", "20", "lasting", "--", "sh", "-c", WHILE_HELD];
-            let mut holder = scene.spawn(&[kind, &words[..]].concat());
+            let mut holder = fixture.spawn(&[kind, &words[..]].concat());
             number(&mut holder, "holding");
             let mut waiter =
-                scene.spawn(&[kind, &["--ttl", "20", "lasting", "echo", "mine"]].concat());
+                fixture.spawn(&[kind, &["--ttl", "20", "lasting", "echo", "mine"]].concat());
             wait::until("two leases", wait::LONG, || {
-                let leases = scene.run(&["lease", "list"]);
+                let leases = fixture.run(&["lease", "list"]);
                 (leases.lines().count() > 2).then_some(()).ok_or(leases)
             });
-            scene.restart();
+            fixture.restart();
             assert_eq!(holder.exited(), None);
             assert_eq!(waiter.lines(), Vec::<String>::new());
             holder.signal(Signal::TERM);
@@ -89,7 +92,7 @@ fn a_lock_is_held_through_a_restart() {
 
 #[test]
 fn a_command_that_loses_its_lock_is_signalled_then_killed() {
-    on_both(|scene| {
+    on_both(|fixture| {
         // Both at once, so that the grace period passes only once. It must outlast a stall of the command.
         let holders = KINDS.map(|kind| {
             // The command logs the signal and continues.
@@ -97,11 +100,11 @@ fn a_command_that_loses_its_lock_is_signalled_then_killed() {
             let words = [
                 "--ttl", "30", "--grace", "4s", "lost", "--", "sh", "-c", script,
             ];
-            let mut holder = scene.spawn(&[kind, &words[..]].concat());
+            let mut holder = fixture.spawn(&[kind, &words[..]].concat());
             holder.wait_line("holding", wait::LONG);
             holder
         });
-        scene.end_leases();
+        fixture.end_leases();
         for mut holder in holders {
             holder.wait_line("told", wait::LONG);
             holder.wait_line("Error: session expired", wait::LONG);
@@ -113,10 +116,10 @@ fn a_command_that_loses_its_lock_is_signalled_then_killed() {
 #[test]
 fn a_command_ends_before_its_lease_does() {
     let _place = processor::quiet();
-    on_both(|scene| {
+    on_both(|fixture| {
         let script =
             "trap '' TERM; echo holding; while :; do date +%s.%N > \"$0\"; sleep 0.02; done";
-        let file = scene.file("alive");
+        let file = fixture.file("alive");
         let words = [
             "lock",
             "--ttl",
@@ -128,9 +131,9 @@ fn a_command_ends_before_its_lease_does() {
             script,
             file.to_str().unwrap(),
         ];
-        let mut holder = scene.spawn(&words);
+        let mut holder = fixture.spawn(&words);
         holder.wait_line("holding", wait::LONG);
-        scene.store.kill();
+        fixture.store.kill();
         // At most a whole lease from the last renewal on, however the command reacts.
         let cut = Instant::now();
         let status = holder.wait_exit(wait::LONG);
@@ -140,11 +143,11 @@ fn a_command_ends_before_its_lease_does() {
             "{:?}",
             cut.elapsed()
         );
-        assert!(file_rests(&file), "its command has ended");
+        assert!(file_stops_changing(&file), "its command has ended");
     });
 }
 
-fn file_rests(path: &Path) -> bool {
+fn file_stops_changing(path: &Path) -> bool {
     let before = lines(path);
     wait::stays("no further write", Duration::from_millis(200), || {
         let now = lines(path);
@@ -155,35 +158,35 @@ fn file_rests(path: &Path) -> bool {
 
 #[test]
 fn a_leader_leads_until_it_resigns_or_dies() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let campaign = |name: &str, ttl: &str| {
             let script = format!("echo {name} leads; {WHILE_HELD}");
-            scene.spawn(&[
+            fixture.spawn(&[
                 "elect", "--ttl", ttl, NO_GRACE, "job", name, "--", "sh", "-c", &script,
             ])
         };
-        let mut observer = scene.spawn(&["elect", "-l", "job"]);
-        let mut first = campaign("first", LASTING);
+        let mut observer = fixture.spawn(&["elect", "-l", "job"]);
+        let mut first = campaign("first", LONG_TTL);
         let token = number(&mut first, "holding");
-        let mut second = campaign("second", MORTAL);
+        let mut second = campaign("second", SHORT_TTL);
         observer.wait_line("first", wait::LONG);
         wait::until("two in line", wait::LONG, || {
-            let line = scene.run(&["get", "--prefix", "job/"]);
+            let line = fixture.run(&["get", "--prefix", "job/"]);
             line.contains("second").then_some(()).ok_or(line)
         });
         assert_eq!(second.lines(), Vec::<String>::new());
-        assert_eq!(scene.run(&["elect", "--resign", "job"]), "first\n");
+        assert_eq!(fixture.run(&["elect", "--resign", "job"]), "first\n");
         let next = number(&mut second, "holding");
         assert!(next > token);
         observer.wait_line("second", wait::LONG);
         first.wait_line("Error: session expired", wait::LONG);
         assert_eq!(first.wait_exit(wait::LONG).code(), Some(1));
-        let mut third = campaign("third", MORTAL);
+        let mut third = campaign("third", SHORT_TTL);
         second.kill();
         number(&mut third, "holding");
         third.kill();
-        scene.becomes(&["get", "--prefix", "job/"], "");
-        let (status, _, err) = scene.said(&["elect", "--resign", "job"]);
+        fixture.becomes(&["get", "--prefix", "job/"], "");
+        let (status, _, err) = fixture.outcome(&["elect", "--resign", "job"]);
         assert_eq!(
             (status, err.as_str()),
             (1, "Error: election job has no leader\n")
@@ -231,32 +234,32 @@ fn a_lock_is_held_while_there_is_no_leader() {
 
 #[test]
 fn a_plain_lock_prints_its_key_and_fencing_token() {
-    on_both(|scene| {
-        let mut holder = scene.spawn(&["lock", "--exclusive", "said"]);
+    on_both(|fixture| {
+        let mut holder = fixture.spawn(&["lock", "--exclusive", "said"]);
         let lines = wait::until("key and token", wait::LONG, || {
             let lines = holder.lines();
             (lines.len() == 2)
                 .then_some(lines.clone())
                 .ok_or(format!("{lines:?}"))
         });
-        let found = scene.run(&["get", "said", "-w", "fields"]);
+        let found = fixture.run(&["get", "said", "-w", "fields"]);
         assert_eq!(lines[0], "said");
         assert!(
             found.contains(&format!("\"CreateRevision\" : {}\n", lines[1])),
             "{found}"
         );
-        ends_well(&mut holder);
-        assert_eq!(scene.run(&["get", "said"]), "");
+        assert_succeeds(&mut holder);
+        assert_eq!(fixture.run(&["get", "said"]), "");
     });
 }
 
 #[test]
 fn a_failed_try_names_the_holder_and_not_a_waiter() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for key in ["busy/holder", "busy/a-waiter"] {
-            scene.run(&["put", key, ""]);
+            fixture.run(&["put", key, ""]);
         }
-        let (_, _, err) = scene.said(&["lock", "--try", "busy", "true"]);
+        let (_, _, err) = fixture.outcome(&["lock", "--try", "busy", "true"]);
         assert!(
             err.starts_with("Error: already held by busy/holder\n"),
             "{err}"

@@ -8,7 +8,7 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::wait;
 use serde_json::Value;
 
-use super::{MUSTER, Scene};
+use super::{Fixture, MUSTER};
 
 fn curl(words: &[&str]) -> String {
     let output = Command::new(programs::system("curl"))
@@ -27,12 +27,12 @@ fn curl(words: &[&str]) -> String {
 
 #[test]
 fn curl_and_the_commands_meet_in_the_same_keys() {
-    let scene = Scene {
+    let fixture = Fixture {
         store: Store::start(Maker::Muster(MUSTER.into())),
         folder: tempfile::tempdir().unwrap(),
     };
     let v2 = |method: &str, path: &str, data: &[&str]| {
-        let url = format!("{}/v2/keys{path}", scene.store.endpoint());
+        let url = format!("{}/v2/keys{path}", fixture.store.endpoint());
         let mut words = vec!["-X", method, url.as_str()];
         for one in data {
             words.extend(["--data-urlencode", one]);
@@ -40,11 +40,11 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
         curl(&words)
     };
     let v3 = |path: &str, body: &str| -> Value {
-        let url = format!("{}/v3/{path}", scene.store.endpoint());
+        let url = format!("{}/v3/{path}", fixture.store.endpoint());
         serde_json::from_str(&curl(&[&url, "-d", body])).unwrap()
     };
     let first = |words: &[&str]| {
-        let (_, out, err) = scene.said(words);
+        let (_, out, err) = fixture.outcome(words);
         format!("{out}{err}")
             .lines()
             .next()
@@ -54,10 +54,10 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
 
     // Queue: a POST of version 2 is a push.
     v2("POST", "/queues/jobs/items", &["value=one"]);
-    scene.run(&["queue", "push", "jobs", "two"]);
+    fixture.run(&["queue", "push", "jobs", "two"]);
     v2("POST", "/queues/jobs/items", &["value=three"]);
     for item in ["one\n", "two\n", "three\n"] {
-        assert_eq!(scene.run(&["queue", "pop", "jobs"]), item);
+        assert_eq!(fixture.run(&["queue", "pop", "jobs"]), item);
     }
 
     // Locks.
@@ -87,7 +87,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
     assert_eq!(first(&["elect", "--resign", "e"]), "me");
 
     // Service: the record that a command wrote, written by curl.
-    let mut offered = scene.spawn(&[
+    let mut offered = fixture.spawn(&[
         "service",
         "register",
         "web",
@@ -98,7 +98,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
     ]);
     offered.wait_line("10.0.0.1:80", wait::LONG);
     let key = offered.wait_line("/services/web/", wait::LONG);
-    let record = scene.run(&["get", "--print-value-only", &key]);
+    let record = fixture.run(&["get", "--print-value-only", &key]);
     offered.kill();
     v2(
         "PUT",
@@ -108,7 +108,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
     assert_eq!(first(&["service", "resolve", "web"]), "10.0.0.1:80");
 
     // Configuration.
-    let mut subscriber = scene.spawn(&["subscribe", "/config/app"]);
+    let mut subscriber = fixture.spawn(&["subscribe", "/config/app"]);
     v2("PUT", "/config/app", &["value=blue"]);
     subscriber.wait_line("blue", wait::LONG);
 
@@ -129,7 +129,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
 
     // Barrier.
     v2("PUT", "/barriers/deploy", &["value=me"]);
-    let mut waiting = scene.spawn(&["barrier", "wait", "deploy"]);
+    let mut waiting = fixture.spawn(&["barrier", "wait", "deploy"]);
     assert_eq!(waiting.exited(), None);
     v3("kv/deleterange", r#"{"key":"L2JhcnJpZXJzL2RlcGxveQ=="}"#);
     assert_eq!(waiting.wait_exit(wait::LONG).code(), Some(0));

@@ -10,46 +10,46 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::wait;
 
 use super::{
-    LASTING, MORTAL, NO_GRACE, PATIENT, Scene, WHILE_HELD, ends_well, handles_signals, lines,
-    number, on_both,
+    Fixture, LONG_TIMEOUT, LONG_TTL, NO_GRACE, SHORT_TTL, WHILE_HELD, assert_succeeds,
+    handles_signals, lines, number, on_both,
 };
 
-fn push(scene: &Scene, queue: &str, values: impl IntoIterator<Item = String>) {
+fn push(fixture: &Fixture, queue: &str, values: impl IntoIterator<Item = String>) {
     for value in values {
-        scene.run(&["queue", "push", queue, &value]);
+        fixture.run(&["queue", "push", queue, &value]);
     }
 }
 
 #[test]
 fn each_item_goes_to_one_consumer_in_order() {
-    on_both(|scene| {
-        let log = scene.file("log");
+    on_both(|fixture| {
+        let log = fixture.file("log");
         let script = "read item; echo \"$item $MUSTER_FENCING_TOKEN\" >> \"$0\"";
         let words = [
-            PATIENT,
+            LONG_TIMEOUT,
             "queue",
             "work",
             "jobs",
             "--ttl",
-            LASTING,
+            LONG_TTL,
             "--",
             "sh",
             "-c",
             script,
             log.to_str().unwrap(),
         ];
-        let mut consumers: Vec<Process> = (0..3).map(|_| scene.spawn(&words)).collect();
-        push(scene, "jobs", (0..10).map(|number| number.to_string()));
-        scene.restart();
-        push(scene, "jobs", (10..20).map(|number| number.to_string()));
+        let mut consumers: Vec<Process> = (0..3).map(|_| fixture.spawn(&words)).collect();
+        push(fixture, "jobs", (0..10).map(|number| number.to_string()));
+        fixture.restart();
+        push(fixture, "jobs", (10..20).map(|number| number.to_string()));
         wait::until("all items to be worked on", wait::LONG, || {
-            let left = scene.run(&["queue", "list", "jobs"]);
+            let left = fixture.run(&["queue", "list", "jobs"]);
             let done = lines(&log).len();
             (left.is_empty() && done >= 20).then_some(()).ok_or(left)
         });
         // One consumer may have done it all while another is still connecting.
         consumers.iter().for_each(handles_signals);
-        consumers.iter_mut().for_each(ends_well);
+        consumers.iter_mut().for_each(assert_succeeds);
         let worked = lines(&log);
         let items: BTreeSet<&str> = worked
             .iter()
@@ -68,48 +68,49 @@ fn each_item_goes_to_one_consumer_in_order() {
             "{worked:?}"
         );
         // One consumer alone keeps the order.
-        push(scene, "one", (0..10).map(|number| format!("{number:02}")));
+        push(fixture, "one", (0..10).map(|number| format!("{number:02}")));
         let words = ["queue", "work", "one", "--until-empty", "--", "cat"];
-        let order = scene.run(&words);
+        let order = fixture.run(&words);
         assert_eq!(order, "00010203040506070809");
     });
 }
 
 #[test]
 fn an_item_comes_back_when_its_consumer_dies() {
-    on_both(|scene| {
-        push(scene, "q", ["first".to_owned(), "second".to_owned()]);
+    on_both(|fixture| {
+        push(fixture, "q", ["first".to_owned(), "second".to_owned()]);
         let words = [
-            "queue", "pop", "q", "--ttl", MORTAL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
+            "queue", "pop", "q", "--ttl", SHORT_TTL, NO_GRACE, "--", "sh", "-c", WHILE_HELD,
         ];
-        let mut mortal = scene.spawn(&words);
-        let token = number(&mut mortal, "holding");
-        let list = scene.run(&["queue", "list", "q"]);
+        let mut short_lived = fixture.spawn(&words);
+        let token = number(&mut short_lived, "holding");
+        let list = fixture.run(&["queue", "list", "q"]);
         let (first, second) = (list.lines().next().unwrap(), list.lines().last().unwrap());
         assert!(
             !first.ends_with("\tfree") && second.ends_with("\tfree"),
             "{list}"
         );
         // A failed command returns its item to the queue.
-        let (status, out, _) = scene.said(&["queue", "pop", "q", "--", "sh", "-c", "cat; exit 9"]);
+        let (status, out, _) =
+            fixture.outcome(&["queue", "pop", "q", "--", "sh", "-c", "cat; exit 9"]);
         assert_eq!((status, out.as_str()), (9, "second"));
-        mortal.kill();
-        let mut heir = scene.spawn(&words);
+        short_lived.kill();
+        let mut successor = fixture.spawn(&words);
         wait::until("the first to be free", wait::LONG, || {
-            let list = scene.run(&["queue", "list", "q"]);
+            let list = fixture.run(&["queue", "list", "q"]);
             (list.lines().filter(|line| line.ends_with("\tfree")).count() == 1)
                 .then_some(())
                 .ok_or(list)
         });
-        let _ = number(&mut heir, "holding");
-        heir.kill();
+        let _ = number(&mut successor, "holding");
+        successor.kill();
         wait::until("both to be free", wait::LONG, || {
-            let list = scene.run(&["queue", "list", "q"]);
+            let list = fixture.run(&["queue", "list", "q"]);
             (list.matches("\tfree").count() == 2)
                 .then_some(())
                 .ok_or(list)
         });
-        let next = scene.run(&[
+        let next = fixture.run(&[
             "queue",
             "pop",
             "q",
@@ -132,11 +133,11 @@ fn an_item_comes_back_when_its_consumer_dies() {
             "-c",
             WHILE_HELD,
         ];
-        let mut mortal = scene.spawn(&words);
-        mortal.wait_line("holding", wait::LONG);
-        mortal.kill();
-        assert_eq!(scene.run(&["queue", "list", "q"]), "");
-        let (status, _, err) = scene.said(&["queue", "pop", "q", "--no-wait"]);
+        let mut short_lived = fixture.spawn(&words);
+        short_lived.wait_line("holding", wait::LONG);
+        short_lived.kill();
+        assert_eq!(fixture.run(&["queue", "list", "q"]), "");
+        let (status, _, err) = fixture.outcome(&["queue", "pop", "q", "--no-wait"]);
         assert_eq!(
             (status, err.as_str()),
             (1, "Error: no item is available in queue q\n")
@@ -146,23 +147,23 @@ fn an_item_comes_back_when_its_consumer_dies() {
 
 #[test]
 fn a_consumer_that_loses_its_claim_is_signalled_and_cannot_confirm() {
-    on_both(|scene| {
-        push(scene, "q", ["it".to_owned()]);
+    on_both(|fixture| {
+        push(fixture, "q", ["it".to_owned()]);
         let script = "trap 'echo told; exit 0' TERM; echo working; while :; do sleep 0.05; done";
         let words = ["queue", "pop", "q", "--ttl", "30", "--", "sh", "-c", script];
-        let mut consumer = scene.spawn(&words);
+        let mut consumer = fixture.spawn(&words);
         consumer.wait_line("working", wait::LONG);
-        scene.end_leases();
+        fixture.end_leases();
         consumer.wait_line("told", wait::LONG);
         assert_eq!(consumer.wait_exit(wait::LONG).code(), Some(1));
-        assert_eq!(scene.run(&["queue", "pop", "q"]), "it\n");
-        assert_eq!(scene.run(&["queue", "list", "q"]), "");
+        assert_eq!(fixture.run(&["queue", "pop", "q"]), "it\n");
+        assert_eq!(fixture.run(&["queue", "list", "q"]), "");
     });
 }
 
 #[test]
 fn a_queue_starts_when_its_condition_is_met() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for (queue, condition, before, last) in [
             (
                 "count",
@@ -178,34 +179,34 @@ fn a_queue_starts_when_its_condition_is_met() {
             ),
             ("told", "told", &["a"], &["start", "told"]),
         ] {
-            scene.run(&["queue", "condition", queue, condition]);
-            push(scene, queue, before.iter().map(ToString::to_string));
+            fixture.run(&["queue", "condition", queue, condition]);
+            push(fixture, queue, before.iter().map(ToString::to_string));
             assert_eq!(
-                scene.run(&["queue", "condition", queue]),
+                fixture.run(&["queue", "condition", queue]),
                 format!("{condition}\twaiting\n")
             );
-            let mut consumer = scene.spawn(&["queue", "pop", queue]);
-            let (status, ..) = scene.said(&["queue", "pop", queue, "--no-wait"]);
+            let mut consumer = fixture.spawn(&["queue", "pop", queue]);
+            let (status, ..) = fixture.outcome(&["queue", "pop", queue, "--no-wait"]);
             assert_eq!(status, 1, "{queue}");
             wait::stays("nothing is taken", Duration::from_millis(150), || {
                 let lines = consumer.lines();
                 lines.is_empty().then_some(()).ok_or(format!("{lines:?}"))
             });
-            scene.run(&[&["queue"], last].concat());
+            fixture.run(&[&["queue"], last].concat());
             consumer.wait_line("a", wait::LONG);
             assert_eq!(consumer.wait_exit(wait::LONG).code(), Some(0));
             // It stays begun with fewer items.
             assert_eq!(
-                scene.run(&["queue", "condition", queue]),
+                fixture.run(&["queue", "condition", queue]),
                 format!("{condition}\tstarted\n")
             );
             let left = before.len() + usize::from(queue != "told") - 1;
             for _ in 0..left {
-                scene.run(&["queue", "pop", queue, "--no-wait"]);
+                fixture.run(&["queue", "pop", queue, "--no-wait"]);
             }
-            assert_eq!(scene.run(&["queue", "list", queue]), "");
+            assert_eq!(fixture.run(&["queue", "list", queue]), "");
         }
-        let (status, _, err) = scene.said(&["queue", "condition", "q", "count=0"]);
+        let (status, _, err) = fixture.outcome(&["queue", "condition", "q", "count=0"]);
         assert_eq!(
             (status, err.as_str()),
             (
@@ -218,8 +219,8 @@ fn a_queue_starts_when_its_condition_is_met() {
 
 #[test]
 fn values_are_bytes_and_names_are_checked() {
-    on_both(|scene| {
-        let mut push = scene
+    on_both(|fixture| {
+        let mut push = fixture
             .ctl(&["queue", "push", "raw"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -233,9 +234,9 @@ fn values_are_bytes_and_names_are_checked() {
             digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit()),
             "{key}"
         );
-        let popped = scene.ctl(&["queue", "pop", "raw"]).output().unwrap();
+        let popped = fixture.ctl(&["queue", "pop", "raw"]).output().unwrap();
         assert_eq!(popped.stdout, b"a\0\xff\n\n");
-        let (status, _, err) = scene.said(&["queue", "push", "a/b", "x"]);
+        let (status, _, err) = fixture.outcome(&["queue", "push", "a/b", "x"]);
         assert_eq!(status, 1);
         assert!(
             err.starts_with(
@@ -244,9 +245,9 @@ fn values_are_bytes_and_names_are_checked() {
             "{err}"
         );
         // A consumer that waits ends on a signal.
-        let mut waiting = scene.spawn(&["queue", "work", "raw", "--", "cat"]);
+        let mut waiting = fixture.spawn(&["queue", "work", "raw", "--", "cat"]);
         wait::until("its lease", wait::LONG, || {
-            let leases = scene.run(&["lease", "list"]);
+            let leases = fixture.run(&["lease", "list"]);
             (leases.lines().count() > 1).then_some(()).ok_or(leases)
         });
         // The store lists the lease before the consumer has the response.

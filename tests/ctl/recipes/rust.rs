@@ -60,14 +60,14 @@ async fn publishing(mut store: Client) -> Result<(), Error> {
     other.put("/config/app", "2", None).await?;
     let mut watch = store.watch("/config/app", Some(etcd_client::WatchOptions::new().with_start_revision(from))).await?;
     // canceled() with a compact_revision(): read again
-    let told = loop {
+    let output = loop {
         let answer = watch.message().await?.expect("an answer");
         if let Some(event) = answer.events().first() {
             let pair = event.kv().expect("a pair");
             break (event.event_type(), pair.value().to_vec(), pair.mod_revision());
         }
     };
-    assert_eq!(told, (EventType::Put, b"2".to_vec(), from));
+    assert_eq!(output, (EventType::Put, b"2".to_vec(), from));
     Ok(())
 }
 

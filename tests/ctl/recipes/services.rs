@@ -9,7 +9,7 @@ use end_to_end::process::Signal;
 use end_to_end::wait;
 use serde_json::Value;
 
-use super::{LASTING, MORTAL, Scene, WHILE_HELD, ends_well, on_both};
+use super::{Fixture, LONG_TTL, SHORT_TTL, WHILE_HELD, assert_succeeds, on_both};
 
 /// The arguments that register an instance of `web`.
 fn web<'a>(port: &'a str, ttl: &'a str, more: &[&'a str]) -> Vec<&'a str> {
@@ -28,14 +28,14 @@ fn web<'a>(port: &'a str, ttl: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     words
 }
 
-fn count(scene: &Scene) -> usize {
-    scene.run(&["service", "list", "web"]).lines().count()
+fn count(fixture: &Fixture) -> usize {
+    fixture.run(&["service", "list", "web"]).lines().count()
 }
 
 #[track_caller]
-fn becomes(scene: &Scene, wanted: usize) {
+fn becomes(fixture: &Fixture, wanted: usize) {
     wait::until(&format!("{wanted} instances"), wait::LONG, || {
-        match count(scene) {
+        match count(fixture) {
             found if found == wanted => Ok(()),
             found => Err(format!("{found}")),
         }
@@ -44,20 +44,23 @@ fn becomes(scene: &Scene, wanted: usize) {
 
 #[test]
 fn an_instance_is_registered_while_its_command_runs() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let script = "trap 'echo told; exit 7' TERM; echo offered as $MUSTER_INSTANCE; while :; do sleep 0.05; done";
         let words = [
             "--id", "one", "--tag", "a", "--meta", "k=v=w", "--weight", "3",
         ];
-        let mut words = web("8080", LASTING, &words);
+        let mut words = web("8080", LONG_TTL, &words);
         words.extend(["--", "sh", "-c", script]);
-        let mut watcher = scene.spawn(&["service", "watch", "web"]);
-        let mut offered = scene.spawn(&words);
+        let mut watcher = fixture.spawn(&["service", "watch", "web"]);
+        let mut offered = fixture.spawn(&words);
         offered.wait_line("offered as one", wait::LONG);
         offered.wait_line("/services/web/one", wait::LONG);
         watcher.wait_line("joined\tweb\tone\t10.0.0.1:8080\tup", wait::LONG);
-        assert_eq!(scene.run(&["service", "resolve", "web"]), "10.0.0.1:8080\n");
-        let record = scene.run(&["service", "list", "web", "-w", "json"]);
+        assert_eq!(
+            fixture.run(&["service", "resolve", "web"]),
+            "10.0.0.1:8080\n"
+        );
+        let record = fixture.run(&["service", "list", "web", "-w", "json"]);
         let record: Value = serde_json::from_str(&record).unwrap();
         assert_eq!(
             (&record[0]["meta"]["k"], &record[0]["weight"]),
@@ -71,7 +74,7 @@ fn an_instance_is_registered_while_its_command_runs() {
         let flags = Agent::confd_flags(
             super::MUSTER,
             confdir.path(),
-            &scene.store.endpoint(),
+            &fixture.store.endpoint(),
             &["--onetime"],
         );
         assert!(flags.started().process().wait_exit(wait::LONG).success());
@@ -81,38 +84,38 @@ fn an_instance_is_registered_while_its_command_runs() {
         offered.wait_line("told", wait::LONG);
         assert_eq!(offered.wait_exit(wait::LONG).code(), Some(7));
         watcher.wait_line("left\tweb\tone", wait::LONG);
-        let (status, _, err) = scene.said(&["service", "resolve", "web"]);
+        let (status, _, err) = fixture.outcome(&["service", "resolve", "web"]);
         assert_eq!(status, 1);
         assert!(
             err.starts_with("Error: no instance of web takes traffic\nhint: "),
             "{err}"
         );
-        ends_well(&mut watcher);
+        assert_succeeds(&mut watcher);
     });
 }
 
 #[test]
 fn a_dead_instance_expires_and_a_lost_registration_is_restored() {
-    on_both(|scene| {
-        let mut mortal = scene.spawn(&web("1", MORTAL, &["--", "sh", "-c", WHILE_HELD]));
-        let mut lasting = scene.spawn(&web("2", LASTING, &[]));
-        becomes(scene, 2);
-        mortal.kill();
-        becomes(scene, 1);
-        scene.end_leases();
+    on_both(|fixture| {
+        let mut short_lived = fixture.spawn(&web("1", SHORT_TTL, &["--", "sh", "-c", WHILE_HELD]));
+        let mut lasting = fixture.spawn(&web("2", LONG_TTL, &[]));
+        becomes(fixture, 2);
+        short_lived.kill();
+        becomes(fixture, 1);
+        fixture.end_leases();
         lasting.wait_line("registering again", wait::LONG);
-        becomes(scene, 1);
-        scene.restart();
-        scene.end_leases();
-        becomes(scene, 1);
-        ends_well(&mut lasting);
-        becomes(scene, 0);
+        becomes(fixture, 1);
+        fixture.restart();
+        fixture.end_leases();
+        becomes(fixture, 1);
+        assert_succeeds(&mut lasting);
+        becomes(fixture, 0);
     });
 }
 
 #[test]
 fn an_instance_is_registered_when_its_port_is_open() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let port = end_to_end::port::free();
         let text = port.to_string();
         let words = [
@@ -125,37 +128,37 @@ fn an_instance_is_registered_when_its_port_is_open() {
             "--port",
             &text,
         ];
-        let mut late = scene.spawn(&words);
+        let mut late = fixture.spawn(&words);
         wait::until("a lease", wait::LONG, || {
-            let leases = scene.run(&["lease", "list"]);
+            let leases = fixture.run(&["lease", "list"]);
             (leases.lines().count() > 1).then_some(()).ok_or(leases)
         });
-        assert_eq!(scene.run(&["service", "list", "late"]), "");
+        assert_eq!(fixture.run(&["service", "list", "late"]), "");
         let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
         late.wait_line("/services/late/", wait::LONG);
-        ends_well(&mut late);
+        assert_succeeds(&mut late);
     });
 }
 
 #[test]
 fn picks_are_distributed_fairly_across_clients() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let weights = ["1", "2", "3"];
         let mut offered: Vec<_> = weights
             .iter()
-            .map(|weight| scene.spawn(&web(weight, LASTING, &["--weight", weight])))
+            .map(|weight| fixture.spawn(&web(weight, LONG_TTL, &["--weight", weight])))
             .collect();
-        becomes(scene, 3);
-        let tally = |said: &str| {
+        becomes(fixture, 3);
+        let tally = |output: &str| {
             let mut tally: BTreeMap<String, usize> = BTreeMap::new();
-            for line in said.lines() {
+            for line in output.lines() {
                 *tally.entry(line.to_owned()).or_default() += 1;
             }
             tally.into_values().collect::<Vec<_>>()
         };
         // Two that pick at the same time share the turns.
         let pick = ["balance", "pick", "web", "--count", "15"];
-        let mut pickers = [scene.spawn(&pick), scene.spawn(&pick)];
+        let mut pickers = [fixture.spawn(&pick), fixture.spawn(&pick)];
         let mut all = String::new();
         for picker in &mut pickers {
             assert!(picker.wait_exit(wait::LONG).success());
@@ -163,16 +166,16 @@ fn picks_are_distributed_fairly_across_clients() {
         }
         assert_eq!(tally(&all), [10, 10, 10]);
         let by = |by| {
-            scene.run(&[
+            fixture.run(&[
                 "balance", "pick", "web", "--count", "12", "--turns", "/mine", "--by", by,
             ])
         };
         assert_eq!(tally(&by("weighted-round-robin")), [2, 4, 6]);
         assert_eq!(by("weighted").lines().count(), 12);
-        let table = scene.run(&["balance", "table", "web"]);
+        let table = fixture.run(&["balance", "table", "web"]);
         assert!(table.contains("\t10.0.0.1:3\t3\t50.0%\n"), "{table}");
-        scene.run(&["put", "/balance/web", "x"]);
-        let (status, _, err) = scene.said(&["balance", "pick", "web"]);
+        fixture.run(&["put", "/balance/web", "x"]);
+        let (status, _, err) = fixture.outcome(&["balance", "pick", "web"]);
         assert_eq!(
             (status, err.as_str()),
             (
@@ -181,13 +184,13 @@ fn picks_are_distributed_fairly_across_clients() {
                  hint: delete the key, or choose another prefix with --turns\n"
             )
         );
-        offered.iter_mut().for_each(ends_well);
+        offered.iter_mut().for_each(assert_succeeds);
     });
 }
 
 #[test]
 fn the_command_is_not_started_if_registration_fails() {
-    on_both(|scene| {
+    on_both(|fixture| {
         for (words, status, line) in [
             (
                 &["service", "register", "a\tb", "--port", "1"][..],
@@ -219,7 +222,7 @@ fn the_command_is_not_started_if_registration_fails() {
             if words[1] == "register" {
                 words.extend(["--address", "10.0.0.1", "--", "echo", "started"]);
             }
-            let (code, out, err) = scene.said(&words);
+            let (code, out, err) = fixture.outcome(&words);
             assert_eq!((code, out.as_str()), (status, ""), "{words:?}: {err}");
             assert_eq!(err.lines().next(), Some(line));
         }

@@ -16,7 +16,7 @@ use crate::process::Process;
 use crate::{http, port, programs, wait};
 
 /// 60 s: Chromium starts in one on an idle machine, and tests side by side leave it little of a busy one.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Chromium aborts its requests with this error when an address of the host changes, as at the start of any container.
 const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
@@ -60,7 +60,7 @@ impl Browser {
         let mut command = Command::new(programs::system("chromedriver"));
         command.arg(format!("--port={}", address.port()));
         let mut driver = Process::spawn("chromedriver", &mut command);
-        driver.wait_line("started successfully", PATIENCE);
+        driver.wait_line("started successfully", TIMEOUT);
         let profile = tempfile::tempdir().expect("temporary folder");
         let mut words = vec![
             "--headless".to_owned(),
@@ -89,7 +89,7 @@ impl Browser {
             log: Mutex::default(),
             _profile: profile,
         };
-        let session = browser.tell("", &json!({ "capabilities": { "alwaysMatch": wanted } }));
+        let session = browser.request_ok("", &json!({ "capabilities": { "alwaysMatch": wanted } }));
         let id = session["sessionId"].as_str().expect("a session has an id");
         browser.session = format!("/session/{id}");
         browser.resize(DESK);
@@ -102,13 +102,13 @@ impl Browser {
     /// When it does not load.
     #[track_caller]
     pub fn open(&self, url: &str) {
-        wait::until(url, PATIENCE, || {
+        wait::until(url, TIMEOUT, || {
             let loaded = self.request("POST", "/url", &json!({ "url": url }).to_string());
             let messages = self.fetch_log();
             let is_file = |line: &&String| line.contains(".js ") || line.contains(".css ");
             let mut errors = messages.iter().filter(is_file).chain(loaded.as_ref().err());
             if let Some(error) = errors.find(|line| line.contains(NETWORK_CHANGED)) {
-                self.tell("/url", &json!({ "url": "about:blank" }));
+                self.request_ok("/url", &json!({ "url": "about:blank" }));
                 return Err(error.clone());
             }
             loaded.unwrap_or_else(|why| panic!("open {url}: {why}"));
@@ -121,7 +121,7 @@ impl Browser {
     /// Runs a script in the page and returns its result.
     #[track_caller]
     pub fn run(&self, script: &str) -> Value {
-        self.tell("/execute/sync", &json!({ "script": script, "args": [] }))
+        self.request_ok("/execute/sync", &json!({ "script": script, "args": [] }))
     }
 
     /// Presses one key after the other, wherever the focus is.
@@ -132,7 +132,7 @@ impl Browser {
         });
         let strokes: Vec<Value> = strokes.collect();
         let actions = json!([{ "type": "key", "id": "keyboard", "actions": strokes }]);
-        self.tell("/actions", &json!({ "actions": actions }));
+        self.request_ok("/actions", &json!({ "actions": actions }));
     }
 
     /// Clicks on the first element that a CSS selector finds, as soon as there is one.
@@ -142,12 +142,12 @@ impl Browser {
     #[track_caller]
     pub fn click(&self, selector: &str) {
         let found = json!({ "using": "css selector", "value": selector });
-        let element = wait::until(selector, PATIENCE, || {
+        let element = wait::until(selector, TIMEOUT, || {
             self.request("POST", "/element", &found.to_string())
         });
         let id = element.as_object().and_then(|ids| ids.values().next());
         let id = id.and_then(Value::as_str).expect("an element has an id");
-        self.tell(&format!("/element/{id}/click"), &json!({}));
+        self.request_ok(&format!("/element/{id}/click"), &json!({}));
     }
 
     /// The visible text of the elements that a CSS selector finds, a line for each.
@@ -168,7 +168,7 @@ impl Browser {
     #[track_caller]
     pub fn wait(&self, selector: &str, text: &str) {
         let what = format!("{text:?} in {selector}");
-        wait::until(&what, PATIENCE, || {
+        wait::until(&what, TIMEOUT, || {
             let seen = self.text(selector);
             if seen.contains(text) {
                 Ok(())
@@ -232,7 +232,7 @@ impl Browser {
     /// Takes the new messages of the browser's log.
     #[track_caller]
     fn fetch_log(&self) -> Vec<String> {
-        let log = self.tell("/se/log", &json!({ "type": "browser" }));
+        let log = self.request_ok("/se/log", &json!({ "type": "browser" }));
         let lines = log.as_array().into_iter().flatten();
         let lines = lines.filter_map(|line| line["message"].as_str());
         lines.map(str::to_owned).collect()
@@ -241,21 +241,21 @@ impl Browser {
     /// A command of Chromium's own protocol.
     #[track_caller]
     fn devtools(&self, command: &str, parameters: &Value) -> Value {
-        self.tell(
+        self.request_ok(
             "/goog/cdp/execute",
             &json!({ "cmd": command, "params": parameters }),
         )
     }
 
     #[track_caller]
-    fn tell(&self, path: &str, body: &Value) -> Value {
+    fn request_ok(&self, path: &str, body: &Value) -> Value {
         let answer = self.request("POST", path, &body.to_string());
         answer.unwrap_or_else(|why| panic!("{path} {body}: {why}"))
     }
 
     fn request(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
         let what = format!("{method} {}{path}", self.session);
-        let answer = http::ask(self.address, &what, body, PATIENCE)?;
+        let answer = http::ask(self.address, &what, body, TIMEOUT)?;
         let mut value: Value = serde_json::from_str(&answer.body)
             .map_err(|cause| format!("{cause}: {}", answer.body))?;
         match answer.status {
@@ -270,7 +270,7 @@ impl Drop for Browser {
         if std::thread::panicking() {
             let name = format!("failed-{}", self.address.port());
             match self.try_picture(&name) {
-                Ok(()) => eprintln!("what was seen last: target/screenshots/{name}.png"),
+                Ok(()) => eprintln!("last screenshot: target/screenshots/{name}.png"),
                 Err(why) => eprintln!("no picture of what was seen last: {why}"),
             }
         }

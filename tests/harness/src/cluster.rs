@@ -389,16 +389,16 @@ impl Cluster {
     #[must_use]
     pub fn leader_among(&self, members: &[usize]) -> usize {
         wait::until("a leader that all follow", wait::LONG, || {
-            let said: Result<Vec<Status>, String> =
+            let statuses: Result<Vec<Status>, String> =
                 members.iter().map(|&member| self.status(member)).collect();
-            let said = said?;
-            let leader = said[0].leader;
-            let place = said.iter().position(|status| status.member == leader);
+            let statuses = statuses?;
+            let leader = statuses[0].leader;
+            let place = statuses.iter().position(|status| status.member == leader);
             match place {
-                Some(place) if said.iter().all(|status| status.leader == leader) => {
+                Some(place) if statuses.iter().all(|status| status.leader == leader) => {
                     Ok(members[place])
                 }
-                _ => Err(format!("{said:?}")),
+                _ => Err(format!("{statuses:?}")),
             }
         })
     }

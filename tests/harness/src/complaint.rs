@@ -23,7 +23,7 @@ impl Complaint {
     /// Runs a command that is meant to refuse and gives its complaint.
     ///
     /// # Panics
-    /// When it goes on running, succeeds, panics, or complains in another form.
+    /// When it keeps running, succeeds, panics, or reports its error in another form.
     #[track_caller]
     #[must_use]
     pub fn of(command: &mut Command) -> Self {
@@ -46,7 +46,7 @@ impl Complaint {
             !all.contains("panicked at") && !all.contains("RUST_BACKTRACE"),
             "it panicked:\n{all}"
         );
-        let said = |start: &str| {
+        let line_after = |start: &str| {
             let mut found = lines
                 .iter()
                 .filter_map(|line| line.trim().strip_prefix(start))
@@ -65,10 +65,10 @@ impl Complaint {
         let hint = if all.contains("For more information, try") {
             clap_tip(&all)
         } else {
-            said("hint:")
+            line_after("hint:")
         };
         Self {
-            error: said("error:"),
+            error: line_after("error:"),
             hint,
             status: status.code().unwrap_or(-1),
         }

@@ -82,7 +82,7 @@ impl Consul {
     /// When it does not.
     #[must_use]
     pub fn secure_address(&self) -> SocketAddr {
-        let guard = self.guard.as_ref().expect("a guarded one");
+        let guard = self.guard.as_ref().expect("Consul was started with ACLs");
         ([127, 0, 0, 1], guard.https).into()
     }
 
@@ -124,7 +124,7 @@ impl Consul {
     /// When it refuses.
     #[track_caller]
     pub fn put(&self, path: &str, body: &str) {
-        self.tell("PUT", path, body);
+        self.request_ok("PUT", path, body);
     }
 
     /// Removes something by its API.
@@ -133,11 +133,11 @@ impl Consul {
     /// When it refuses.
     #[track_caller]
     pub fn delete(&self, path: &str) {
-        self.tell("DELETE", path, "");
+        self.request_ok("DELETE", path, "");
     }
 
     #[track_caller]
-    fn tell(&self, verb: &str, path: &str, body: &str) {
+    fn request_ok(&self, verb: &str, path: &str, body: &str) {
         let address = self.address();
         let length = body.len();
         let request = format!(

@@ -59,9 +59,9 @@ impl Dns {
 impl Drop for Dns {
     fn drop(&mut self) {
         // An empty message ends it.
-        let told = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
+        let wake_up = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
             .and_then(|socket| socket.send_to(&[], self.address));
-        if let (Ok(_), Some(server)) = (told, self.server.take()) {
+        if let (Ok(_), Some(server)) = (wake_up, self.server.take()) {
             let _ = server.join();
         }
     }

@@ -106,7 +106,7 @@ impl Filter {
         }
     }
 
-    fn lets_through(&self, event: &Value) -> bool {
+    fn matches(&self, event: &Value) -> bool {
         let kind = event["Type"].as_str().unwrap_or_default();
         let action = event["Action"].as_str().unwrap_or_default();
         // Naming `health_status` makes the engine compare beginnings.
@@ -163,7 +163,7 @@ impl FakeEngine {
         format!("unix://{}", self.socket.display())
     }
 
-    /// From now on it calls itself an engine of 2017.
+    /// From now on it reports the API version of 2017.
     pub fn grow_old(&self) {
         self.state.lock().is_old = true;
     }
@@ -194,7 +194,7 @@ impl FakeEngine {
         counts.events += 1;
         let mut line = None;
         listeners.retain(|listener| {
-            if !listener.filter.lets_through(&event) {
+            if !listener.filter.matches(&event) {
                 return true;
             }
             let line = line.get_or_insert_with(|| Bytes::from(format!("{event}\n")));
@@ -211,7 +211,7 @@ impl FakeEngine {
         ring.push_back(event);
     }
 
-    /// A container happens to something: see [`event`].
+    /// Emits a container event: see [`event`].
     pub fn says(&self, action: &str, id: &str) {
         self.say(event(action, id, wall_nanos()));
     }
@@ -358,7 +358,7 @@ impl Now {
         if let Some(since) = parameter(query, "since").and_then(|text| nanos(&text)) {
             let again = self.ring.iter();
             let again = again.filter(|event| event["timeNano"].as_i64() >= Some(since));
-            for event in again.filter(|event| filter.lets_through(event)) {
+            for event in again.filter(|event| filter.matches(event)) {
                 // The queue is larger than the event history.
                 let _ = queue.try_send(Bytes::from(format!("{event}\n")));
             }
@@ -406,12 +406,8 @@ mod tests {
             ("exec_start: true", false),
             ("die", false),
         ] {
-            assert_eq!(
-                filter.lets_through(&event(action, "a", 1)),
-                wanted,
-                "{action}"
-            );
+            assert_eq!(filter.matches(&event(action, "a", 1)), wanted, "{action}");
         }
-        assert!(Filter::default().lets_through(&event("exec_die", "a", 1)));
+        assert!(Filter::default().matches(&event("exec_die", "a", 1)));
     }
 }

@@ -43,8 +43,8 @@ impl Lines {
     ) -> Result<Self, String> {
         let stream = TcpStream::connect(address).await;
         let stream = stream.map_err(|cause| format!("connect: {cause}"))?;
-        let shaken = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = shaken.map_err(|cause| format!("connect: {cause}"))?;
+        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake.map_err(|cause| format!("connect: {cause}"))?;
         let connection = Connection(tokio::spawn(async move {
             // The reader of the response sees the error.
             let _ = connection.await;

@@ -44,7 +44,7 @@ pub fn under_load(clients: &[Etcdctl], change: impl FnOnce()) -> Written {
                     let mut written = lock();
                     match put {
                         Ok(_) => drop(written.acknowledged.insert(key)),
-                        Err(said) => written.failed.push(said),
+                        Err(output) => written.failed.push(output),
                     }
                 }
             });

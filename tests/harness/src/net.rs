@@ -1,8 +1,8 @@
 //! A network of this machine's own for the members of a cluster: a namespace for each, joined by a bridge in one
-//! more, and a cable to it from where tests run. Links can be cut one way or both, unplugged, made lossy or slow.
+//! more, and a veth pair to it from the tests' namespace. Links can be cut one way or both, unplugged, made lossy or slow.
 //!
 //! Delays need the kernel's netem, which not every kernel has; every kernel has rules that drop packets by chance and a token
-//! bucket (tbf), which delays as a full cable does. Needs root, as itself or through sudo.
+//! bucket (tbf), which delays as a saturated link does. Needs root, as itself or through sudo.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ const PREFIX: &str = "muster";
 /// 198.18.0.0/15 is set aside for trials of networks (RFC 2544, appendix C.2.2): no real host has such an address.
 const NETWORK: [u8; 2] = [198, 18];
 
-/// The end of the cable where tests run.
+/// The end of the veth pair in the tests' namespace.
 const OUTSIDE: u8 = 254;
 
-/// See the module. Taken away when dropped; the leftovers of a killed run are removed at the next start.
+/// Removed when dropped; the leftovers of a killed run are removed at the next start.
 pub struct Net {
     /// Names of namespaces, the bridge's last.
     spaces: Vec<String>,
@@ -40,9 +40,9 @@ impl Net {
     pub fn new(members: usize) -> Self {
         static MADE: AtomicU32 = AtomicU32::new(0);
         /// Held until an address is taken, so that no other test finds it free.
-        static MAKING: Mutex<()> = Mutex::new(());
-        let making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
-        forget_the_dead();
+        static CREATION: Mutex<()> = Mutex::new(());
+        let making = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
+        remove_leftovers();
         let (owner, number) = (std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
         let name = |part: &str| format!("{PREFIX}-{owner}-{number}-{part}");
         let mut spaces: Vec<String> = (0..members)
@@ -64,14 +64,14 @@ impl Net {
         ip(&["-n", bridge, "link", "set", "bridge", "up"]);
         for member in 0..members {
             let (space, port) = (net.space(member), port(member));
-            net.cable(&port, &["name", "eth0", "netns", space]);
+            net.add_veth(&port, &["name", "eth0", "netns", space]);
             let address = format!("{}/24", net.address(member));
             ip(&["-n", space, "address", "add", &address, "dev", "eth0"]);
             ip(&["-n", space, "link", "set", "eth0", "up"]);
         }
         // Names of links have at most 15 characters.
         let outside = format!("{PREFIX}{number}.{}", net.third);
-        net.cable("outside", &["name", &outside, "netns", &owner.to_string()]);
+        net.add_veth("outside", &["name", &outside, "netns", &owner.to_string()]);
         let address = format!("{}/24", net.outside());
         ip(&["address", "add", &address, "dev", &outside]);
         ip(&["link", "set", &outside, "up"]);
@@ -79,8 +79,8 @@ impl Net {
         net
     }
 
-    /// A cable from the bridge to the other end, which is given as `ip link` wants it.
-    fn cable(&self, port: &str, other: &[&str]) {
+    /// Adds a veth pair to the bridge. `other` describes its far end in the syntax of `ip link`.
+    fn add_veth(&self, port: &str, other: &[&str]) {
         let bridge = self.bridge();
         let make = ["-n", bridge, "link", "add", port, "type", "veth", "peer"];
         ip(&[&make[..], other].concat());
@@ -281,7 +281,7 @@ impl Drop for Net {
     }
 }
 
-/// The bridge's end of a member's cable.
+/// The bridge's end of a member's veth pair.
 fn port(member: usize) -> String {
     format!("m{member}")
 }
@@ -301,7 +301,7 @@ fn free_network() -> u8 {
 
 /// Removes the leftovers of runs whose process has exited.
 #[track_caller]
-fn forget_the_dead() {
+fn remove_leftovers() {
     for line in root("ip", &["netns", "list"]).lines() {
         let space = line.split(' ').next().unwrap_or_default();
         let owner = space
@@ -334,7 +334,7 @@ fn try_root(program: &str, arguments: &[&str]) -> Result<String, String> {
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{program} {arguments:?}: {}", said.trim()))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(format!("{program} {arguments:?}: {}", stderr.trim()))
     }
 }

@@ -20,7 +20,7 @@ pub enum Owner {
 }
 
 /// The file with the request to the service.
-const WISH: &str = "wish";
+const REQUEST_FILE: &str = "wish";
 
 /// Runs the service again whenever it ends, as systemd does, and when the file `wish` requests it. Podman's state outside of its
 /// folders is in file systems of these namespaces alone; the kernel's device for tunnels is for root on some machines, and rootless
@@ -132,25 +132,27 @@ impl Podman {
         let url = format!("unix://{}", self.socket().display());
         let output = command.args(["--remote", "--url", &url]).args(arguments);
         let output = output.output().expect("run podman");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "podman {arguments:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "podman {arguments:?}: {stderr}");
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    /// Ends the service, whose containers go on, and waits for the next one, which makes its socket again.
+    /// Ends the service, whose containers keep running, and waits for the next one, which makes its socket again.
     ///
     /// # Panics
     /// When none answers.
     #[track_caller]
     pub fn restart(&self) {
-        let wish = self.folder.path().join(WISH);
-        std::fs::write(&wish, "again").expect("write the request file");
-        wait::until("the service to have ended", wait::LONG, || {
-            match wish.exists() {
+        let request_file = self.folder.path().join(REQUEST_FILE);
+        std::fs::write(&request_file, "again").expect("write the request file");
+        wait::until(
+            "the service to have ended",
+            wait::LONG,
+            || match request_file.exists() {
                 true => Err(self.namespaces.tail()),
                 false => Ok(()),
-            }
-        });
+            },
+        );
         self.answers();
     }
 
@@ -167,7 +169,7 @@ impl Podman {
 
 impl Drop for Podman {
     fn drop(&mut self) {
-        let _ = std::fs::write(self.folder.path().join(WISH), "end");
+        let _ = std::fs::write(self.folder.path().join(REQUEST_FILE), "end");
         // One that does not end is killed when it is dropped.
         let _ = wait::try_until("it to end", wait::LONG, || {
             self.namespaces.exited().ok_or_else(String::new)

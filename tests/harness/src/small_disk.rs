@@ -14,7 +14,7 @@ const PREFIX: &str = "muster-disk-";
 /// The file that fills the disk.
 const BALLAST: &str = "ballast";
 
-/// See the module. Unmounted when dropped; the mounts of a killed run are removed at the next start.
+/// Unmounted when dropped; the mounts of a killed run are removed at the next start.
 pub struct SmallDisk {
     folder: TempDir,
 }
@@ -27,7 +27,7 @@ impl SmallDisk {
     #[track_caller]
     #[must_use]
     pub fn new(mebibytes: u64) -> Self {
-        forget_the_dead();
+        remove_leftovers();
         let folder = tempfile::Builder::new()
             .prefix(&format!("{PREFIX}{}-", std::process::id()))
             .tempdir()
@@ -56,7 +56,7 @@ impl SmallDisk {
         self.folder.path().join("mount")
     }
 
-    /// Takes all the room there is.
+    /// Fills the disk.
     ///
     /// # Panics
     /// When it cannot.
@@ -64,7 +64,7 @@ impl SmallDisk {
     pub fn fill(&self) {
         let mount = self.mount();
         let free = || {
-            let state = rustix::fs::statvfs(&mount).expect("look at the disk");
+            let state = rustix::fs::statvfs(&mount).expect("read the free space");
             state.f_bavail * state.f_frsize
         };
         let file = std::fs::File::options()
@@ -73,7 +73,7 @@ impl SmallDisk {
             .open(mount.join(BALLAST))
             .expect("open the ballast");
         // Some of the space goes to metadata, so filling it takes a few attempts.
-        let mut bytes = file.metadata().expect("look at the ballast").len();
+        let mut bytes = file.metadata().expect("read the ballast's size").len();
         let mut more = free();
         while more > 0 {
             let flags = rustix::fs::FallocateFlags::empty();
@@ -98,7 +98,7 @@ impl SmallDisk {
             .arg(self.mount()));
     }
 
-    /// Gives the room back.
+    /// Frees the space again.
     ///
     /// # Panics
     /// When it cannot.
@@ -122,7 +122,7 @@ fn unmount(mount: &Path) {
         .status();
 }
 
-fn forget_the_dead() {
+fn remove_leftovers() {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
         let owner = mount

@@ -110,6 +110,6 @@ fn make_key(path: &Path) {
         .arg(path)
         .output()
         .unwrap_or_else(|cause| panic!("run ssh-keygen: {cause}"));
-    let said = String::from_utf8_lossy(&made.stderr);
-    assert!(made.status.success(), "make a key: {said}");
+    let stderr = String::from_utf8_lossy(&made.stderr);
+    assert!(made.status.success(), "make a key: {stderr}");
 }

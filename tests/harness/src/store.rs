@@ -1,4 +1,4 @@
-//! A store process with its data folder: ours, or a real etcd in its place. Can be killed and started again on the same
+//! A store process with its data folder: muster, or a real etcd in its place. Can be killed and started again on the same
 //! data and port.
 
 use std::ffi::OsString;

@@ -146,8 +146,8 @@ impl Drop for Vault {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         // A connection has it look.
-        let told = TcpStream::connect(self.address);
-        if let (Ok(_), Some(server)) = (told, self.server.take()) {
+        let wake_up = TcpStream::connect(self.address);
+        if let (Ok(_), Some(server)) = (wake_up, self.server.take()) {
             let _ = server.join();
         }
     }
@@ -293,11 +293,13 @@ impl State {
     }
 
     fn login(&mut self, mount: &str, rest: &str, body: &Value) -> Answer {
-        let says = |name: &str, text: &str| body[name].as_str() == Some(text);
+        let has_field = |name: &str, text: &str| body[name].as_str() == Some(text);
         let good = match mount {
-            "approle" | "team/approle" => says("role_id", ROLE.0) && says("secret_id", ROLE.1),
-            "userpass" => rest == PERSON.0 && says("password", PERSON.1),
-            "app-id" => rest == APPLICATION.0 && says("user_id", APPLICATION.1),
+            "approle" | "team/approle" => {
+                has_field("role_id", ROLE.0) && has_field("secret_id", ROLE.1)
+            }
+            "userpass" => rest == PERSON.0 && has_field("password", PERSON.1),
+            "app-id" => rest == APPLICATION.0 && has_field("user_id", APPLICATION.1),
             _ => return refused(403, "permission denied"),
         };
         if !good {

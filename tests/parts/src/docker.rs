@@ -87,8 +87,8 @@ impl Engine {
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
         } else {
-            let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(format!("docker {}: {said}", arguments.join(" ")))
+            let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+            Err(format!("docker {}: {stderr}", arguments.join(" ")))
         }
     }
 

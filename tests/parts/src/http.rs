@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// 10 s for each of connecting, sending and each read: a local answer takes a millisecond, so this is a hang.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,11 +53,11 @@ pub fn get_from(proxy: SocketAddr, host: &str, path: &str) -> Result<Response, S
 /// # Errors
 /// As [`get`].
 pub fn request(address: SocketAddr, text: &str) -> Result<Response, String> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)
         .map_err(|cause| format!("connect: {cause}"))?;
     let _ = stream.set_nodelay(true);
-    let _ = stream.set_read_timeout(Some(PATIENCE));
-    let _ = stream.set_write_timeout(Some(PATIENCE));
+    let _ = stream.set_read_timeout(Some(TIMEOUT));
+    let _ = stream.set_write_timeout(Some(TIMEOUT));
     stream
         .write_all(text.as_bytes())
         .map_err(|cause| format!("send: {cause}"))?;
@@ -83,11 +83,11 @@ pub fn ask(
     address: SocketAddr,
     what: &str,
     body: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Response, String> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)
         .map_err(|cause| format!("connect: {cause}"))?;
-    let _ = stream.set_read_timeout(Some(patience));
+    let _ = stream.set_read_timeout(Some(timeout));
     let length = body.len();
     let head = format!("{what} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n");
     exchange(&mut stream, &(head + body)).map_err(|(reason, _)| reason)
@@ -141,9 +141,9 @@ impl Kept {
         let answer = used.map(|mut stream| (exchange(&mut stream, &text), stream));
         let (answer, stream) = match answer {
             None | Some((Err((_, 0)), _)) => {
-                let mut stream = TcpStream::connect_timeout(&self.address, PATIENCE)
+                let mut stream = TcpStream::connect_timeout(&self.address, TIMEOUT)
                     .map_err(|cause| format!("connect: {cause}"))?;
-                let _ = stream.set_read_timeout(Some(PATIENCE));
+                let _ = stream.set_read_timeout(Some(TIMEOUT));
                 (exchange(&mut stream, &text), stream)
             }
             Some(answered) => answered,

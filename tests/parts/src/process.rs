@@ -256,7 +256,7 @@ impl Process {
     }
 }
 
-/// Kills a process that is not a child of ours, such as a container's.
+/// Kills a process that is not a child of this process, such as a container's.
 pub fn kill_stranger(pid: u32) {
     signal_as_root(pid, Signal::KILL);
 }
@@ -278,7 +278,7 @@ impl Drop for Process {
                 .exited()
                 .map_or_else(|| "running".to_owned(), |status| status.to_string());
             eprintln!(
-                "---- {} ({state}) said last ----\n{}\n----",
+                "---- {} ({state}), last output ----\n{}\n----",
                 self.name,
                 self.tail()
             );

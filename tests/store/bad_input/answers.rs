@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use end_to_end::processor;
 use end_to_end::store::Store;
 
-use super::{Bystander, CROWD, connect, in_a_crowd, muster, post};
+use super::{Bystander, CLIENTS, connect, from_many_clients, muster, post};
 
 /// The stored data: this many values in a directory for each client, 24 MiB together.
 const VALUES: usize = 192;
@@ -19,7 +19,7 @@ const BUDGET: &str = "--max-range-bytes=67108864";
 /// The answer, read to its end; `None` when there was no room for it.
 fn asked(port: u16, request: &[u8]) -> Option<usize> {
     let mut stream = connect(port);
-    stream.write_all(request).expect("it is taken");
+    stream.write_all(request).expect("the write succeeds");
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).expect("an answer");
     let head = String::from_utf8_lossy(&answer[..answer.len().min(2_000)]).into_owned();
@@ -59,7 +59,7 @@ fn large_answers_take_a_bounded_memory() {
     let mut store = Store::prepare(muster()).with_option(BUDGET);
     store.restart();
     let value = vec![b'v'; VALUE_BYTES];
-    let keys: Vec<String> = (0..CROWD)
+    let keys: Vec<String> = (0..CLIENTS)
         .flat_map(|folder| (0..VALUES).map(move |key| format!("/big/{folder}/{key}")))
         .collect();
     for some in keys.chunks(64) {
@@ -78,22 +78,22 @@ fn large_answers_take_a_bounded_memory() {
         ("a recursive listing", listing),
     ] {
         let served = std::sync::atomic::AtomicUsize::new(0);
-        in_a_crowd(&mut store, what, |port| {
+        from_many_clients(&mut store, what, |port| {
             if let Some(read) = asked(port, &request) {
                 assert!(read > bytes, "{read}");
                 served.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             }
         });
-        println!("{what}: {served:?} of {CROWD} were answered");
+        println!("{what}: {served:?} of {CLIENTS} were answered");
         assert!(served.into_inner() >= 1, "{what}");
     }
-    in_a_crowd(&mut store, "a hundred ranges in a transaction", |port| {
+    from_many_clients(&mut store, "a hundred ranges in a transaction", |port| {
         assert_eq!(asked(port, &txn(&vec![range(); 100])), None);
     });
     let [from, to] = ["/big/", "/big0"].map(|key| STANDARD.encode(key));
     let body = format!(r#"{{"key":"{from}","range_end":"{to}","prev_kv":true}}"#);
     let delete = closing(&post("/v3/kv/deleterange", body.as_bytes()));
-    in_a_crowd(
+    from_many_clients(
         &mut store,
         "a delete that returns the deleted pairs",
         |port| {

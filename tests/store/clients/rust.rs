@@ -77,13 +77,13 @@ async fn watches(client: &mut Client) -> Result<(), Error> {
     client.delete("/w/1", None).await?;
     let mut seen = Vec::new();
     while seen.len() < 2 {
-        let told = events.message().await?.expect("it goes on");
-        seen.extend(told.events().iter().map(|event| event.event_type()));
+        let output = events.message().await?.expect("the stream is open");
+        seen.extend(output.events().iter().map(|event| event.event_type()));
     }
     assert_eq!(seen, [EventType::Put, EventType::Delete]);
     events.request_progress().await?;
-    let told = events.message().await?.expect("it goes on");
-    assert!(told.events().is_empty(), "{told:?}");
+    let output = events.message().await?.expect("the stream is open");
+    assert!(output.events().is_empty(), "{output:?}");
     events.cancel(0).await?;
     while !events.message().await?.expect("an end").canceled() {}
     Ok(())
@@ -97,8 +97,8 @@ async fn leases_and_turns(client: &mut Client) -> Result<(), Error> {
     keeper.keep_alive().await?;
     assert_eq!(answers.message().await?.expect("an answer").ttl(), 60);
     let keys = LeaseTimeToLiveOptions::new().with_keys();
-    let life = client.lease_time_to_live(lease, Some(keys)).await?;
-    assert_eq!(life.keys(), [b"/leased"]);
+    let time_to_live = client.lease_time_to_live(lease, Some(keys)).await?;
+    assert_eq!(time_to_live.keys(), [b"/leased"]);
     assert_eq!(client.leases().await?.leases()[0].id(), lease);
 
     let held = LockOptions::new().with_lease(lease);
@@ -113,7 +113,7 @@ async fn leases_and_turns(client: &mut Client) -> Result<(), Error> {
     while seen
         .message()
         .await?
-        .expect("it goes on")
+        .expect("the stream is open")
         .kv()
         .map(|kv| kv.value())
         != Some(b"two")

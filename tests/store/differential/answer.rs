@@ -28,7 +28,7 @@ const OWN: &str = "own";
 /// An answer, or a refusal.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Answer {
-    Said(Value),
+    Success(Value),
     /// `http` is the status of a refusal over the JSON gateway.
     Refused {
         code: Code,
@@ -41,7 +41,7 @@ impl Answer {
     /// From the result of a call.
     pub(crate) fn of<T: Serialize>(result: Result<T, Status>) -> Self {
         match result {
-            Ok(response) => Self::Said(normal(&response)),
+            Ok(response) => Self::Success(normal(&response)),
             Err(status) => Self::Refused {
                 code: status.code(),
                 text: status.message().to_owned(),
@@ -59,9 +59,9 @@ impl Answer {
     pub(crate) fn of_line(status: u16, line: &str) -> Self {
         let body = normal_json(line);
         if status == 200 {
-            return Self::Said(body);
+            return Self::Success(body);
         }
-        // Under `message` from 3.6 on, under `error` before, and under both with ours. An answer of a stream has an object
+        // Under `message` from 3.6 on, under `error` before, and under both in muster. An answer of a stream has an object
         // there, which had the code under a name of its own.
         let (text, code) = match &body["error"] {
             Value::Object(error) => {
@@ -82,7 +82,7 @@ impl Answer {
     /// The revision of the key of a campaign's winner.
     pub(crate) fn elected(&self) -> Option<i64> {
         match self {
-            Self::Said(value) => value["leader"]["rev"].as_str()?.parse().ok(),
+            Self::Success(value) => value["leader"]["rev"].as_str()?.parse().ok(),
             Self::Refused { .. } => None,
         }
     }
@@ -90,20 +90,20 @@ impl Answer {
     /// The revision in its header.
     pub(crate) fn revision(&self) -> Option<i64> {
         match self {
-            Self::Said(value) => revision(value),
+            Self::Success(value) => revision(value),
             Self::Refused { .. } => None,
         }
     }
 
     /// Was it granted?
     pub(crate) fn granted(&self) -> bool {
-        matches!(self, Self::Said(_))
+        matches!(self, Self::Success(_))
     }
 
     /// The code of a refusal.
     pub(crate) fn code(&self) -> Option<Code> {
         match self {
-            Self::Said(_) => None,
+            Self::Success(_) => None,
             Self::Refused { code, .. } => Some(*code),
         }
     }
@@ -111,7 +111,7 @@ impl Answer {
     /// The text of a refusal; empty for an answer.
     pub(crate) fn refusal(&self) -> &str {
         match self {
-            Self::Said(_) => "",
+            Self::Success(_) => "",
             Self::Refused { text, .. } => text,
         }
     }
@@ -120,7 +120,7 @@ impl Answer {
 impl fmt::Display for Answer {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Said(value) => write!(out, "{value}"),
+            Self::Success(value) => write!(out, "{value}"),
             Self::Refused {
                 code,
                 text,

@@ -10,13 +10,12 @@ use store_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock
 use tokio::task::JoinHandle;
 
 use crate::store::differential::answer::{Answer, normal};
-use crate::store::differential::looking::Looking;
+use crate::store::differential::observer::Observer;
 use crate::store::differential::peer::{Caller, settled};
 
 /// Long enough for any sequence.
 const TTL_SECONDS: i64 = 3600;
 
-/// See the module.
 #[derive(Clone)]
 pub(crate) struct Contest {
     /// Of the lock or the election.
@@ -66,8 +65,8 @@ struct Stage<'c> {
     contest: &'c Contest,
     caller: &'c Caller,
     line: Vec<Contender>,
-    lookers: Vec<Looking>,
-    said: Vec<Value>,
+    observers: Vec<Observer>,
+    answers: Vec<Value>,
 }
 
 impl Contest {
@@ -77,8 +76,8 @@ impl Contest {
             contest: self,
             caller,
             line: Vec::new(),
-            lookers: Vec::new(),
-            said: Vec::new(),
+            observers: Vec::new(),
+            answers: Vec::new(),
         };
         for (number, step) in self.moves.iter().enumerate() {
             stage.take(number, *step).await;
@@ -98,9 +97,9 @@ impl Stage<'_> {
         (place < self.line.len()).then_some(place)
     }
 
-    fn say(&mut self, who: usize, answer: &Answer) {
-        self.said
-            .push(json!({ "who": who, "is told": answer.to_string() }));
+    fn record_answer(&mut self, who: usize, answer: &Answer) {
+        self.answers
+            .push(json!({ "who": who, "answer": answer.to_string() }));
     }
 
     async fn take(&mut self, number: usize, step: Move) {
@@ -109,7 +108,7 @@ impl Stage<'_> {
             Move::Release(place) => {
                 if let Some(place) = self.known(place) {
                     let answer = self.release(place).await;
-                    self.say(place, &answer);
+                    self.record_answer(place, &answer);
                     self.line[place].stands = None;
                 }
             }
@@ -122,7 +121,7 @@ impl Stage<'_> {
                         revoke,
                     );
                     let answer = revoked.await;
-                    self.say(place, &answer);
+                    self.record_answer(place, &answer);
                     self.line[place].stands = None;
                 }
             }
@@ -139,20 +138,20 @@ impl Stage<'_> {
                 if let (true, Some(first)) = (self.contest.elects, self.first()) {
                     let request = election::ProclaimRequest {
                         leader: Some(self.leader_key(first)),
-                        value: format!("news of move {number}").into(),
+                        value: format!("the result of move {number}").into(),
                     };
                     let proclaimed = self.caller.call::<_, election::ProclaimResponse>(
                         "/v3electionpb.Election/Proclaim",
                         request,
                     );
                     let answer = proclaimed.await;
-                    self.say(first, &answer);
+                    self.record_answer(first, &answer);
                 }
             }
             Move::Observe { over_json } => {
                 if self.contest.elects {
-                    let looking = Looking::begin(self.caller, self.contest.name, over_json);
-                    self.lookers.push(looking);
+                    let observer = Observer::begin(self.caller, self.contest.name, over_json);
+                    self.observers.push(observer);
                 }
             }
         }
@@ -169,7 +168,7 @@ impl Stage<'_> {
             .caller
             .call::<_, pb::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", grant)
             .await;
-        self.say(place, &granted);
+        self.record_answer(place, &granted);
         let (caller, name) = (self.caller.clone(), self.contest.name);
         let call = if self.contest.elects {
             let request = election::CampaignRequest {
@@ -272,13 +271,13 @@ impl Stage<'_> {
         for place in 0..self.line.len() {
             if let Some(call) = self.line[place].call.take() {
                 let answer = call.await.unwrap_or_else(|cause| panic!("{cause}"));
-                self.say(place, &answer);
+                self.record_answer(place, &answer);
             }
             if self.line[place].stands.is_some() {
                 break;
             }
         }
-        if self.lookers.is_empty() {
+        if self.observers.is_empty() {
             return;
         }
         let leader = election::LeaderRequest {
@@ -287,8 +286,8 @@ impl Stage<'_> {
         let path = "/v3electionpb.Election/Leader";
         let leader: Result<election::LeaderResponse, _> = self.caller.raw(path, leader).await;
         if let Some(pair) = leader.ok().and_then(|leader| leader.kv) {
-            for looking in &self.lookers {
-                looking.sees(&pair).await;
+            for observer in &self.observers {
+                observer.sees(&pair).await;
             }
         }
     }
@@ -315,10 +314,10 @@ impl Stage<'_> {
             ..Default::default()
         };
         let last: pb::RangeResponse = self.caller.must("/etcdserverpb.KV/Range", range).await;
-        let seen: Vec<Value> = self.lookers.iter().map(Looking::told).collect();
-        Answer::Said(json!({
+        let seen: Vec<Value> = self.observers.iter().map(Observer::responses).collect();
+        Answer::Success(json!({
             "header": normal(&last)["header"],
-            "said": self.said,
+            "answers": self.answers,
             "seen": seen,
         }))
     }

@@ -16,7 +16,7 @@ pub(crate) enum Series {
 }
 
 impl Series {
-    /// The maker that starts such a server.
+    /// The kind of store for this series.
     pub(crate) fn maker(self) -> Maker {
         match self {
             Self::V3_4 => Maker::EtcdOfDistribution,
@@ -29,71 +29,71 @@ impl Series {
 pub(crate) fn of(
     series: Series,
     act: &Act,
-    ours: &Answer,
-    theirs: &Answer,
+    muster: &Answer,
+    etcd: &Answer,
 ) -> Option<&'static str> {
     match act {
-        Act::Contest(_) if series == Series::V3_4 && same_but_for_the_expired(ours, theirs) => {
-            Some("3.4 gives a lock to somebody whose lease has ended while he waited")
+        Act::Contest(_) if series == Series::V3_4 && same_but_for_the_expired(muster, etcd) => {
+            Some("3.4 grants a lock to a waiter whose lease has expired")
         }
-        Act::AuthStatus(_) if !theirs.granted() && ours.granted() => {
-            Some("from 3.7 on everybody may ask whether authentication is on")
+        Act::AuthStatus(_) if !etcd.granted() && muster.granted() => {
+            Some("from 3.7 on, any caller may read the authentication status")
         }
         Act::Hash(_) | Act::HashKv(_) | Act::Defragment(_) | Act::MoveLeader(_) | Act::Alarm(_)
-            if theirs.refusal().strip_prefix("auth: ")
-                == ours.refusal().strip_prefix("etcdserver: ") =>
+            if etcd.refusal().strip_prefix("auth: ")
+                == muster.refusal().strip_prefix("etcdserver: ") =>
         {
             Some(
                 "3.4 and 3.5.1 leave the errors of authentication untranslated in maintenance calls",
             )
         }
-        _ if is_of_auth(ours)
-            && !is_of_auth(theirs)
-            && theirs.code() == Some(Code::InvalidArgument) =>
+        _ if is_of_auth(muster)
+            && !is_of_auth(etcd)
+            && etcd.code() == Some(Code::InvalidArgument) =>
         {
-            Some("who asks is looked at before what is asked")
+            Some("the caller is authenticated before the request is validated")
         }
         Act::Txn(request)
-            if is_of_auth(ours) && request.success.is_empty() && request.failure.is_empty() =>
+            if is_of_auth(muster) && request.success.is_empty() && request.failure.is_empty() =>
         {
             Some("a transaction without operations takes an identity, too")
         }
-        Act::KeepAlive(_) | Act::MemberList(_) | Act::Status(_) if is_of_auth(ours) => {
+        Act::KeepAlive(_) | Act::MemberList(_) | Act::Status(_) if is_of_auth(muster) => {
             Some("takes an identity; from 2026 on so in etcd")
         }
-        Act::Alarm(_) if is_of_auth(ours) => {
+        Act::Alarm(_) if is_of_auth(muster) => {
             Some("alarms are root's to take back; from 2026 on so in etcd")
         }
-        Act::Range(_) | Act::Txn(_) if same_but_for_ties(ours, theirs) => {
-            Some("what is equal in a sort stays in key order, here; in etcd it has no order")
+        Act::Range(_) | Act::Txn(_) if same_but_for_ties(muster, etcd) => {
+            Some("muster keeps ties of a sort in key order; etcd leaves them unordered")
         }
-        Act::UserGet(request) if request.name.is_empty() && is_of_auth(ours) => {
-            Some("3.4 takes nobody for the user without a name")
+        Act::UserGet(request) if request.name.is_empty() && is_of_auth(muster) => {
+            Some("3.4 treats an anonymous caller as the user with the empty name")
         }
-        Act::RoleGet(request) if request.role == "root" && ours.granted() && theirs.granted() => {
-            Some("3.4 does not say what the role root may do")
+        Act::RoleGet(request) if request.role == "root" && muster.granted() && etcd.granted() => {
+            Some("3.4 does not list the permissions of the role root")
         }
-        Act::MoveLeader(_) if is_of_auth(ours) => {
+        Act::MoveLeader(_) if is_of_auth(muster) => {
             Some("moving the lead takes root; from 3.6 on so in etcd")
         }
-        Act::TimeToLive(_) if is_of_auth(ours) => {
-            Some("only who says who he is learns of leases; from 2026 on so in etcd")
+        Act::TimeToLive(_) if is_of_auth(muster) => {
+            Some("only authenticated callers may read leases, as in etcd from 2026 on")
         }
-        Act::Revoke(_) if is_of_auth(ours) && theirs.code() == Some(Code::NotFound) => {
-            Some("only who says who he is learns of leases; from 2026 on so in etcd")
+        Act::Revoke(_) if is_of_auth(muster) && etcd.code() == Some(Code::NotFound) => {
+            Some("only authenticated callers may read leases, as in etcd from 2026 on")
         }
         Act::MemberUpdate(_)
-            if ours.refusal() == "etcdserver: given member URLs are invalid"
-                && theirs.refusal() == "etcdserver: member not found" =>
+            if muster.refusal() == "etcdserver: given member URLs are invalid"
+                && etcd.refusal() == "etcdserver: member not found" =>
         {
             Some("etcd does not look at the addresses a member is to be given")
         }
-        _ if theirs.refusal() == "Not Found\n" => {
+        _ if etcd.refusal() == "Not Found\n" => {
             Some("the gateways of 3.4 and 3.5.1 lack some paths")
         }
-        _ if ours.code() == Some(Code::FailedPrecondition)
-            && ours.code() == theirs.code()
-            && ours.refusal() == theirs.refusal() =>
+        _ if muster.code() == Some(Code::FailedPrecondition)
+            && muster.code() == etcd.code()
+            && muster.refusal() == etcd.refusal() =>
         {
             Some("the gateway of 3.4 has another status for it")
         }
@@ -103,23 +103,23 @@ pub(crate) fn of(
         | Act::Proclaim(_)
         | Act::Leader(_)
         | Act::Resign(_)
-            if theirs.code() == Some(Code::Unknown) && ours.refusal() == theirs.refusal() =>
+            if etcd.code() == Some(Code::Unknown) && muster.refusal() == etcd.refusal() =>
         {
             Some("errors lose their code on etcd's way to its own locks and elections")
         }
-        Act::Json { .. } if is_of_parser(ours) && is_of_parser(theirs) => {
-            Some("what is no request is refused in each parser's own words")
+        Act::Json { .. } if is_of_parser(muster) && is_of_parser(etcd) => {
+            Some("each parser has its own message for a malformed request")
         }
         Act::Json { .. }
-            if ours.code() == Some(Code::InvalidArgument)
-                && theirs.refusal().contains("unexpected token null") =>
+            if muster.code() == Some(Code::InvalidArgument)
+                && etcd.refusal().contains("unexpected token null") =>
         {
             Some("from 3.6 on the gateway takes null for no request, before for an empty one")
         }
-        Act::Json { .. } if ours.refusal().starts_with("unknown variant") && theirs.granted() => {
+        Act::Json { .. } if muster.refusal().starts_with("unknown variant") && etcd.granted() => {
             Some("from 3.6 on the gateway takes a comparison that it does not know for EQUAL")
         }
-        Act::Range(_) | Act::Txn(_) if same_but_for_leases(ours, theirs) => {
+        Act::Range(_) | Act::Txn(_) if same_but_for_leases(muster, etcd) => {
             Some("from 3.7 on etcd leaves out leases where only keys are asked for")
         }
         _ => None,
@@ -132,23 +132,24 @@ fn is_of_parser(answer: &Answer) -> bool {
 }
 
 /// Do all get the same responses, except those that learn here that their lease has ended?
-fn same_but_for_the_expired(ours: &Answer, theirs: &Answer) -> bool {
-    let (Answer::Said(ours), Answer::Said(theirs)) = (ours, theirs) else {
+fn same_but_for_the_expired(muster: &Answer, etcd: &Answer) -> bool {
+    let (Answer::Success(muster), Answer::Success(etcd)) = (muster, etcd) else {
         return false;
     };
-    let (Some(ours), Some(theirs)) = (ours["said"].as_array(), theirs["said"].as_array()) else {
+    let (Some(muster), Some(etcd)) = (muster["answers"].as_array(), etcd["answers"].as_array())
+    else {
         return false;
     };
-    let expired = |told: &Value| told.to_string().contains("mutex: session is expired");
-    ours.len() == theirs.len()
-        && ours.iter().zip(theirs).all(|(ours, theirs)| {
-            ours == theirs || ours["who"] == theirs["who"] && expired(ours) && !expired(theirs)
+    let expired = |response: &Value| response.to_string().contains("mutex: session is expired");
+    muster.len() == etcd.len()
+        && muster.iter().zip(etcd).all(|(muster, etcd)| {
+            muster == etcd || muster["who"] == etcd["who"] && expired(muster) && !expired(etcd)
         })
 }
 
 /// Are they the same when pairs are put in key order?
-fn same_but_for_ties(ours: &Answer, theirs: &Answer) -> bool {
-    let (Answer::Said(ours), Answer::Said(theirs)) = (ours, theirs) else {
+fn same_but_for_ties(muster: &Answer, etcd: &Answer) -> bool {
+    let (Answer::Success(muster), Answer::Success(etcd)) = (muster, etcd) else {
         return false;
     };
     let in_order = |answer: &Value| {
@@ -156,17 +157,17 @@ fn same_but_for_ties(ours: &Answer, theirs: &Answer) -> bool {
         put_pairs_in_order(&mut answer);
         answer
     };
-    in_order(ours) == in_order(theirs)
+    in_order(muster) == in_order(etcd)
 }
 
-/// Do theirs lack leases alone?
-fn same_but_for_leases(ours: &Answer, theirs: &Answer) -> bool {
-    let (Answer::Said(ours), Answer::Said(theirs)) = (ours, theirs) else {
+/// Whether etcd's answer differs only by missing leases.
+fn same_but_for_leases(muster: &Answer, etcd: &Answer) -> bool {
+    let (Answer::Success(muster), Answer::Success(etcd)) = (muster, etcd) else {
         return false;
     };
-    let mut ours = ours.clone();
-    take_leases_of_bare_keys(&mut ours);
-    ours == *theirs
+    let mut muster = muster.clone();
+    take_leases_of_bare_keys(&mut muster);
+    muster == *etcd
 }
 
 fn take_leases_of_bare_keys(value: &mut Value) {
@@ -210,37 +211,37 @@ fn is_of_auth(answer: &Answer) -> bool {
 }
 
 /// Progress on demand: 3.4 and 3.5.1 answer even if watchers still lag, later ones once all of the stream have caught up and none
-/// begins in the future. So ours may answer less often, and with the events that came while it waited.
+/// begins in the future. So muster may answer less often, and with the events that came while it waited.
 /// A later one looks at its watchers ten times a second, and does not answer a request made before that.
-pub(crate) fn progress(ours: &[Value], theirs: &[Value]) -> bool {
-    ours.len() <= theirs.len() || theirs.is_empty()
+pub(crate) fn progress(muster: &[Value], etcd: &[Value]) -> bool {
+    muster.len() <= etcd.len() || etcd.is_empty()
 }
 
 /// A watcher from the revision compacted last: deletions at exactly that revision are missing in 3.4 and 3.5.1 (etcd issues 18089
 /// and 19179).
-pub(crate) fn deletes_at_compaction(ours: &[Value], theirs: &[Value]) -> bool {
-    let revision = |told: &Value| {
-        let event = told.get("event")?;
+pub(crate) fn deletes_at_compaction(muster: &[Value], etcd: &[Value]) -> bool {
+    let revision = |response: &Value| {
+        let event = response.get("event")?;
         let deleted = event.get("type")? == "DELETE";
         let revision = event.get("kv")?.get("mod_revision")?.clone();
         deleted.then_some(revision)
     };
-    let common = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
-    let more = ours.len().saturating_sub(theirs.len());
-    let lacking = &ours[common..(common + more).min(ours.len())];
+    let common = muster.iter().zip(etcd).take_while(|(a, b)| a == b).count();
+    let more = muster.len().saturating_sub(etcd.len());
+    let lacking = &muster[common..(common + more).min(muster.len())];
     // The first response after its creation.
     common == 1
-        && lacking.iter().all(|told| revision(told).is_some())
+        && lacking.iter().all(|response| revision(response).is_some())
         && lacking
             .windows(2)
             .all(|pair| revision(&pair[0]) == revision(&pair[1]))
-        && ours[common + more..] == theirs[common..]
+        && muster[common + more..] == etcd[common..]
 }
 
 /// A watcher's row in the words both use.
 ///
 /// A watch request refused for lack of permission: 3.4 and 3.5.1 return "permission denied" for every reason.
-pub(crate) fn told(row: &[Value]) -> Vec<Value> {
+pub(crate) fn normalize_refusal(row: &[Value]) -> Vec<Value> {
     let mut row = row.to_vec();
     for message in &mut row {
         if message.get("canceled").is_some() && message.get("compact_revision").is_none() {

@@ -2,8 +2,8 @@
 
 mod auth;
 mod keys;
+mod locks;
 mod text;
-mod turns;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -46,12 +46,12 @@ const THEMES: [Theme; 5] = [
 pub(crate) fn sequence(seed: u64, series: Series) -> Vec<Operation> {
     let theme = THEMES[usize::try_from(seed % 5).unwrap_or(0)];
     let mut generator = Generator {
-        chance: StdRng::seed_from_u64(seed),
+        rng: StdRng::seed_from_u64(seed),
         theme,
         series,
         permissions: Vec::new(),
     };
-    let steps = generator.chance.random_range(STEPS);
+    let steps = generator.rng.random_range(STEPS);
     let mut operations = Vec::new();
     generator.begin(&mut operations);
     while operations.len() < steps {
@@ -64,7 +64,7 @@ pub(crate) fn sequence(seed: u64, series: Series) -> Vec<Operation> {
 }
 
 struct Generator {
-    chance: StdRng,
+    rng: StdRng,
     theme: Theme,
     series: Series,
     /// Permissions granted so far: role, key, end.
@@ -73,12 +73,12 @@ struct Generator {
 
 impl Generator {
     fn odds(&mut self, percent: u32) -> bool {
-        self.chance.random_range(0..100) < percent
+        self.rng.random_range(0..100) < percent
     }
 
     fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         choices
-            .choose(&mut self.chance)
+            .choose(&mut self.rng)
             .unwrap_or_else(|| panic!("nothing to choose from"))
             .clone()
     }
@@ -87,9 +87,9 @@ impl Generator {
         if matches!(self.theme, Theme::Auth) {
             self.enable_auth(operations);
         }
-        for _ in 0..self.chance.random_range(0..6) {
+        for _ in 0..self.rng.random_range(0..6) {
             let put = self.put();
-            operations.push(self.by_somebody(Act::Put(put)));
+            operations.push(self.with_random_user(Act::Put(put)));
         }
     }
 
@@ -103,7 +103,7 @@ impl Generator {
             Theme::Auth => [40, 6, 8, 44, 2, 0, 0],
             Theme::All => [44, 16, 18, 0, 8, 10, 4],
         };
-        let mut lot = self.chance.random_range(0..weights.iter().sum());
+        let mut lot = self.rng.random_range(0..weights.iter().sum());
         let kind = weights
             .iter()
             .position(|weight| {
@@ -121,11 +121,11 @@ impl Generator {
             5 => self.turn(),
             _ => self.text(),
         };
-        operations.push(self.by_somebody(act));
+        operations.push(self.with_random_user(act));
     }
 
     /// The user of a step: mostly root where users matter, so that the step has an effect.
-    fn by_somebody(&mut self, act: Act) -> Operation {
+    fn with_random_user(&mut self, act: Act) -> Operation {
         let user = match (self.theme, &act) {
             // 3.4 and 3.5.1 do not authenticate these requests.
             (Theme::Auth, Act::Grant(_) | Act::Revoke(_) | Act::KeepAlive(_) | Act::Leases(_)) => {
@@ -149,11 +149,11 @@ impl Generator {
 
     /// A revision to read or begin at: mostly none, else near the ends of the history.
     fn revision(&mut self) -> i64 {
-        match self.chance.random_range(0..100) {
+        match self.rng.random_range(0..100) {
             0..60 => 0,
-            60..80 => CURRENT - self.chance.random_range(0..12),
-            80..88 => COMPACTED + self.chance.random_range(-1..=1),
-            88..94 => CURRENT + self.chance.random_range(0..3),
+            60..80 => CURRENT - self.rng.random_range(0..12),
+            80..88 => COMPACTED + self.rng.random_range(-1..=1),
+            88..94 => CURRENT + self.rng.random_range(0..3),
             94..96 => -1,
             96..98 => 1,
             98 => i64::MAX,
@@ -166,7 +166,7 @@ impl Generator {
         if self.odds(80) {
             0
         } else {
-            CURRENT - self.chance.random_range(-2..10)
+            CURRENT - self.rng.random_range(-2..10)
         }
     }
 
@@ -180,7 +180,7 @@ impl Generator {
 
     fn lease(&mut self, operations: &mut Vec<Operation>) {
         let id = self.lease_id();
-        let act = match self.chance.random_range(0..100) {
+        let act = match self.rng.random_range(0..100) {
             0..35 => {
                 let ttl = self.pick(&[3600, 7200, 9_000_000_000, 9_000_000_001, i64::MAX]);
                 let id = if self.odds(95) {
@@ -194,7 +194,7 @@ impl Generator {
                 // Too short to be left to expire: the result would depend on timing.
                 let ttl = self.pick(&[i64::MIN, -1, 0, 1, 2, 3]);
                 let grant = Act::Grant(pb::LeaseGrantRequest { ttl, id });
-                operations.push(self.by_somebody(grant));
+                operations.push(self.with_random_user(grant));
                 let user = operations.last().and_then(|operation| operation.user);
                 if self.odds(8) {
                     operations.push(Operation::new(user, Act::Expire(id)));
@@ -211,20 +211,20 @@ impl Generator {
             }),
             _ => Act::Leases(pb::LeaseLeasesRequest {}),
         };
-        operations.push(self.by_somebody(act));
+        operations.push(self.with_random_user(act));
     }
 
     fn watch(&mut self) -> Act {
         use pb::watch_request::RequestUnion;
-        let stream = self.chance.random_range(0..STREAMS);
-        let request = match self.chance.random_range(0..100) {
+        let stream = self.rng.random_range(0..STREAMS);
+        let request = match self.rng.random_range(0..100) {
             0..70 => {
                 let (key, mut range_end) = self.range_of_keys();
                 if matches!(self.theme, Theme::Auth) && range_end == [0] {
                     // In 3.4 and 3.5.1, a user who may read the first key may watch all keys after it.
                     range_end.clear();
                 }
-                let filters = match self.chance.random_range(0..10) {
+                let filters = match self.rng.random_range(0..10) {
                     0 => vec![0],
                     1 => vec![1],
                     2 => vec![0, 1],
@@ -266,7 +266,7 @@ impl Generator {
                 vec![url.to_owned()]
             }
         };
-        match self.chance.random_range(0..11) {
+        match self.rng.random_range(0..11) {
             0 => Act::MemberList(pb::MemberListRequest {
                 linearizable: self.odds(50),
             }),

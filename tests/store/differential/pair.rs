@@ -22,11 +22,11 @@ const POLL: Duration = Duration::from_millis(2);
 /// Root's password, in every sequence.
 pub(crate) const ROOT_PASSWORD: &str = "root-secret";
 
-/// Ours and a real one.
+/// A muster store and an etcd.
 pub(crate) struct Pair {
     series: Series,
-    ours: Peer,
-    theirs: Peer,
+    muster: Peer,
+    etcd: Peer,
     reached: Reached,
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct Difference {
     pub(crate) at: usize,
     /// The step as it was sent.
     pub(crate) operation: String,
-    pub(crate) ours: String,
-    pub(crate) theirs: String,
+    pub(crate) muster: String,
+    pub(crate) etcd: String,
 }
 
 impl Difference {
@@ -49,15 +49,15 @@ impl Difference {
             }
             answer.chars().filter(|c| c.is_alphabetic()).collect()
         };
-        (words(&self.ours), words(&self.theirs))
+        (words(&self.muster), words(&self.etcd))
     }
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "step {}: {}", self.at, cut(&self.operation))?;
-        writeln!(out, "  theirs: {}", cut(&self.theirs))?;
-        write!(out, "  ours:   {}", cut(&self.ours))
+        writeln!(out, "  etcd:   {}", cut(&self.etcd))?;
+        write!(out, "  muster: {}", cut(&self.muster))
     }
 }
 
@@ -74,12 +74,12 @@ pub(crate) fn cut(text: &str) -> String {
 impl Pair {
     /// Both on new data.
     pub(crate) async fn start(muster: &Maker, series: Series) -> Self {
-        let (ours, theirs) =
+        let (muster, etcd) =
             futures::join!(Peer::start(muster.clone()), Peer::start(series.maker()));
         Self {
             series,
-            ours,
-            theirs,
+            muster,
+            etcd,
             reached: Reached {
                 current: 1,
                 ..Reached::default()
@@ -103,34 +103,34 @@ impl Pair {
         if self.disturbs_watchers(&resolved.act) {
             self.agree(at).await?;
         }
-        let (ours, theirs) = futures::join!(
-            self.ours.take(resolved.clone()),
-            self.theirs.take(resolved.clone())
+        let (muster, etcd) = futures::join!(
+            self.muster.take(resolved.clone()),
+            self.etcd.take(resolved.clone())
         );
-        if let Some(revision) = theirs.revision() {
+        if let Some(revision) = etcd.revision() {
             self.reached.current = self.reached.current.max(revision);
         }
-        if let (Act::Compact(compact), true) = (&resolved.act, theirs.granted()) {
+        if let (Act::Compact(compact), true) = (&resolved.act, etcd.granted()) {
             self.reached.compacted = compact.revision;
         }
-        if let (Act::Campaign(_), Some(revision)) = (&resolved.act, theirs.elected()) {
+        if let (Act::Campaign(_), Some(revision)) = (&resolved.act, etcd.elected()) {
             self.reached.elected = revision;
         }
-        if ours == theirs || excuse::of(self.series, &resolved.act, &ours, &theirs).is_some() {
+        if muster == etcd || excuse::of(self.series, &resolved.act, &muster, &etcd).is_some() {
             return Ok(());
         }
         Err(Difference {
             at,
             operation: format!("{resolved:?}"),
-            ours: ours.to_string(),
-            theirs: theirs.to_string(),
+            muster: muster.to_string(),
+            etcd: etcd.to_string(),
         })
     }
 
     /// Must watchers have received all events before this step, for its outcome to be the same on both?
     fn disturbs_watchers(&self, act: &Act) -> bool {
         use pb::watch_request::RequestUnion;
-        let watched = !self.theirs.streams().is_empty();
+        let watched = !self.etcd.streams().is_empty();
         watched
             && match act {
                 Act::Compact(_) => true,
@@ -141,7 +141,7 @@ impl Pair {
 
     /// Waits until the streams of both have delivered the same events, the present included.
     async fn agree(&mut self, at: usize) -> Result<(), Difference> {
-        if self.theirs.streams().is_empty() {
+        if self.etcd.streams().is_empty() {
             return Ok(());
         }
         let guarded = self.guard().await;
@@ -156,14 +156,14 @@ impl Pair {
                         return Ok(());
                     }
                 }
-                Some((ours, theirs)) => {
+                Some((muster, etcd)) => {
                     since = None;
                     if start.elapsed() > AGREE_WITHIN {
                         return Err(Difference {
                             at,
-                            operation: "what watchers were told".to_owned(),
-                            ours,
-                            theirs,
+                            operation: "the watch responses".to_owned(),
+                            muster,
+                            etcd,
                         });
                     }
                 }
@@ -179,8 +179,8 @@ impl Pair {
             ..Default::default()
         });
         let put = Operation::new(Some("root"), put);
-        let (ours, theirs) = futures::join!(self.ours.take(put.clone()), self.theirs.take(put));
-        let revision = ours.revision().and(theirs.revision())?;
+        let (muster, etcd) = futures::join!(self.muster.take(put.clone()), self.etcd.take(put));
+        let revision = muster.revision().and(etcd.revision())?;
         self.reached.current = revision;
         Some(revision)
     }
@@ -194,41 +194,41 @@ impl Pair {
                 .filter(|(_, stream)| stream.lacks(revision));
             lacking.next().map(|(number, _)| *number)
         };
-        let (ours, theirs) = (lacks(&self.ours), lacks(&self.theirs));
-        let told = |lacking: Option<usize>| match lacking {
+        let (muster, etcd) = (lacks(&self.muster), lacks(&self.etcd));
+        let describe = |lacking: Option<usize>| match lacking {
             None => format!("all streams reached revision {revision}"),
-            Some(number) => format!("stream {number} was not told of revision {revision}"),
+            Some(number) => format!("stream {number} did not receive revision {revision}"),
         };
-        (ours.or(theirs).is_some()).then(|| (told(ours), told(theirs)))
+        (muster.or(etcd).is_some()).then(|| (describe(muster), describe(etcd)))
     }
 
     fn streams_differ(&self) -> Option<(String, String)> {
-        for (number, ours) in self.ours.streams() {
-            let broken = ours.broken();
+        for (number, muster) in self.muster.streams() {
+            let broken = muster.broken();
             if !broken.is_empty() {
                 return Some((broken.join("; "), "no such promise broken".to_owned()));
             }
-            let theirs = self.theirs.streams().get(number)?;
-            let (ours, theirs) = (ours.told(), theirs.told());
-            if ours.1 != theirs.1 {
-                return Some((format!("{:?}", ours.1), format!("{:?}", theirs.1)));
+            let etcd = self.etcd.streams().get(number)?;
+            let (muster, etcd) = (muster.responses(), etcd.responses());
+            if muster.1 != etcd.1 {
+                return Some((format!("{:?}", muster.1), format!("{:?}", etcd.1)));
             }
-            let ids = ours.0.keys().chain(theirs.0.keys());
+            let ids = muster.0.keys().chain(etcd.0.keys());
             for id in ids {
                 let none = Vec::new();
-                let ours = excuse::told(ours.0.get(id).unwrap_or(&none));
-                let theirs = excuse::told(theirs.0.get(id).unwrap_or(&none));
+                let muster = excuse::normalize_refusal(muster.0.get(id).unwrap_or(&none));
+                let etcd = excuse::normalize_refusal(etcd.0.get(id).unwrap_or(&none));
                 let excused = match *id {
-                    PROGRESS => excuse::progress(&ours, &theirs),
-                    _ => excuse::deletes_at_compaction(&ours, &theirs),
+                    PROGRESS => excuse::progress(&muster, &etcd),
+                    _ => excuse::deletes_at_compaction(&muster, &etcd),
                 };
-                if ours != theirs && !excused {
-                    let common = ours.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
+                if muster != etcd && !excused {
+                    let common = muster.iter().zip(&etcd).take_while(|(a, b)| a == b).count();
                     let show = |row: &[serde_json::Value]| {
                         let rest: Vec<_> = row[common..].iter().map(ToString::to_string).collect();
                         format!("stream {number} watcher {id} from its message {common}: {rest:?}")
                     };
-                    return Some((show(&ours), show(&theirs)));
+                    return Some((show(&muster), show(&etcd)));
                 }
             }
         }
@@ -237,13 +237,13 @@ impl Pair {
 
     /// Makes both as good as new. False when they are no longer the same, or cannot be cleared.
     pub(crate) async fn clear(&mut self) -> bool {
-        let (ours, theirs) = futures::join!(
-            self.ours.clear(ROOT_PASSWORD),
-            self.theirs.clear(ROOT_PASSWORD)
+        let (muster, etcd) = futures::join!(
+            self.muster.clear(ROOT_PASSWORD),
+            self.etcd.clear(ROOT_PASSWORD)
         );
-        match (ours, theirs) {
-            (Ok(ours), Ok(theirs)) if ours == theirs => {
-                self.reached.current = theirs;
+        match (muster, etcd) {
+            (Ok(muster), Ok(etcd)) if muster == etcd => {
+                self.reached.current = etcd;
                 true
             }
             _ => false,

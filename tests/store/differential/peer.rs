@@ -21,7 +21,7 @@ use crate::store::differential::operation::{self, Act, Operation};
 use crate::store::differential::watches::Stream;
 
 /// Longest that one request may take: many times either server's own timeout.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The watcher every stream begins with: an event of its key comes after all that was written before.
 pub(crate) const GUARD: &[u8] = b"~guard";
 /// More than any message here; only the servers limit the message size.
@@ -30,7 +30,7 @@ const MESSAGE_BYTES_MAX: usize = 256 << 20;
 const SHORT_SECONDS: i64 = 10;
 /// A body over HTTP/1 that has not come whole when the answer begins is read no further by Go's servers: they read 4 KiB at
 /// once.
-const WISH_BYTES_MAX: usize = 2 << 10;
+const REQUEST_BYTES_MAX: usize = 2 << 10;
 /// Numbers of streams over JSON begin here; the generator's are below.
 const FIRST_AS_JSON: usize = 100;
 /// How often a state is looked at that is waited for.
@@ -75,9 +75,9 @@ impl Caller {
             PathAndQuery::from_static(path),
             codec,
         );
-        match tokio::time::timeout(PATIENCE, call).await {
+        match tokio::time::timeout(TIMEOUT, call).await {
             Ok(answer) => answer.map(tonic::Response::into_inner),
-            Err(_) => panic!("{path}: no answer within {PATIENCE:?}"),
+            Err(_) => panic!("{path}: no answer within {TIMEOUT:?}"),
         }
     }
 
@@ -184,10 +184,10 @@ impl Peer {
             Act::KeepAlive(lease) => keep_alive(&caller, lease).await,
             Act::Watch { stream, request } => {
                 match in_json(&request).filter(|_| operation.over_json) {
-                    Some(wish) => self.watch_as_json(&caller, wish).await,
+                    Some(create) => self.watch_as_json(&caller, create).await,
                     None => self.watch(&caller, stream, request).await,
                 }
-                Answer::Said(serde_json::Value::Null)
+                Answer::Success(serde_json::Value::Null)
             }
             Act::Contest(contest) => contest.play(&caller).await,
             Act::Expire(lease) => expired(&caller, lease).await,
@@ -213,9 +213,9 @@ impl Peer {
     }
 
     /// A stream of its own, as lines of JSON: the body contains all requests, so that nothing can be added later.
-    async fn watch_as_json(&mut self, caller: &Caller, wish: String) {
+    async fn watch_as_json(&mut self, caller: &Caller, create: String) {
         let number = FIRST_AS_JSON + self.streams.len();
-        let body = in_json(&RequestUnion::CreateRequest(guard())).unwrap_or_default() + &wish;
+        let body = in_json(&RequestUnion::CreateRequest(guard())).unwrap_or_default() + &create;
         let caller = caller.clone();
         let stream = Stream::open_as_json(async move { caller.lines("/v3/watch", body).await });
         settled("a watch stream over JSON", async || {
@@ -287,37 +287,39 @@ impl Peer {
             )
             .await;
         self.tokens.clear();
-        let anybody = self.caller(None);
-        let users: pb::AuthUserListResponse = anybody
+        let anonymous = self.caller(None);
+        let users: pb::AuthUserListResponse = anonymous
             .raw("/etcdserverpb.Auth/UserList", pb::AuthUserListRequest {})
             .await?;
         for name in users.users {
             let delete = pb::AuthUserDeleteRequest { name };
-            let _: pb::AuthUserDeleteResponse =
-                anybody.raw("/etcdserverpb.Auth/UserDelete", delete).await?;
+            let _: pb::AuthUserDeleteResponse = anonymous
+                .raw("/etcdserverpb.Auth/UserDelete", delete)
+                .await?;
         }
-        let roles: pb::AuthRoleListResponse = anybody
+        let roles: pb::AuthRoleListResponse = anonymous
             .raw("/etcdserverpb.Auth/RoleList", pb::AuthRoleListRequest {})
             .await?;
         for role in roles.roles {
             let delete = pb::AuthRoleDeleteRequest { role };
-            let _: pb::AuthRoleDeleteResponse =
-                anybody.raw("/etcdserverpb.Auth/RoleDelete", delete).await?;
+            let _: pb::AuthRoleDeleteResponse = anonymous
+                .raw("/etcdserverpb.Auth/RoleDelete", delete)
+                .await?;
         }
         let everything = pb::DeleteRangeRequest {
             key: (&[0u8][..]).into(),
             range_end: (&[0u8][..]).into(),
             ..Default::default()
         };
-        let deleted: pb::DeleteRangeResponse = anybody
+        let deleted: pb::DeleteRangeResponse = anonymous
             .raw("/etcdserverpb.KV/DeleteRange", everything)
             .await?;
-        let leases: pb::LeaseLeasesResponse = anybody
+        let leases: pb::LeaseLeasesResponse = anonymous
             .raw("/etcdserverpb.Lease/LeaseLeases", pb::LeaseLeasesRequest {})
             .await?;
         for lease in leases.leases {
             let revoke = pb::LeaseRevokeRequest { id: lease.id };
-            let _: pb::LeaseRevokeResponse = anybody
+            let _: pb::LeaseRevokeResponse = anonymous
                 .raw("/etcdserverpb.Lease/LeaseRevoke", revoke)
                 .await?;
         }
@@ -340,7 +342,7 @@ fn in_json(request: &RequestUnion) -> Option<String> {
         request_union: Some(request.clone()).filter(|_| creates),
     };
     let text = serde_json::to_string(&request).ok()?;
-    (creates && text.len() < WISH_BYTES_MAX).then_some(text)
+    (creates && text.len() < REQUEST_BYTES_MAX).then_some(text)
 }
 
 /// Looks until there is something.
@@ -353,9 +355,9 @@ pub(crate) async fn settled<T>(what: &str, look: impl AsyncFn() -> Option<T>) ->
             tokio::time::sleep(POLL).await;
         }
     };
-    tokio::time::timeout(PATIENCE, looked)
+    tokio::time::timeout(TIMEOUT, looked)
         .await
-        .unwrap_or_else(|_| panic!("waited {PATIENCE:?} for {what}"))
+        .unwrap_or_else(|_| panic!("waited {TIMEOUT:?} for {what}"))
 }
 
 async fn keep_alive(caller: &Caller, lease: i64) -> Answer {
@@ -393,7 +395,7 @@ async fn expired(caller: &Caller, lease: i64) -> Answer {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, look)
+    tokio::time::timeout(TIMEOUT, look)
         .await
         .unwrap_or_else(|_| panic!("lease {lease} does not end"))
 }

@@ -12,7 +12,7 @@ use crate::store::differential::pair::{Difference, Pair, cut};
 const TRIES_MAX: usize = 150;
 
 /// The report of a failure: seed, shortest sequence, step and both answers.
-pub(crate) async fn told(
+pub(crate) async fn failure_report(
     muster: &Maker,
     series: Series,
     seed: u64,
@@ -49,10 +49,10 @@ pub(crate) async fn told(
         }
         piece /= 2;
     }
-    let mut story = format!("seed {seed} against {series:?}:\n");
+    let mut report = format!("seed {seed} against {series:?}:\n");
     for (number, operation) in shortest.iter().enumerate() {
-        let _ = writeln!(story, "{number:4}  {}", cut(&format!("{operation:?}")));
+        let _ = writeln!(report, "{number:4}  {}", cut(&format!("{operation:?}")));
     }
-    let _ = write!(story, "{last}");
-    story
+    let _ = write!(report, "{last}");
+    report
 }

@@ -20,12 +20,12 @@ use crate::store::differential::answer;
 const REFUSED: i64 = i64::MIN;
 
 /// The responses to each watcher of a stream, by id.
-pub(crate) type Told = BTreeMap<i64, Vec<Value>>;
+pub(crate) type Responses = BTreeMap<i64, Vec<Value>>;
 
 /// A stream under way; closed when dropped.
 pub(crate) struct Stream {
     requests: mpsc::UnboundedSender<pb::WatchRequest>,
-    heard: Arc<Mutex<Heard>>,
+    received: Arc<Mutex<Received>>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -38,8 +38,8 @@ enum Line {
 }
 
 #[derive(Default)]
-struct Heard {
-    told: Told,
+struct Received {
+    responses: Responses,
     /// Responses to create requests.
     created: usize,
     /// The first of them was no refusal.
@@ -108,24 +108,24 @@ impl Stream {
         })
     }
 
-    /// Reads all responses, until `hear` reports how the stream ended.
+    /// Reads all responses, until `receive` reports how the stream ended.
     fn listen<F>(
         requests: mpsc::UnboundedSender<pb::WatchRequest>,
-        hear: impl FnOnce(Arc<Mutex<Heard>>) -> F,
+        receive: impl FnOnce(Arc<Mutex<Received>>) -> F,
     ) -> Self
     where
         F: Future<Output = String> + Send + 'static,
     {
-        let heard = Arc::new(Mutex::new(Heard::default()));
-        let shared = Arc::clone(&heard);
-        let hearing = hear(Arc::clone(&heard));
+        let received = Arc::new(Mutex::new(Received::default()));
+        let shared = Arc::clone(&received);
+        let receiving = receive(Arc::clone(&received));
         let task = tokio::spawn(async move {
-            let end = hearing.await;
+            let end = receiving.await;
             lock(&shared).ended = Some(end);
         });
         Self {
             requests,
-            heard,
+            received,
             task,
         }
     }
@@ -139,38 +139,39 @@ impl Stream {
 
     /// How many create requests were answered, or whether none will be any more.
     pub(crate) fn created(&self) -> Option<usize> {
-        let heard = lock(&self.heard);
-        heard.ended.is_none().then_some(heard.created)
+        let received = lock(&self.received);
+        received.ended.is_none().then_some(received.created)
     }
 
     /// Everything so far, and how the stream ended if it has.
-    pub(crate) fn told(&self) -> (Told, Option<String>) {
-        let heard = lock(&self.heard);
-        (heard.told.clone(), heard.ended.clone())
+    pub(crate) fn responses(&self) -> (Responses, Option<String>) {
+        let received = lock(&self.received);
+        (received.responses.clone(), received.ended.clone())
     }
 
     /// Is there a watcher of that id, which has been created and not cancelled since?
     pub(crate) fn has(&self, id: i64) -> bool {
-        let heard = lock(&self.heard);
-        let says = |told: &Value, what: &str| told.get(what).is_some_and(|is| is == true);
-        let fate = heard.told.get(&id).and_then(|row| {
+        let received = lock(&self.received);
+        let has_flag =
+            |response: &Value, what: &str| response.get(what).is_some_and(|is| is == true);
+        let ending = received.responses.get(&id).and_then(|row| {
             let mut row = row.iter().rev();
-            row.find(|told| says(told, "created") || says(told, "canceled"))
+            row.find(|response| has_flag(response, "created") || has_flag(response, "canceled"))
         });
-        heard.ended.is_none() && fate.is_some_and(|told| !says(told, "canceled"))
+        received.ended.is_none() && ending.is_some_and(|response| !has_flag(response, "canceled"))
     }
 
     /// Does the guard, a stream's first watcher, exist and still lack that revision?
     pub(crate) fn lacks(&self, revision: i64) -> bool {
-        let heard = lock(&self.heard);
-        heard.guarded
-            && heard.ended.is_none()
-            && heard.whole.get(&0).is_none_or(|whole| *whole < revision)
+        let received = lock(&self.received);
+        received.guarded
+            && received.ended.is_none()
+            && received.whole.get(&0).is_none_or(|whole| *whole < revision)
     }
 
     /// Broken promises.
     pub(crate) fn broken(&self) -> Vec<String> {
-        lock(&self.heard).broken.clone()
+        lock(&self.received).broken.clone()
     }
 }
 
@@ -180,15 +181,15 @@ impl Drop for Stream {
     }
 }
 
-fn lock(heard: &Mutex<Heard>) -> std::sync::MutexGuard<'_, Heard> {
-    heard.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(received: &Mutex<Received>) -> std::sync::MutexGuard<'_, Received> {
+    received.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn text(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
-impl Heard {
+impl Received {
     fn take(&mut self, answer: &pb::WatchResponse) {
         let id = answer.watch_id;
         if answer.created {
@@ -204,13 +205,13 @@ impl Heard {
         } else {
             id
         };
-        let row = self.told.entry(id).or_default();
+        let row = self.responses.entry(id).or_default();
         if answer.events.is_empty() {
-            let mut told = answer::normal(answer);
-            if let Some(fields) = told.as_object_mut() {
+            let mut response = answer::normal(answer);
+            if let Some(fields) = response.as_object_mut() {
                 fields.remove("watch_id");
             }
-            row.push(told);
+            row.push(response);
         } else {
             // Whether watchers are caught up alone or along with others determines the header.
             row.extend(

@@ -5,7 +5,7 @@ use end_to_end::store::{Maker, Store};
 
 use serde_json::Value;
 
-use super::{ours, send, theirs};
+use super::{send, start_etcd, start_muster};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -27,7 +27,7 @@ fn written(store: &Store, path: &str) -> u64 {
     body["node"]["modifiedIndex"].as_u64().expect("an index")
 }
 
-/// Each writer goes on until it is refused. A write that was authorized before the permission was revoked, but reached the log
+/// Each writer continues until it is refused. A write that was authorized before the permission was revoked, but reached the log
 /// afterwards, must not be applied.
 #[test]
 fn a_permission_that_was_taken_away_lets_no_write_through() {
@@ -44,8 +44,8 @@ fn a_permission_that_was_taken_away_lets_no_write_through() {
         "user grant-role u r",
         "auth enable",
     ] {
-        let said = client.run(&line.split(' ').collect::<Vec<_>>());
-        assert_ne!(said, "", "{line}");
+        let output = client.run(&line.split(' ').collect::<Vec<_>>());
+        assert_ne!(output, "", "{line}");
     }
     let as_root = |line: &str| {
         let words = ["--user", "root:secret"].into_iter().chain(line.split(' '));
@@ -83,7 +83,7 @@ fn a_permission_that_was_taken_away_lets_no_write_through() {
 /// An unauthenticated request has the permissions of the role `guest`.
 #[test]
 fn unauthenticated_requests_have_the_guest_role_s_permissions() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     for line in [
         "user add root:secret",
@@ -94,8 +94,8 @@ fn unauthenticated_requests_have_the_guest_role_s_permissions() {
         "put /closed/x 1",
         "auth enable",
     ] {
-        let said = client.run(&line.split(' ').collect::<Vec<_>>());
-        assert_ne!(said, "", "{line}");
+        let output = client.run(&line.split(' ').collect::<Vec<_>>());
+        assert_ne!(output, "", "{line}");
     }
     for (method, path, form, status) in [
         ("GET", "/open/x", "", 200),
@@ -206,14 +206,14 @@ root:secret DELETE /enable
 - DELETE /enable
 - DELETE /users/root
 - GET /users"#;
-    let (ours, theirs) = (ours(), theirs());
+    let (muster, etcd) = (start_muster(), start_etcd());
     for line in lines.lines() {
         let mut words = line.splitn(4, ' ');
         let mut word = || words.next().unwrap_or_default();
         let (user, method, path, body) = (word(), word(), word(), word());
         let user = if user == "-" { "" } else { user };
         let path = format!("/v2/auth{path}");
-        let [told, expected] = [&ours, &theirs].map(|store| {
+        let [actual, expected] = [&muster, &etcd].map(|store| {
             let answer = send(store, user, method, &path, "application/json", body);
             let allow = answer.header("allow").map(str::to_owned);
             let body = serde_json::from_str(&answer.body).map_or_else(
@@ -225,13 +225,13 @@ root:secret DELETE /enable
             );
             (answer.status, allow, body)
         });
-        assert_eq!(told, expected, "{line}");
+        assert_eq!(actual, expected, "{line}");
     }
 }
 
 #[test]
 fn v2_and_v3_share_users_and_roles() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     let auth = |user: &str, method: &str, path: &str, body: &str| {
         send(
@@ -257,8 +257,8 @@ fn v2_and_v3_share_users_and_roles() {
         "role grant-permission r read /p/ --prefix",
         "role grant-permission r write /from /fz",
     ] {
-        let said = client.run(&line.split(' ').collect::<Vec<_>>());
-        assert_ne!(said, "", "{line}");
+        let output = client.run(&line.split(' ').collect::<Vec<_>>());
+        assert_ne!(output, "", "{line}");
     }
     let role: Value = serde_json::from_str(&auth("", "GET", "/roles/r", "").body).unwrap();
     assert_eq!(

@@ -7,7 +7,7 @@ use end_to_end::cluster::Cluster;
 use end_to_end::store::Store;
 use end_to_end::{programs, wait};
 
-use super::{ours, theirs};
+use super::{start_etcd, start_muster};
 
 /// The output of the distribution's etcdctl with `ETCDCTL_API=2`, its exit status first.
 fn etcdctl(store: &Store, line: &str) -> String {
@@ -41,7 +41,7 @@ fn etcdctl(store: &Store, line: &str) -> String {
 
 #[test]
 fn etcdctl_v2_gets_the_same_responses_as_from_etcd() {
-    let (ours, theirs) = (ours(), theirs());
+    let (muster, etcd) = (start_muster(), start_etcd());
     for line in "ls
 mk /a 1
 mk /a 2
@@ -72,24 +72,24 @@ ls /queue --quorum
 cluster-health"
         .lines()
     {
-        let mut told = [etcdctl(&ours, line), etcdctl(&theirs, line)];
+        let mut output = [etcdctl(&muster, line), etcdctl(&etcd, line)];
         if line.contains("queue") || line == "cluster-health" {
             // Names made by index, and ids of members.
-            told = told.map(|text| text.lines().next().unwrap_or_default().to_owned());
+            output = output.map(|text| text.lines().next().unwrap_or_default().to_owned());
         }
-        assert_eq!(told[0], told[1], "{line}");
+        assert_eq!(output[0], output[1], "{line}");
     }
 }
 
-/// By the distribution's etcdctl and by ours: a member comes, moves and goes, and version 3 sees it.
+/// By the distribution's etcdctl and by muster's: a member is added, updated and removed, and version 3 sees it.
 #[test]
 fn members_are_added_changed_and_removed() {
     let binary = PathBuf::from(env!("CARGO_BIN_EXE_muster"));
     let mut cluster = Cluster::prepare(&binary, 3).without_reconfig_check();
     cluster.start_all();
     let endpoint = format!("http://{}", cluster.address(0));
-    let run = |ours: bool, words: &[&str]| {
-        let mut command = match ours {
+    let run = |muster: bool, words: &[&str]| {
+        let mut command = match muster {
             true => {
                 let mut command = Command::new(&binary);
                 command.env_clear().arg("ctl");
@@ -107,23 +107,23 @@ fn members_are_added_changed_and_removed() {
             .args(["--timeout=20s", "--total-timeout=60s"])
             .args(words)
             .output()
-            .expect("it runs");
+            .expect("the command runs");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let (out, err) = (text(&output.stdout), text(&output.stderr));
         (output.status.code(), out, err)
     };
-    for ours in [false, true] {
+    for is_muster in [false, true] {
         // Right after its start a member may not have seen all the others for as long as a change wants.
         let (out, id) = wait::until("a member added", wait::LONG, || {
-            let (status, out, err) = run(ours, &["member", "add", "d", "http://127.0.0.1:1"]);
+            let (status, out, err) = run(is_muster, &["member", "add", "d", "http://127.0.0.1:1"]);
             if status != Some(0) {
                 return Err(format!("{out}{err}"));
             }
             let id = out.split(' ').nth(6).unwrap_or_default().to_owned();
             Ok((out, id))
         });
-        let said = format!("Added member named d with ID {id} to cluster\n\nETCD_NAME=\"d\"\n");
-        assert!(out.starts_with(&said), "{out}");
+        let printed = format!("Added member named d with ID {id} to cluster\n\nETCD_NAME=\"d\"\n");
+        assert!(out.starts_with(&printed), "{out}");
         assert!(out.contains("d=http://127.0.0.1:1"), "{out}");
         assert!(
             out.ends_with("ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"),
@@ -138,23 +138,23 @@ fn members_are_added_changed_and_removed() {
             });
             if there { Ok(()) } else { Err(list) }
         });
-        let again = run(ours, &["member", "add", "d", "http://127.0.0.1:1"]);
+        let again = run(is_muster, &["member", "add", "d", "http://127.0.0.1:1"]);
         assert_eq!(again.0, Some(1), "{again:?}");
-        let changed = run(ours, &["member", "update", &id, "http://127.0.0.1:2"]);
-        let said = format!("Updated member with ID {id} in cluster\n");
-        assert_eq!(changed, (Some(0), said, String::new()));
-        let list = run(ours, &["member", "list"]).1;
+        let changed = run(is_muster, &["member", "update", &id, "http://127.0.0.1:2"]);
+        let printed = format!("Updated member with ID {id} in cluster\n");
+        assert_eq!(changed, (Some(0), printed, String::new()));
+        let list = run(is_muster, &["member", "list"]).1;
         assert!(
             list.contains(&format!("{id}[unstarted]: peerURLs=http://127.0.0.1:2")),
             "{list}"
         );
         // It was never started.
-        let health = [false, true].map(|ours| run(ours, &["cluster-health"]));
+        let health = [false, true].map(|is_muster| run(is_muster, &["cluster-health"]));
         assert_eq!(health[0], health[1]);
         assert_eq!(health[0].0, Some(5), "{:?}", health[0]);
-        let removed = run(ours, &["member", "remove", &id]);
-        let said = format!("Removed member {id} from cluster\n");
-        assert_eq!(removed, (Some(0), said, String::new()));
+        let removed = run(is_muster, &["member", "remove", &id]);
+        let printed = format!("Removed member {id} from cluster\n");
+        assert_eq!(removed, (Some(0), printed, String::new()));
         wait::until("it gone from the list of version 3", wait::LONG, || {
             let list = listed();
             if list.contains(&id) {
@@ -163,7 +163,7 @@ fn members_are_added_changed_and_removed() {
                 Ok(())
             }
         });
-        let again = run(ours, &["member", "remove", &id]);
+        let again = run(is_muster, &["member", "remove", &id]);
         assert_eq!(again.0, Some(1), "{again:?}");
     }
 }

@@ -7,12 +7,12 @@ use end_to_end::programs;
 use end_to_end::store::Store;
 use end_to_end::wait;
 
-use super::{ask, ours, theirs};
+use super::{ask, start_etcd, start_muster};
 
 /// By default etcdctl gives a request two seconds and a command five: less than a busy disk takes now and then.
 const PATIENT: [&str; 2] = ["--timeout=20s", "--total-timeout=60s"];
 
-fn our_client(store: &Store) -> Command {
+fn muster_client(store: &Store) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_muster"));
     command.env_clear().env("ETCDCTL_API", "2").arg("ctl");
     command
@@ -21,7 +21,7 @@ fn our_client(store: &Store) -> Command {
     command
 }
 
-fn their_client(store: &Store) -> Command {
+fn official_client(store: &Store) -> Command {
     let mut command = Command::new(programs::etcdctl_of_distribution());
     command.env_clear().env("ETCDCTL_API", "2");
     command
@@ -31,7 +31,7 @@ fn their_client(store: &Store) -> Command {
 }
 
 /// Exit status, output and errors; moments are never the same.
-fn said(mut command: Command) -> (Option<i32>, String, String) {
+fn outcome(mut command: Command) -> (Option<i32>, String, String) {
     let output = command.output().expect("the client runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let out = text(&output.stdout);
@@ -89,15 +89,15 @@ watch
 exec-watch
 ls /x/y";
     for form in ["simple", "extended", "json"] {
-        let (first, second) = (theirs(), theirs());
+        let (first, second) = (start_etcd(), start_etcd());
         for line in lines.lines() {
             let with = |mut command: Command| {
                 command.args(["-o", form]).args(line.split(' '));
                 command
             };
-            let told = about(said(with(our_client(&first))));
-            let expected = about(said(with(their_client(&second))));
-            assert_eq!(told, expected, "{form}: {line}");
+            let output = about(outcome(with(muster_client(&first))));
+            let expected = about(outcome(with(official_client(&second))));
+            assert_eq!(output, expected, "{form}: {line}");
         }
     }
 }
@@ -114,7 +114,7 @@ fn about((status, mut out, error): (Option<i32>, String, String)) -> (Option<i32
 
 #[test]
 fn member_commands_print_the_same_as_etcdctl() {
-    let store = theirs();
+    let store = start_etcd();
     for line in [
         "member list",
         "cluster-health",
@@ -129,20 +129,20 @@ fn member_commands_print_the_same_as_etcdctl() {
     ] {
         let words = |mut command: Command| {
             command.args(line.split(' '));
-            let (status, out, err) = said(command);
+            let (status, out, err) = outcome(command);
             // The programs' help texts differ.
             let out = if line == "member" { String::new() } else { out };
             (status, out, err)
         };
         assert_eq!(
-            words(our_client(&store)),
-            words(their_client(&store)),
+            words(muster_client(&store)),
+            words(official_client(&store)),
             "{line}"
         );
     }
 }
 
-/// The same comparison for users and roles, including their deletion: three pairs of client and store, one of them ours throughout.
+/// The same comparison for users and roles, including their deletion: three pairs of client and store, one of them muster on both sides.
 #[test]
 fn user_and_role_commands_behave_as_in_etcdctl() {
     let lines = "user list
@@ -219,16 +219,16 @@ role frob
 auth frob
 frob";
     let pairs = [
-        (our_client as fn(&Store) -> Command, ours()),
-        (our_client, theirs()),
-        (their_client, theirs()),
+        (muster_client as fn(&Store) -> Command, start_muster()),
+        (muster_client, start_etcd()),
+        (official_client, start_etcd()),
     ];
     for line in lines.lines() {
-        let told = pairs.each_ref().map(|(client, store)| {
+        let output = pairs.each_ref().map(|(client, store)| {
             let mut command = client(store);
             command.stdin(std::process::Stdio::null());
             command.args(line.split(' '));
-            let (status, out, err) = said(command);
+            let (status, out, err) = outcome(command);
             // The programs' help texts differ; only the first line of an error is compared.
             let out = match out.contains("USAGE") || out.contains("Usage") {
                 true => String::new(),
@@ -238,15 +238,15 @@ frob";
         });
         // No password is typed: etcdctl reads it only from a terminal, and prints more.
         if line == "user add w" || line.starts_with("user passwd") {
-            assert_eq!(told[1].0, told[2].0, "{line}");
+            assert_eq!(output[1].0, output[2].0, "{line}");
             continue;
         }
-        assert_eq!(told[1], told[2], "the clients differ: {line}");
-        let [ours, theirs, _] = &told;
+        assert_eq!(output[1], output[2], "the clients differ: {line}");
+        let [muster, etcd, _] = &output;
         assert_eq!(
-            (ours.0, &ours.1),
-            (theirs.0, &theirs.1),
-            "the stores differ: {line}: {told:?}"
+            (muster.0, &muster.1),
+            (etcd.0, &etcd.1),
+            "the stores differ: {line}: {output:?}"
         );
     }
 }
@@ -269,17 +269,17 @@ fn an_unreachable_cluster_gives_the_same_status_as_etcdctl() {
         let status = |mut command: Command| {
             command.env_clear().env("ETCDCTL_API", "2");
             command.args(line.split(' '));
-            said(command).0
+            outcome(command).0
         };
-        let mut ours = Command::new(env!("CARGO_BIN_EXE_muster"));
-        ours.args(["ctl", "--endpoints", nowhere]);
-        let mut theirs = Command::new(programs::etcdctl_of_distribution());
-        theirs.args(["--endpoints", nowhere]);
-        assert_eq!(status(ours), status(theirs), "{line}");
+        let mut muster = Command::new(env!("CARGO_BIN_EXE_muster"));
+        muster.args(["ctl", "--endpoints", nowhere]);
+        let mut etcd = Command::new(programs::etcdctl_of_distribution());
+        etcd.args(["--endpoints", nowhere]);
+        assert_eq!(status(muster), status(etcd), "{line}");
     }
 }
 
-/// Lines of a client that goes on, up to the last change.
+/// Lines of a long-running client, up to the last change.
 fn shown(mut command: Command, words: &[&str]) -> Vec<String> {
     let mut watch = Process::spawn("watch", command.args(words));
     let lines = wait::until("the last change", wait::LONG, || {
@@ -297,7 +297,7 @@ fn shown(mut command: Command, words: &[&str]) -> Vec<String> {
 
 #[test]
 fn watch_commands_print_the_same_as_etcdctl() {
-    let store = theirs();
+    let store = start_etcd();
     let after = super::base(&store).to_string();
     for line in [
         "PUT /w/a value=1",
@@ -309,8 +309,8 @@ fn watch_commands_print_the_same_as_etcdctl() {
     }
     let watch = ["watch", "-f", "-r", "--after-index", &after, "/w"];
     assert_eq!(
-        shown(our_client(&store), &watch),
-        shown(their_client(&store), &watch)
+        shown(muster_client(&store), &watch),
+        shown(official_client(&store), &watch)
     );
     let print = "echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
     let exec = [
@@ -325,7 +325,7 @@ fn watch_commands_print_the_same_as_etcdctl() {
         print,
     ];
     assert_eq!(
-        shown(our_client(&store), &exec),
+        shown(muster_client(&store), &exec),
         ["set /w/a 1", "set /w/b 2", "delete /w/a", "set /w/c last"]
     );
 }

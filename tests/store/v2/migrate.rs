@@ -7,15 +7,15 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::{programs, wait};
 use serde_json::Value;
 
-use super::sequences::made_up;
-use super::{ask, base, ours};
+use super::sequences::random_sequence;
+use super::{ask, base, start_muster};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// Exit status, stdout and stderr.
-type Said = (Option<i32>, String, String);
+type Outcome = (Option<i32>, String, String);
 
-fn muster(words: &[&str]) -> Said {
+fn muster(words: &[&str]) -> Outcome {
     let mut command = Command::new(MUSTER);
     let output = command.env_clear().args(words).output();
     let output = output.expect("muster runs");
@@ -24,7 +24,7 @@ fn muster(words: &[&str]) -> Said {
     (output.status.code(), out, err)
 }
 
-fn migrate(from: &Path, to: &Path) -> Said {
+fn migrate(from: &Path, to: &Path) -> Outcome {
     muster(&[
         "utl",
         "migrate",
@@ -46,7 +46,7 @@ fn filled(options: &[&str]) -> Store {
         store = store.with_option(option);
     }
     store.restart();
-    let mut lines = made_up(9);
+    let mut lines = random_sequence(9);
     lines.extend(
         "PUT /bytes value=%FF%00%41
 PUT /text value=<&>\u{e9}
@@ -287,7 +287,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         std::fs::write(&snapshot, &bytes).expect("written");
-        // The one before is taken while the log still goes on from there.
+        // The previous one is used if the log still continues from it.
         let older = folder.join("older");
         let (status, _, err) = migrate(data, &older);
         assert!(status == Some(0) || err.contains("is missing"), "{err}");
@@ -311,7 +311,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
 fn a_source_other_than_an_etcd_2_folder_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let to = folder.path().join("to");
-    for (words, said) in [
+    for (words, expected) in [
         (&["--output-dir", text(&to)][..], "\"data-dir\" not set"),
         (&["--data-dir", "/proc"], "\"output-dir\" not set"),
         (
@@ -336,7 +336,7 @@ fn a_source_other_than_an_etcd_2_folder_is_refused() {
     ] {
         let (status, _, err) = muster(&[&["utl", "migrate"], words].concat());
         assert_eq!(status, Some(1), "{words:?}: {err}");
-        assert!(err.contains(said), "{words:?}: {err}");
+        assert!(err.contains(expected), "{words:?}: {err}");
     }
     // Keys of version 3 alone: etcd's words, and where to go.
     let mut etcd = Store::start(Maker::EtcdOfDistribution);
@@ -356,7 +356,7 @@ fn a_source_other_than_an_etcd_2_folder_is_refused() {
 }
 
 /// `etcdctl backup`, as people of version 2 have it.
-fn backup(from: &Path, to: &Path) -> Said {
+fn backup(from: &Path, to: &Path) -> Outcome {
     let mut command = Command::new(MUSTER);
     command
         .env_clear()
@@ -377,7 +377,7 @@ fn backup(from: &Path, to: &Path) -> Said {
 
 #[test]
 fn a_backup_is_a_store_of_its_own() {
-    let mut store = ours();
+    let mut store = start_muster();
     let client = store.client();
     assert_eq!(ask(&store, "PUT /two value=2").status, 201);
     assert_eq!(ask(&store, "PUT /empty dir=true").status, 201);
@@ -401,13 +401,13 @@ fn a_backup_is_a_store_of_its_own() {
         "OK\n"
     );
     let hash = |store: &Store| {
-        let told = store.client().run(&["endpoint", "hashkv", "-w", "json"]);
-        let told: Value = serde_json::from_str(&told).expect("JSON");
-        let told = &told[0]["HashKV"];
-        let header = &told["header"];
+        let output = store.client().run(&["endpoint", "hashkv", "-w", "json"]);
+        let output: Value = serde_json::from_str(&output).expect("JSON");
+        let output = &output[0]["HashKV"];
+        let header = &output["header"];
         let ids = [&header["cluster_id"], &header["member_id"]].map(Value::to_string);
         (
-            (told["hash"].to_string(), header["revision"].to_string()),
+            (output["hash"].to_string(), header["revision"].to_string()),
             ids,
         )
     };
@@ -447,7 +447,7 @@ fn a_backup_is_a_store_of_its_own() {
     );
     assert_eq!(ask(&copy, "GET /empty").status, 200);
     assert_eq!(client.run(&["put", "more", "x"]), "OK\n");
-    // The original goes on, too.
+    // The original still works, too.
     store.restart();
     assert_eq!(hash(&store).0, expected);
 }

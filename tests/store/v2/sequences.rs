@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use end_to_end::wait;
 
-use super::{align_ttls, ask, base, ours, said, same, theirs};
+use super::{align_ttls, ask, base, normalize, same, start_etcd, start_muster};
 
 #[test]
 fn requests_are_answered_as_by_etcd() {
@@ -113,7 +113,7 @@ DELETE /x?recursive=true&prevIndex=3";
 }
 
 /// A sequence over a few names, so that they meet in every way.
-pub(super) fn made_up(seed: u64) -> Vec<String> {
+pub(super) fn random_sequence(seed: u64) -> Vec<String> {
     const NAMES: [&str; 7] = ["/a", "/b", "/a/c", "/a/b", "/b/c/d", "/_h/x", "/b/_h"];
     const CONDITIONS: [&str; 7] = [
         "",
@@ -155,15 +155,15 @@ pub(super) fn made_up(seed: u64) -> Vec<String> {
 fn generated_sequences_are_answered_as_by_etcd() {
     // 4 seeds of 150 requests see each pair of kinds on each pair of names several times.
     for seed in 1..=4_u64 {
-        same(made_up(seed).iter().map(String::as_str));
+        same(random_sequence(seed).iter().map(String::as_str));
     }
 }
 
 /// Events of both stores, read by index, as far as they are comparable: the action name of a write is not kept.
 #[test]
 fn watchers_get_the_same_events_as_from_etcd() {
-    let (ours, theirs) = (ours(), theirs());
-    let (our_base, their_base) = (base(&ours), base(&theirs));
+    let (muster, etcd) = (start_muster(), start_etcd());
+    let (muster_base, etcd_base) = (base(&muster), base(&etcd));
     let writes = [
         "PUT /w/a value=1",
         "PUT /w/b/c value=2",
@@ -177,7 +177,7 @@ fn watchers_get_the_same_events_as_from_etcd() {
     ];
     let began = Instant::now();
     for write in writes {
-        let (one, two) = (ask(&ours, write), ask(&theirs, write));
+        let (one, two) = (ask(&muster, write), ask(&etcd, write));
         assert_eq!(one.status, two.status, "{write}");
     }
     for path in ["/w", "/w/b", "/w/a", "/"] {
@@ -199,9 +199,9 @@ fn watchers_get_the_same_events_as_from_etcd() {
                 if index == 3 || recursive == "false" && path != "/w/a" {
                     continue;
                 }
-                let mut told = said(&ask(&ours, &line(our_base)), our_base);
-                let mut expected = said(&ask(&theirs, &line(their_base)), their_base);
-                for answer in [&mut told.1, &mut expected.1] {
+                let mut output = normalize(&ask(&muster, &line(muster_base)), muster_base);
+                let mut expected = normalize(&ask(&etcd, &line(etcd_base)), etcd_base);
+                for answer in [&mut output.1, &mut expected.1] {
                     // A name below the watched one is reported once, from the requested index.
                     if let Some(prev) = answer
                         .get_mut("prevNode")
@@ -210,8 +210,8 @@ fn watchers_get_the_same_events_as_from_etcd() {
                         prev.remove("modifiedIndex");
                     }
                 }
-                align_ttls(&mut told.1, &expected.1, began);
-                assert_eq!(told, expected, "{}", line(0));
+                align_ttls(&mut output.1, &expected.1, began);
+                assert_eq!(output, expected, "{}", line(0));
             }
         }
     }
@@ -219,7 +219,7 @@ fn watchers_get_the_same_events_as_from_etcd() {
 
 #[test]
 fn files_and_directories_with_a_ttl_expire() {
-    let store = ours();
+    let store = start_muster();
     for (write, read) in [
         ("PUT /file value=x&ttl=1", "/file"),
         // Long enough for the write below it to find it after a stall.

@@ -3,7 +3,7 @@
 use end_to_end::etcdctl::Etcdctl;
 use end_to_end::wait;
 
-use super::{ask, ours};
+use super::{ask, start_muster};
 
 fn put(client: &Etcdctl, key: &str, value: &str) {
     assert_eq!(client.run(&["put", key, value]), "OK\n");
@@ -11,7 +11,7 @@ fn put(client: &Etcdctl, key: &str, value: &str) {
 
 #[test]
 fn each_api_version_sees_the_other_s_writes() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     assert_eq!(ask(&store, "PUT /a/b value=1").status, 201);
     assert_eq!(client.run(&["get", "/a/b"]), "/a/b\n1\n");
@@ -82,7 +82,7 @@ fn each_api_version_sees_the_other_s_writes() {
 
 #[test]
 fn watchers_see_the_other_versions_writes() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     let mut watch = client.spawn(&["watch", "--prefix", "/w/"]);
     wait::until("the watch", wait::LONG, || {
@@ -119,7 +119,7 @@ fn watchers_see_the_other_versions_writes() {
 
 #[test]
 fn v2_users_authenticate_by_name_and_password() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     for words in [
         "user add root:secret",
@@ -188,7 +188,7 @@ fn v2_users_authenticate_by_name_and_password() {
 
 #[test]
 fn the_marker_of_a_subdirectory_is_not_its_parents() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     let lease = client.run(&["lease", "grant", "100"]);
     let lease = lease.split(' ').nth(1).unwrap();
@@ -208,7 +208,7 @@ fn the_marker_of_a_subdirectory_is_not_its_parents() {
 
 #[test]
 fn watchers_see_the_node_that_a_marker_replaced() {
-    let store = ours();
+    let store = start_muster();
     let client = store.client();
     let file = r#""prevNode":{"key":"/a","value":"old""#;
     for (before, writes, wanted) in [

@@ -96,7 +96,7 @@ mod tests {
             worker: "a:1".into(),
             token: 7,
         };
-        for (said, worker, wanted) in [
+        for (expected, worker, wanted) in [
             (None, None, Stage::Waiting),
             (None, Some(7), Stage::Running),
             (Some(ReportedState::Running), Some(7), Stage::Running),
@@ -109,9 +109,9 @@ mod tests {
             (Some(ReportedState::Done), Some(9), Stage::Running),
         ] {
             assert_eq!(
-                stage(said.map(report).as_ref(), worker),
+                stage(expected.map(report).as_ref(), worker),
                 wanted,
-                "{said:?} {worker:?}"
+                "{expected:?} {worker:?}"
             );
         }
         let json = report(ReportedState::Done).to_json();

@@ -76,7 +76,7 @@ fn revoked_etcd_permissions_keep_the_file_until_they_are_restored() {
     };
     read(&running, "1", "1");
 
-    // One of two prefixes: the other goes on.
+    // One of two prefixes: the other still delivers.
     root(&["role", "revoke-permission", "reader", "--prefix", "/more"]);
     relay.says(Says::Well);
     running.says("refused", "one prefix");

@@ -12,9 +12,9 @@ const NEEDS: &str = "this test needs Go 1.24 or later as `go` on the PATH (https
 const COUNT: usize = 4000;
 
 /// Small pseudo-random numbers (xorshift64*), the same for one seed on every machine.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -88,47 +88,47 @@ const FUNCTIONS: &[&str] = &[
 const VERBS: &str = "vvvvTdtsqxXbcoOUeEfFgG%z";
 
 struct Writer {
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Writer {
     fn format(&mut self) -> String {
         let mut out = String::from("\"");
-        for _ in 0..=self.chance.below(3) {
+        for _ in 0..=self.rng.below(3) {
             out += "%";
-            for _ in 0..self.chance.below(3) {
-                out += &self.chance.of(&["+", "-", "#", " ", "0"]);
+            for _ in 0..self.rng.below(3) {
+                out += &self.rng.of(&["+", "-", "#", " ", "0"]);
             }
             out += &self
-                .chance
+                .rng
                 .of(&["", "", "", "1", "6", "12", "*", "[1]", "[2]", "[9]"]);
             out += &self
-                .chance
+                .rng
                 .of(&["", "", "", "", ".0", ".2", ".10", ".*", ".", ".[1]*"]);
-            let at = self.chance.below(VERBS.len());
+            let at = self.rng.below(VERBS.len());
             out.push_str(&VERBS[at..=at]);
-            out += &self.chance.of(&["", "|", " a "]);
+            out += &self.rng.of(&["", "|", " a "]);
         }
         out + "\""
     }
 
     fn operand(&mut self, depth: usize) -> String {
-        match self.chance.below(if depth == 0 { 6 } else { 8 }) {
-            0..=2 => self.chance.of(CONSTANTS),
-            3..=5 => self.chance.of(MADE),
+        match self.rng.below(if depth == 0 { 6 } else { 8 }) {
+            0..=2 => self.rng.of(CONSTANTS),
+            3..=5 => self.rng.of(MADE),
             _ => format!("({})", self.pipe(depth - 1)),
         }
     }
 
     fn command(&mut self, depth: usize) -> String {
-        if self.chance.below(4) == 0 {
+        if self.rng.below(4) == 0 {
             return self.operand(depth);
         }
-        let mut out = self.chance.of(FUNCTIONS);
-        if out == "printf" || self.chance.below(4) == 0 {
+        let mut out = self.rng.of(FUNCTIONS);
+        if out == "printf" || self.rng.below(4) == 0 {
             out = format!("printf {}", self.format());
         }
-        for _ in 0..self.chance.below(4) {
+        for _ in 0..self.rng.below(4) {
             out += " ";
             out += &self.operand(depth);
         }
@@ -137,7 +137,7 @@ impl Writer {
 
     fn pipe(&mut self, depth: usize) -> String {
         let mut out = self.command(depth);
-        while self.chance.below(4) == 0 {
+        while self.rng.below(4) == 0 {
             out += " | ";
             out += &self.command(depth);
         }
@@ -145,13 +145,13 @@ impl Writer {
     }
 
     fn action(&mut self, inner: &str) -> String {
-        let open = self.chance.of(&["{{", "{{", "{{", "{{- "]);
-        let close = self.chance.of(&["}}", "}}", "}}", " -}}"]);
+        let open = self.rng.of(&["{{", "{{", "{{", "{{- "]);
+        let close = self.rng.of(&["}}", "}}", "}}", " -}}"]);
         format!("{open}{inner}{close}")
     }
 
     fn block(&mut self, depth: usize) -> String {
-        let keyword = self.chance.of(&[
+        let keyword = self.rng.of(&[
             "if",
             "with",
             "range",
@@ -161,11 +161,11 @@ impl Writer {
         ]);
         let pipe = self.pipe(1);
         let body = self.text(depth - 1);
-        let otherwise = match self.chance.below(3) {
+        let otherwise = match self.rng.below(3) {
             0 => self.action("else") + &self.text(depth - 1),
             _ => String::new(),
         };
-        let leave = match self.chance.below(6) {
+        let leave = match self.rng.below(6) {
             0 => self.action("break"),
             1 => self.action("continue"),
             _ => String::new(),
@@ -179,8 +179,8 @@ impl Writer {
 
     fn text(&mut self, depth: usize) -> String {
         let mut out = String::new();
-        for _ in 0..=self.chance.below(3) {
-            out += &self.chance.of(&[
+        for _ in 0..=self.rng.below(3) {
+            out += &self.rng.of(&[
                 "",
                 " ",
                 "a",
@@ -192,7 +192,7 @@ impl Writer {
                 "{{/* c */}}",
                 "{{- /* c */}} ",
             ]);
-            let part = match self.chance.below(if depth == 0 { 6 } else { 8 }) {
+            let part = match self.rng.below(if depth == 0 { 6 } else { 8 }) {
                 0..=3 => {
                     let pipe = self.pipe(2);
                     self.action(&pipe)
@@ -209,11 +209,11 @@ impl Writer {
     /// A template; now and then one with a character too many or missing.
     fn template(&mut self) -> String {
         let mut text = "{{$x := 1}}".to_owned() + &self.text(2);
-        if self.chance.below(8) == 0 && !text.contains('‹') {
-            let at = self.chance.below(text.len());
+        if self.rng.below(8) == 0 && !text.contains('‹') {
+            let at = self.rng.below(text.len());
             if text.is_char_boundary(at) && text.is_char_boundary(at + 1) {
                 let instead = self
-                    .chance
+                    .rng
                     .of(&["", "(", ")", "|", "}", "\"", "$", ".", "=", " "]);
                 text.replace_range(at..=at, &instead);
             }
@@ -255,7 +255,7 @@ fn has_address(line: &str) -> bool {
 fn templates_from_a_seed_render_as_in_go() {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut writer = Writer {
-        chance: Chance(seed * 2 + 1),
+        rng: Rng(seed * 2 + 1),
     };
     let mut table = String::new();
     for _ in 0..COUNT {

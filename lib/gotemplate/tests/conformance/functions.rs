@@ -1,4 +1,4 @@
-//! The functions that templates of these tests call; `tests/judge/main.go` has their twins.
+//! The functions that templates of these tests call; `tests/judge/main.go` defines the same ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

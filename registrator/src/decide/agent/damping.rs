@@ -95,7 +95,7 @@ mod tests {
                 62,
                 DampingState::Suppressed(15_000),
             ),
-            // Once held, only a long life helps.
+            // Once held, only a long run releases it.
             (
                 &[1, 2, 3, 4, 5, 900],
                 900,

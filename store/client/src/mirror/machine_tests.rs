@@ -148,13 +148,13 @@ impl World {
                 }
                 Effect::RequestProgress => self.stream.asked += 1,
                 Effect::CloseStream => self.stream = Stream::default(),
-                Effect::Emit(event) => self.told(&event),
+                Effect::Emit(event) => self.check_event(&event),
             }
         }
     }
 
     /// The promises of the mirror, checked at every event.
-    fn told(&mut self, event: &Event) {
+    fn check_event(&mut self, event: &Event) {
         let (snapshot, changes, listed) = match event {
             Event::Listed {
                 snapshot, changes, ..

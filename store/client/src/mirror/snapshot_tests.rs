@@ -17,15 +17,15 @@ fn key(number: u16) -> Bytes {
 }
 
 /// All structural invariants plus equality with the twin.
-fn check(snapshot: &Snapshot, twin: &BTreeMap<Bytes, KeyState>) {
+fn check(snapshot: &Snapshot, model: &BTreeMap<Bytes, KeyState>) {
     assert!(
         snapshot
             .pages
             .iter()
             .all(|page| !page.is_empty() && page.len() <= PAGE_ENTRIES_MAX)
     );
-    assert_eq!(snapshot.len(), twin.len());
-    assert!(snapshot.iter().eq(twin.iter()));
+    assert_eq!(snapshot.len(), model.len());
+    assert!(snapshot.iter().eq(model.iter()));
 }
 
 proptest! {
@@ -35,30 +35,30 @@ proptest! {
         steps in proptest::collection::vec((0u16..400, proptest::bool::weighted(0.55)), 0..600),
         probes in proptest::collection::vec(0u16..410, 1..8),
     ) {
-        let mut twin: BTreeMap<Bytes, KeyState> = begin.iter().map(|n| (key(*n), entry(u32::from(*n)))).collect();
+        let mut model: BTreeMap<Bytes, KeyState> = begin.iter().map(|n| (key(*n), entry(u32::from(*n)))).collect();
         let mut snapshot = Snapshot::from_entries(1, begin.iter().map(|n| (key(*n), entry(u32::from(*n)))).collect());
-        check(&snapshot, &twin);
+        check(&snapshot, &model);
         let mut kept = Vec::new();
         for (number, (name, put)) in steps.iter().enumerate() {
             if number % 97 == 0 {
-                kept.push((snapshot.clone(), twin.clone()));
+                kept.push((snapshot.clone(), model.clone()));
             }
             let tag = u32::try_from(number).unwrap() + 1000;
             if *put {
-                prop_assert_eq!(snapshot.insert(key(*name), entry(tag)), twin.insert(key(*name), entry(tag)));
+                prop_assert_eq!(snapshot.insert(key(*name), entry(tag)), model.insert(key(*name), entry(tag)));
             } else {
-                prop_assert_eq!(snapshot.remove(&key(*name)), twin.remove(&key(*name)));
+                prop_assert_eq!(snapshot.remove(&key(*name)), model.remove(&key(*name)));
             }
         }
-        check(&snapshot, &twin);
+        check(&snapshot, &model);
         for (old, old_twin) in &kept {
             check(old, old_twin);
         }
         for probe in probes {
-            prop_assert_eq!(snapshot.get(&key(probe)), twin.get(&key(probe)));
-            prop_assert!(snapshot.iter_from(&key(probe)).eq(twin.range(key(probe)..)));
+            prop_assert_eq!(snapshot.get(&key(probe)), model.get(&key(probe)));
+            prop_assert!(snapshot.iter_from(&key(probe)).eq(model.range(key(probe)..)));
             let prefix = key(probe).slice(..6);
-            prop_assert!(snapshot.prefix(&prefix).eq(twin.iter().filter(|(name, _)| name.starts_with(&prefix))));
+            prop_assert!(snapshot.prefix(&prefix).eq(model.iter().filter(|(name, _)| name.starts_with(&prefix))));
         }
     }
 }

@@ -226,7 +226,7 @@ fn each_permission_is_checked_for_each_kind_of_user() {
     let single = &RangeEnd::Single;
     let before = |end: &'static str| RangeEnd::Before(Bytes::from_static(end.as_bytes()));
     let (to_m, to_z) = (&before("m"), &before("z"));
-    let people = [
+    let users = [
         None,
         Some("ghost"),
         Some("nobody"),
@@ -285,7 +285,7 @@ fn each_permission_is_checked_for_each_kind_of_user() {
         ),
     ];
     for (need, wanted) in table {
-        for (name, wanted) in people.iter().zip(wanted) {
+        for (name, wanted) in users.iter().zip(wanted) {
             let actor = name.map(|name| actor(&auth, name));
             assert_eq!(
                 auth.check(actor.as_ref(), &need),
@@ -382,7 +382,7 @@ fn each_request_needs_permission_for_the_keys_it_touches() {
     let (get, set) = (|| TxnOp::Range(range("a")), || TxnOp::Put(put("a", "v")));
     // Allowed or not, for: an anonymous caller, a user without roles, a reader, a writer. Root is always allowed.
     let none = [false, false, false, false];
-    let anybody = [false, true, true, true];
+    let any_user = [false, true, true, true];
     let all = [true; 4];
     let reader = [false, false, true, false];
     let writer = [false, false, false, true];
@@ -418,7 +418,7 @@ fn each_request_needs_permission_for_the_keys_it_touches() {
             }),
             none,
         ),
-        (Command::Txn(txn(false, vec![], vec![])), anybody),
+        (Command::Txn(txn(false, vec![], vec![])), any_user),
         (Command::Txn(txn(true, vec![], vec![])), reader),
         (Command::Txn(txn(false, vec![set()], vec![])), writer),
         (Command::Txn(txn(false, vec![], vec![set()])), writer),
@@ -457,11 +457,11 @@ fn each_request_needs_permission_for_the_keys_it_touches() {
                 id: LeaseId(9),
                 ttl_seconds: 5,
             },
-            anybody,
+            any_user,
         ),
         (revoke(1, 0), writer),
         (revoke(2, 0), none),
-        (revoke(3, 0), anybody),
+        (revoke(3, 0), any_user),
         (revoke(2, 1), all),
         (
             Command::LeaseCheckpoint {
@@ -493,7 +493,7 @@ fn each_request_needs_permission_for_the_keys_it_touches() {
         (Command::Auth(add("x")), none),
     ];
     for (command, wanted) in &commands {
-        who_may(&machine, Access::Command(command), *wanted);
+        assert_access(&machine, Access::Command(command), *wanted);
     }
     let (read, unread) = (
         txn(true, vec![get()], vec![]),
@@ -506,19 +506,19 @@ fn each_request_needs_permission_for_the_keys_it_touches() {
         (Access::Txn(&unread), none),
         (Access::LeaseRenew(LeaseId(1)), writer),
         (Access::LeaseRenew(LeaseId(2)), none),
-        (Access::LeaseRenew(LeaseId(3)), anybody),
-        (Access::LeaseTtl, anybody),
+        (Access::LeaseRenew(LeaseId(3)), any_user),
+        (Access::LeaseTtl, any_user),
         (Access::LeaseKeys(LeaseId(1)), reader),
         (Access::LeaseKeys(LeaseId(2)), none),
         (Access::Leases, none),
         (Access::Admin, all),
     ] {
-        who_may(&machine, access, wanted);
+        assert_access(&machine, access, wanted);
     }
 }
 
-fn who_may(machine: &Machine, access: Access<'_>, wanted: [bool; 4]) {
-    let people = [
+fn assert_access(machine: &Machine, access: Access<'_>, wanted: [bool; 4]) {
+    let users = [
         None,
         Some("nobody"),
         Some("reader"),
@@ -526,7 +526,7 @@ fn who_may(machine: &Machine, access: Access<'_>, wanted: [bool; 4]) {
         Some("root"),
     ];
     let wanted = wanted.into_iter().chain([true]);
-    for (name, wanted) in people.into_iter().zip(wanted) {
+    for (name, wanted) in users.into_iter().zip(wanted) {
         let actor = name.map(|name| actor(&machine.auth, name));
         let outcome = machine.authorize(actor.as_ref(), access);
         assert_eq!(outcome.is_ok(), wanted, "{name:?} {access:?}: {outcome:?}");
@@ -731,10 +731,10 @@ proptest! {
         ]);
         let covered = |key: &[u8]| granted.iter().any(|keys| keys.contains(key));
         let touched: Vec<_> = world.iter().filter(|key| wanted.contains(key)).collect();
-        let twin = touched.iter().all(|key| covered(key));
+        let model = touched.iter().all(|key| covered(key));
         // The result for an empty range is unspecified.
         if !touched.is_empty() {
-            prop_assert_eq!(ranges.contains(&wanted.start, &wanted.end), twin);
+            prop_assert_eq!(ranges.contains(&wanted.start, &wanted.end), model);
         }
     }
 }

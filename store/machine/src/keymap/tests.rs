@@ -15,10 +15,10 @@ impl Weighted for Weighed {
     }
 }
 
-/// Checks shape, order, weights and every way of reading against the twin.
-fn check(map: &KeyMap<Weighed>, twin: &BTreeMap<Vec<u8>, Weighed>) {
+/// Checks shape, order, weights and every way of reading against the reference model.
+fn check(map: &KeyMap<Weighed>, model: &BTreeMap<Vec<u8>, Weighed>) {
     check_node(&map.root, map.weight, None, None, true);
-    let all: Vec<(Vec<u8>, Weighed)> = twin.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
+    let all: Vec<(Vec<u8>, Weighed)> = model.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     assert_eq!(walked(map, b""), all);
     let mut back = Vec::new();
     map.walk_back(None, |key, value| {
@@ -83,14 +83,14 @@ fn check_node(
     }
 }
 
-fn set(map: &mut KeyMap<Weighed>, twin: &mut BTreeMap<Vec<u8>, Weighed>, key: &[u8], v: Weighed) {
+fn set(map: &mut KeyMap<Weighed>, model: &mut BTreeMap<Vec<u8>, Weighed>, key: &[u8], v: Weighed) {
     let before = map.update(key, |value| value.replace(v.clone()));
-    assert_eq!(before, twin.insert(key.to_vec(), v));
+    assert_eq!(before, model.insert(key.to_vec(), v));
 }
 
-fn unset(map: &mut KeyMap<Weighed>, twin: &mut BTreeMap<Vec<u8>, Weighed>, key: &[u8]) {
+fn unset(map: &mut KeyMap<Weighed>, model: &mut BTreeMap<Vec<u8>, Weighed>, key: &[u8]) {
     let before = map.update(key, Option::take);
-    assert_eq!(before, twin.remove(key));
+    assert_eq!(before, model.remove(key));
 }
 
 #[test]
@@ -101,18 +101,23 @@ fn grows_and_shrinks_in_every_order() {
     let orders: [fn(u64) -> u64; 3] = [|i| i, |i| KEYS - 1 - i, |i| i * 7919 % KEYS];
     for insert in orders {
         for remove in orders {
-            let (mut map, mut twin) = (KeyMap::new(), BTreeMap::new());
+            let (mut map, mut model) = (KeyMap::new(), BTreeMap::new());
             for i in 0..KEYS {
-                set(&mut map, &mut twin, &key(insert(i)), Weighed(i, i % 3 != 0));
+                set(
+                    &mut map,
+                    &mut model,
+                    &key(insert(i)),
+                    Weighed(i, i % 3 != 0),
+                );
             }
-            check(&map, &twin);
+            check(&map, &model);
             for i in 0..KEYS {
-                unset(&mut map, &mut twin, &key(remove(i)));
+                unset(&mut map, &mut model, &key(remove(i)));
                 if i % 1_999 == 0 {
-                    check(&map, &twin);
+                    check(&map, &model);
                 }
             }
-            check(&map, &twin);
+            check(&map, &model);
             assert!(
                 matches!(map.root, Node::Leaf(_)),
                 "an empty map is one leaf again"
@@ -123,7 +128,7 @@ fn grows_and_shrinks_in_every_order() {
 
 #[test]
 fn a_key_with_a_shorter_common_prefix_can_be_inserted_and_removed() {
-    let strangers: [&[u8]; 7] = [
+    let absent_keys: [&[u8]; 7] = [
         b"",
         b"/",
         b"/services/",
@@ -132,17 +137,17 @@ fn a_key_with_a_shorter_common_prefix_can_be_inserted_and_removed() {
         b"/t",
         b"\xff",
     ];
-    for stranger in strangers {
-        let (mut map, mut twin) = (KeyMap::new(), BTreeMap::new());
+    for absent_key in absent_keys {
+        let (mut map, mut model) = (KeyMap::new(), BTreeMap::new());
         for i in 0..200 {
             let key = format!("/services/{i:08}").into_bytes();
-            set(&mut map, &mut twin, &key, Weighed(i, true));
-            assert_eq!(map.get(stranger), None);
+            set(&mut map, &mut model, &key, Weighed(i, true));
+            assert_eq!(map.get(absent_key), None);
         }
-        set(&mut map, &mut twin, stranger, Weighed(0, true));
-        check(&map, &twin);
-        unset(&mut map, &mut twin, stranger);
-        check(&map, &twin);
+        set(&mut map, &mut model, absent_key, Weighed(0, true));
+        check(&map, &model);
+        unset(&mut map, &mut model, absent_key);
+        check(&map, &model);
     }
 }
 
@@ -171,21 +176,21 @@ proptest! {
         ),
         probes in prop::collection::vec(prop::collection::vec(0u8..7, 0..6), 20),
     ) {
-        let (mut map, mut twin) = (KeyMap::new(), BTreeMap::new());
+        let (mut map, mut model) = (KeyMap::new(), BTreeMap::new());
         for (keep, key, number, weighs) in &ops {
             if *keep || *number % 4 != 0 {
-                set(&mut map, &mut twin, key, Weighed(*number, *weighs));
+                set(&mut map, &mut model, key, Weighed(*number, *weighs));
             } else {
-                unset(&mut map, &mut twin, key);
+                unset(&mut map, &mut model, key);
             }
         }
-        check(&map, &twin);
+        check(&map, &model);
         for probe in &probes {
-            prop_assert_eq!(map.get(probe), twin.get(probe));
-            let below: u64 = twin.range(..probe.clone()).map(|(_, v)| v.weight()).sum();
+            prop_assert_eq!(map.get(probe), model.get(probe));
+            let below: u64 = model.range(..probe.clone()).map(|(_, v)| v.weight()).sum();
             prop_assert_eq!(map.weight_below(probe), below);
             let from: Vec<_> =
-                twin.range(probe.clone()..).map(|(k, v)| (k.clone(), v.clone())).collect();
+                model.range(probe.clone()..).map(|(k, v)| (k.clone(), v.clone())).collect();
             prop_assert_eq!(walked(&map, probe), from);
             let mut back = Vec::new();
             map.walk_back(Some(probe), |key, _| {
@@ -193,16 +198,16 @@ proptest! {
                 if back.len() == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             });
             let before: Vec<_> =
-                twin.range(..probe.clone()).rev().take(3).map(|(k, _)| k.clone()).collect();
+                model.range(..probe.clone()).rev().take(3).map(|(k, _)| k.clone()).collect();
             prop_assert_eq!(back, before);
             map.walk_mut(probe, |_, value| {
                 value.0 ^= 1;
                 ControlFlow::Continue(())
             });
-            for (_, value) in twin.range_mut(probe.clone()..) {
+            for (_, value) in model.range_mut(probe.clone()..) {
                 value.0 ^= 1;
             }
         }
-        check(&map, &twin);
+        check(&map, &model);
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots taken while commands go on, against a copy made when they began; and invalid snapshot bytes.
+//! Snapshots taken while commands are applied, against a copy made when they began; and invalid snapshot bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -83,7 +83,7 @@ proptest! {
         prop_assert_eq!(dump(&restored), dump(&copy));
         prop_assert_eq!(restored.checksum_marks(), copy.checksum_marks());
         prop_assert_eq!(restored.running_checksum(), copy.running_checksum());
-        // And it goes on as the copy does, which a forgotten counter would show.
+        // It then behaves like the copy; a forgotten counter would show here.
         for command in after {
             let index = Index(copy.applied().0 + 1);
             prop_assert_eq!(restored.apply(index, command.clone()), copy.apply(index, command));

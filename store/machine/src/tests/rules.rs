@@ -112,11 +112,11 @@ impl Store {
     /// former pair.
     fn events(&self, from: i64) -> Result<Vec<String>, Refusal> {
         let events = super::dump::events(&self.machine, from, i64::MAX)?;
-        Ok(events.iter().map(told).collect())
+        Ok(events.iter().map(describe_event).collect())
     }
 }
 
-fn told(event: &Event) -> String {
+fn describe_event(event: &Event) -> String {
     let sign = match event.kind {
         EventKind::Put => "+",
         EventKind::Delete => "-",

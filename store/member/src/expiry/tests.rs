@@ -26,12 +26,12 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// All that is needed when speed does not matter.
 #[derive(Default)]
-struct Twin {
+struct Model {
     /// Time to live, end, revoke under way.
     leases: BTreeMap<LeaseId, (i64, Moment, bool)>,
 }
 
-impl Twin {
+impl Model {
     fn due(&mut self, now: Moment) -> Vec<LeaseId> {
         let mut due = Vec::new();
         for (&id, (_, ends, revoking)) in &mut self.leases {
@@ -50,21 +50,21 @@ proptest! {
         let mut now = Moment(1_000);
         let mut expiry = Expiry::default();
         expiry.start(now, Vec::new(), 1_000);
-        let mut twin = Twin::default();
+        let mut model = Model::default();
         for step in steps {
             match step {
                 Step::Grant(id, ttl) => {
                     let id = LeaseId(id);
-                    if twin.leases.contains_key(&id) {
+                    if model.leases.contains_key(&id) {
                         continue;
                     }
                     expiry.on_granted(now, id, ttl);
                     let ends = now.plus_ms(1_000 * ttl.cast_unsigned());
-                    twin.leases.insert(id, (ttl, ends, false));
+                    model.leases.insert(id, (ttl, ends, false));
                 }
                 Step::Renew(id) => {
                     let id = LeaseId(id);
-                    let expected = match twin.leases.get_mut(&id) {
+                    let expected = match model.leases.get_mut(&id) {
                         None => Renewal::Unknown,
                         Some((_, ends, revoking)) if *revoking || *ends <= now => Renewal::Deferred,
                         Some((ttl, ends, _)) => {
@@ -76,17 +76,17 @@ proptest! {
                 }
                 Step::Revoke(id) => {
                     expiry.on_revoked(LeaseId(id));
-                    twin.leases.remove(&LeaseId(id));
+                    model.leases.remove(&LeaseId(id));
                 }
                 Step::Pass(ms) => now = now.plus_ms(ms),
             }
-            let expected = twin.due(now);
+            let expected = model.due(now);
             prop_assert!(expected.is_empty() || expiry.next_deadline() <= now);
             let mut due = Vec::new();
             expiry.due(now, |id| due.push(id));
             due.sort_unstable();
             prop_assert_eq!(due, expected);
-            for (&id, &(_, ends, _)) in &twin.leases {
+            for (&id, &(_, ends, _)) in &model.leases {
                 prop_assert_eq!(expiry.remaining_ms(now, id), Some(ends.ms_since(now)));
             }
         }
@@ -164,9 +164,9 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
     let renewal = expiry.renew(now, LeaseId(1), Requester::Client(Token(3)), Moment::NEVER);
     assert_eq!(renewal, Renewal::Deferred);
     assert_eq!(expiry.on_checkpointed(now, LeaseId(1), hour - 300).0, []);
-    let (told, ttl) = expiry.on_checkpointed(now, LeaseId(1), 0);
+    let (tokens, ttl) = expiry.on_checkpointed(now, LeaseId(1), 0);
     assert_eq!(
-        (told, ttl),
+        (tokens, ttl),
         (
             vec![Requester::Client(Token(2)), Requester::Client(Token(3))],
             hour

@@ -41,30 +41,30 @@ proptest! {
     #[test]
     fn the_log_matches_the_reference_model(steps in prop::collection::vec(step(), 1..40)) {
         let mut log = empty();
-        let mut twin: Vec<(u64, u64)> = Vec::new();
+        let mut model: Vec<(u64, u64)> = Vec::new();
         let mut start = (1, 1);
         for (term, step) in (2..).zip(steps) {
-            let last = twin.last().unwrap_or(&start).0;
+            let last = model.last().unwrap_or(&start).0;
             match step {
                 Step::Append { count, back } => {
                     let first = last.saturating_sub(back).max(start.0) + 1;
-                    twin.retain(|entry| entry.0 < first);
-                    twin.extend((first..first + count).map(|index| (index, term)));
+                    model.retain(|entry| entry.0 < first);
+                    model.extend((first..first + count).map(|index| (index, term)));
                     log.append((first..first + count).map(|index| entry(index, term, 10)).collect());
                 }
                 Step::Compact { back, keep } => {
                     let to = last.saturating_sub(back);
                     let gone = |entry: &(u64, u64)| entry.0 + keep <= to;
-                    start = twin.iter().copied().rfind(gone).unwrap_or(start);
-                    twin.retain(|entry| !gone(entry));
+                    start = model.iter().copied().rfind(gone).unwrap_or(start);
+                    model.retain(|entry| !gone(entry));
                     log.compact(to, keep, u64::MAX);
                 }
             }
-            prop_assert_eq!(log.last(), *twin.last().unwrap_or(&start));
+            prop_assert_eq!(log.last(), *model.last().unwrap_or(&start));
             prop_assert_eq!(log.first_index().unwrap(), start.0 + 1);
             prop_assert_eq!(log.term(start.0).unwrap(), start.1);
-            prop_assert_eq!(log.bytes(), twin.len() as u64 * (10 + ENTRY_OVERHEAD));
-            for &(index, term) in &twin {
+            prop_assert_eq!(log.bytes(), model.len() as u64 * (10 + ENTRY_OVERHEAD));
+            for &(index, term) in &model {
                 prop_assert_eq!(log.term(index).unwrap(), term);
                 let context = || GetEntriesContext::empty(false);
                 let rest = log.entries(index, log.last().0 + 1, None, context()).unwrap();

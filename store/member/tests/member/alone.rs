@@ -26,7 +26,7 @@ fn leads_at_once_and_serves_after_one_sync() {
 #[test]
 fn nothing_is_answered_before_its_sync() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let token = world.propose(1, put("a", "1"));
     for _ in 0..3 {
         world.turn(1);
@@ -42,11 +42,11 @@ fn nothing_is_answered_before_its_sync() {
 #[test]
 fn a_read_sees_only_acknowledged_writes() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let write = world.propose(1, put("a", "1"));
     let before = world.read(1, Read::Range(range("a")), Consistency::Linearizable);
     assert_eq!(value_of(world.outcome(before).unwrap()), None);
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
     let after = world.read(1, Read::Range(range("a")), Consistency::Linearizable);
     assert_eq!(
@@ -58,17 +58,17 @@ fn a_read_sees_only_acknowledged_writes() {
 #[test]
 fn proposals_of_a_turn_share_an_append() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let mut effects = store_member::Effects::default();
     let tokens: Vec<_> = (0..100).map(|_| world.token()).collect();
     for &token in &tokens {
         let command = put("a", &token.0.to_string());
-        world.tell(1, Input::Propose { token, command }, &mut effects);
+        world.step_member(1, Input::Propose { token, command }, &mut effects);
     }
     let effects = world.settle(1, effects);
     assert_eq!(effects.appends.len(), 1);
     assert_eq!(effects.appends[0].entries.len(), 100);
-    world.calm();
+    world.run_until_idle();
     assert!(tokens.iter().all(|&token| world.acknowledged(token)));
 }
 
@@ -88,14 +88,14 @@ fn a_request_without_outcome_is_given_up() {
     assert_eq!(world.outcome(write), Some(&Err(Failure::TimedOut)));
     assert_eq!(world.outcome(read), Some(&Err(Failure::TimedOut)));
     // It was proposed all the same: unknown, not absent.
-    world.calm();
+    world.run_until_idle();
     assert_eq!(world.value(1, "a").as_deref(), Some("1"));
 }
 
 #[test]
 fn an_idle_member_asks_for_no_turns() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let wake = world.member(1).next_deadline(world.now);
     assert!(wake.ms_since(world.now) > 60_000, "{wake:?}");
 }
@@ -103,35 +103,35 @@ fn an_idle_member_asks_for_no_turns() {
 #[test]
 fn a_full_disk_refuses_writes_and_serves_reads() {
     let mut world = World::started(1);
-    world.calm();
-    world.say(1, Input::DiskFull);
+    world.run_until_idle();
+    world.turn_with(1, Input::DiskFull);
     let write = world.propose(1, put("a", "1"));
     let refused = Failure::Refused(store_machine::error::Refusal::NoSpace);
     assert_eq!(world.outcome(write), Some(&Err(refused)));
     let read = world.read(1, Read::Range(range("a")), Consistency::Linearizable);
     assert!(world.acknowledged(read));
-    world.say(1, Input::DiskFree);
+    world.turn_with(1, Input::DiskFree);
     let write = world.propose(1, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
 }
 
 #[test]
 fn too_many_proposals_are_refused() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let mut effects = store_member::Effects::default();
     let max = store_member::limits::PROPOSALS_MAX as u64;
     for _ in 0..max {
         let token = world.token();
         let command = put("a", "1");
-        world.tell(1, Input::Propose { token, command }, &mut effects);
+        world.step_member(1, Input::Propose { token, command }, &mut effects);
     }
     world.settle(1, effects);
     let over = world.propose(1, put("a", "1"));
     assert_eq!(world.outcome(over), Some(&Err(Failure::TooManyRequests)));
-    world.calm();
+    world.run_until_idle();
     let next = world.propose(1, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(next));
 }

@@ -13,9 +13,9 @@ use store_member::response::{Body, Consistency, Failure};
 use crate::world::{World, put, range};
 
 /// Splits one number into many (`SplitMix64`).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -26,7 +26,7 @@ impl Dice {
 
 struct Chaos {
     world: World,
-    dice: Dice,
+    rng: Rng,
     paused: BTreeMap<u64, Member>,
     writes: Vec<(Token, String)>,
     /// With the highest revision acknowledged when each began.
@@ -48,7 +48,7 @@ impl Chaos {
         world.elect();
         Self {
             world,
-            dice: Dice(seed),
+            rng: Rng(seed),
             paused: BTreeMap::new(),
             writes: Vec::new(),
             reads: Vec::new(),
@@ -58,7 +58,7 @@ impl Chaos {
     }
 
     fn any(&mut self) -> u64 {
-        1 + self.dice.roll(3)
+        1 + self.rng.roll(3)
     }
 
     fn up(&self, id: u64) -> bool {
@@ -69,11 +69,11 @@ impl Chaos {
         let mut id = self.any();
         let leaders = self.world.leaders();
         if let Some(&leader) = leaders.first()
-            && self.dice.roll(5) > 0
+            && self.rng.roll(5) > 0
         {
             id = leader;
         }
-        match self.dice.roll(100) {
+        match self.rng.roll(100) {
             0..15 if self.up(id) => {
                 let value = self.writes.len().to_string();
                 let token = self.world.propose(id, put("r", &value));
@@ -85,7 +85,7 @@ impl Chaos {
                 self.reads.push((token, self.acknowledged));
             }
             25..60 => {
-                for _ in 0..self.dice.roll(12) {
+                for _ in 0..self.rng.roll(12) {
                     self.world.deliver();
                 }
             }
@@ -95,7 +95,7 @@ impl Chaos {
                     self.world.sync(id);
                 }
             }
-            82..97 => self.world.pass_alone(self.dice.roll(40)),
+            82..97 => self.world.pass_alone(self.rng.roll(40)),
             _ => {
                 let id = self.any();
                 self.fault(id);
@@ -105,7 +105,7 @@ impl Chaos {
     }
 
     fn fault(&mut self, id: u64) {
-        match self.dice.roll(20) {
+        match self.rng.roll(20) {
             0..2 => {
                 let to = self.any();
                 self.world.cut.insert((id, to));
@@ -120,13 +120,13 @@ impl Chaos {
             11..14 => {
                 let count = self.world.wire.len() as u64;
                 if count > 1 {
-                    let place = usize::try_from(self.dice.roll(count)).unwrap();
+                    let place = usize::try_from(self.rng.roll(count)).unwrap();
                     self.world.wire.swap(0, place);
                 }
             }
             14..16 => {
                 if self.up(id) {
-                    let kept = usize::try_from(self.dice.roll(4)).unwrap();
+                    let kept = usize::try_from(self.rng.roll(4)).unwrap();
                     self.world.crash(id, kept);
                 }
             }

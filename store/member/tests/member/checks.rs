@@ -128,7 +128,7 @@ fn members_that_agree_are_left_alone() {
             }
             70 => {
                 let token = world.token();
-                world.say(leader, Input::TransferLeadership { token, to: None });
+                world.turn_with(leader, Input::TransferLeadership { token, to: None });
             }
             90 => {
                 let follower = followers(&world)[1];
@@ -189,9 +189,9 @@ fn a_value_that_rots_on_one_member_is_found_and_its_revision_named() {
         aspect: Aspect::Contents,
         since: Some(exact),
     };
-    let said = differences(&world);
-    assert!(said.contains(&(leader, difference)), "{said:?}");
-    assert!(said.contains(&(faulty, difference)), "{said:?}");
+    let actual = differences(&world);
+    assert!(actual.contains(&(leader, difference)), "{actual:?}");
+    assert!(actual.contains(&(faulty, difference)), "{actual:?}");
     for id in world.ids() {
         assert_eq!(world.member(id).machine().alarms(), [corrupt(faulty)]);
     }
@@ -332,7 +332,7 @@ fn a_leader_that_differs_leads_no_more() {
     let other = world.elect();
     let token = world.token();
     let to = Some(leader);
-    world.say(other, Input::TransferLeadership { token, to });
+    world.turn_with(other, Input::TransferLeadership { token, to });
     let yielded = |world: &World| {
         let mut notices = world.nodes[&leader].notices.iter();
         notices.any(|notice| {
@@ -365,7 +365,7 @@ fn watch_streams_of_a_corrupt_member_end() {
     let stream = StreamId(1);
     let open = |world: &mut World| {
         let event = StreamEvent::Opened { credit: 10 };
-        world.say(faulty, Input::Watch { stream, event })
+        world.turn_with(faulty, Input::Watch { stream, event })
     };
     assert!(!open(&mut world).end_streams);
     world.propose(faulty, raise);
@@ -373,7 +373,7 @@ fn watch_streams_of_a_corrupt_member_end() {
     let event = StreamEvent::Closed;
     assert!(
         world
-            .say(faulty, Input::Watch { stream, event })
+            .turn_with(faulty, Input::Watch { stream, event })
             .end_streams
     );
     assert!(open(&mut world).end_streams);
@@ -441,7 +441,7 @@ fn a_single_member_is_ready_without_running_checks() {
     let mut world = running(1, |config| config.check_at_start = true);
     world.crash(1, 0);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     assert!(world.member(1).ready());
     assert_eq!(checks(&world), (0, 0));
 }

@@ -9,7 +9,7 @@ fn a_leader_is_elected_and_replicates() {
     let tokens: Vec<_> = (0..50)
         .map(|i| world.propose(leader, put("a", &i.to_string())))
         .collect();
-    world.calm();
+    world.run_until_idle();
     assert!(tokens.iter().all(|&token| world.acknowledged(token)));
     world.pass(200);
     for id in world.ids() {
@@ -30,7 +30,7 @@ fn a_write_needs_a_quorum() {
         world.cut.insert((leader, other));
     }
     let token = world.propose(leader, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.outcome(token).is_none());
     world.cut.clear();
     world.pass_until(5_000, |world| world.outcome(token).is_some());
@@ -42,7 +42,7 @@ fn a_write_sent_to_the_old_leader_is_applied_once_by_the_new_one() {
     let mut world = World::started(3);
     let old = world.elect();
     let kept = world.propose(old, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(kept));
     let others: Vec<u64> = world.ids().into_iter().filter(|&id| id != old).collect();
     for &other in &others {
@@ -58,7 +58,7 @@ fn a_write_sent_to_the_old_leader_is_applied_once_by_the_new_one() {
     let new = world.leaders()[0];
     assert_eq!(world.value(new, "a").as_deref(), Some("1"));
     let after = world.propose(new, put("a", "2"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(after));
     world.cut.clear();
     world.pass(3_000);
@@ -79,7 +79,7 @@ fn a_lagging_follower_catches_up_from_the_log() {
     let mut last = None;
     for i in 0..500 {
         last = Some(world.propose(leader, put("a", &i.to_string())));
-        world.calm();
+        world.run_until_idle();
     }
     assert!(world.acknowledged(last.unwrap()));
     world.start(lagging);
@@ -93,7 +93,7 @@ fn acknowledged_writes_survive_the_crash_of_all() {
     let mut world = World::started(3);
     let leader = world.elect();
     let token = world.propose(leader, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
     for id in world.ids() {
         world.crash(id, 0);
@@ -110,7 +110,7 @@ fn acknowledged_writes_survive_the_crash_of_all() {
 fn a_follower_acknowledges_only_durable_entries() {
     let mut world = World::started(3);
     let leader = world.elect();
-    world.calm();
+    world.run_until_idle();
     let token = world.propose(leader, put("a", "1"));
     // The leader's own sync, and messages, but no sync on the followers.
     for _ in 0..20 {
@@ -118,7 +118,7 @@ fn a_follower_acknowledges_only_durable_entries() {
         while world.deliver() {}
     }
     assert!(world.outcome(token).is_none());
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
 }
 
@@ -132,7 +132,7 @@ fn a_long_pause_alone_does_not_make_a_follower_campaign() {
     for id in world.ids() {
         world.turn(id);
     }
-    world.calm();
+    world.run_until_idle();
     world.pass(500);
     assert_eq!(world.leaders(), [leader]);
     assert_eq!(world.member(leader).header().term, term);

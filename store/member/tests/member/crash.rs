@@ -49,11 +49,11 @@ fn acknowledged_writes_survive_a_crash_at_every_step() {
                 .collect();
             world.crash(1, kept);
             world.start(1);
-            world.calm();
+            world.run_until_idle();
             assert!(world.member(1).ready());
             check_state(&world, &acknowledged, tokens.len());
             let after = world.propose(1, put("after", "1"));
-            world.calm();
+            world.run_until_idle();
             assert!(world.acknowledged(after), "steps {steps}, kept {kept}");
         }
     }
@@ -89,11 +89,11 @@ fn check_state(world: &World, acknowledged: &[bool], proposed: usize) {
 #[test]
 fn a_restarted_member_does_not_repeat_ids_or_answers() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let token = world.propose(1, put("a", "1"));
     world.crash(1, 1);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     // The entry reached the disk, but the request was lost in the crash.
     assert_eq!(world.value(1, "a").as_deref(), Some("1"));
     assert!(world.outcome(token).is_none());

@@ -20,7 +20,7 @@ fn started() -> (World, u64, u64) {
 
 fn grant(world: &mut World, id: u64, ttl_seconds: i64) -> LeaseId {
     let token = world.token();
-    world.say(
+    world.turn_with(
         id,
         Input::LeaseGrant {
             token,
@@ -65,7 +65,7 @@ fn a_write_through_a_follower_is_seen_there_when_it_is_acknowledged() {
         let value = world.value(follower, "a").unwrap();
         assert!(value.parse::<usize>().unwrap() >= i);
     }
-    world.calm();
+    world.run_until_idle();
     assert_eq!(world.value(follower, "a").as_deref(), Some("49"));
 }
 
@@ -91,9 +91,9 @@ fn a_duplicated_forward_is_proposed_once() {
         .cloned()
         .expect("a forwarded proposal");
     world.wire.push_back(copy.clone());
-    world.calm();
+    world.run_until_idle();
     world.wire.push_back(copy.clone());
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
     assert_eq!(world.member(leader).machine().revision().0, before.0 + 1);
 
@@ -122,7 +122,7 @@ fn an_unreplicated_write_is_forwarded_to_the_next_leader() {
         world.cut.insert((leader, id));
     }
     let token = world.propose(follower, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.outcome(token).is_none());
     let before = world.member(follower).machine().revision().0;
     world.crash(leader, 0);
@@ -237,12 +237,15 @@ fn leases_live_and_end_through_any_member() {
         );
     }
     world.pass(4_000);
-    let life = Read::LeaseTtl { id, keys: true };
+    let time_to_live = Read::LeaseTtl { id, keys: true };
     for member in [leader, follower] {
-        match asked(&mut world, member, life.clone()) {
-            Body::LeaseTtl(Some(life)) => {
-                assert_eq!((life.granted_seconds, life.remaining_seconds), (10, 6));
-                assert_eq!(life.keys.len(), 1);
+        match asked(&mut world, member, time_to_live.clone()) {
+            Body::LeaseTtl(Some(time_to_live)) => {
+                assert_eq!(
+                    (time_to_live.granted_seconds, time_to_live.remaining_seconds),
+                    (10, 6)
+                );
+                assert_eq!(time_to_live.keys.len(), 1);
             }
             other => panic!("member {member}: {other:?}"),
         }

@@ -17,7 +17,7 @@ fn started() -> (World, u64, Vec<u64>) {
 
 fn hand_over(world: &mut World, at: u64, to: Option<u64>) -> Token {
     let token = world.token();
-    world.say(at, Input::TransferLeadership { token, to });
+    world.turn_with(at, Input::TransferLeadership { token, to });
     token
 }
 
@@ -102,7 +102,7 @@ fn a_handover_to_a_dead_member_times_out_and_keeps_the_leader() {
 }
 
 /// How often a member has reported that its disk is slow, and that it hands the lead over for it.
-fn complaints(world: &World, id: u64) -> (usize, usize) {
+fn slow_disk_reports(world: &World, id: u64) -> (usize, usize) {
     let count = |wanted: fn(&Notice) -> bool| {
         let notices = world.nodes[&id].notices.iter();
         notices.filter(|notice| wanted(notice)).count()
@@ -120,9 +120,9 @@ fn a_leader_whose_disk_stalls_hands_over_and_writes_go_on() {
     let stuck = world.propose(leader, put("a", "stuck"));
     world.pass(900);
     assert_eq!(world.leaders(), [leader]);
-    assert_eq!(complaints(&world, leader), (0, 0));
+    assert_eq!(slow_disk_reports(&world, leader), (0, 0));
     world.pass(300);
-    assert_eq!(complaints(&world, leader), (1, 1));
+    assert_eq!(slow_disk_reports(&world, leader), (1, 1));
     let next = world.elect();
     assert!(others.contains(&next));
     let token = world.propose(others[0], put("b", "on"));
@@ -147,7 +147,7 @@ fn a_leader_whose_disk_stalls_hands_over_and_writes_go_on() {
 #[test]
 fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
     let (mut world, leader, others) = started();
-    world.say(leader, Input::DiskFull);
+    world.turn_with(leader, Input::DiskFull);
     let meanwhile = world.propose(others[0], put("a", "meanwhile"));
     world.pass(100);
     let next = world.elect();
@@ -163,12 +163,12 @@ fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
         world.pass(100);
         assert!(world.acknowledged(token), "at {id}");
     }
-    assert_eq!(complaints(&world, leader), (0, 1));
+    assert_eq!(slow_disk_reports(&world, leader), (0, 1));
     // Its own clients are refused, because it could not confirm their writes.
     let refused = world.propose(leader, put("b", "x"));
     let full = Some(&Err(Failure::Refused(Refusal::NoSpace)));
     assert_eq!(world.outcome(refused), full);
-    world.say(leader, Input::DiskFree);
+    world.turn_with(leader, Input::DiskFree);
     let token = world.propose(leader, put("c", "x"));
     world.pass(100);
     assert!(world.acknowledged(token));
@@ -178,7 +178,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
 fn with_all_disks_full_writes_are_refused_until_space_is_freed() {
     let (mut world, _, _) = started();
     for id in world.ids() {
-        world.say(id, Input::DiskFull);
+        world.turn_with(id, Input::DiskFull);
     }
     world.pass(10_000);
     let leader = world.elect();
@@ -186,7 +186,7 @@ fn with_all_disks_full_writes_are_refused_until_space_is_freed() {
     world.pass(5_000);
     assert!(!world.acknowledged(token));
     for id in world.ids() {
-        world.say(id, Input::DiskFree);
+        world.turn_with(id, Input::DiskFree);
     }
     world.pass(3_000);
     let leader = world.elect();
@@ -210,7 +210,7 @@ fn a_member_hands_over_for_its_disk_once_a_minute_at_most() {
         world.stalled.clear();
         world.pass(5_000);
     }
-    assert_eq!(complaints(&world, leader), (6, 1));
+    assert_eq!(slow_disk_reports(&world, leader), (6, 1));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_leader_with_a_slow_disk_stays_if_no_follower_is_faster() {
         assert_eq!(world.member(id).header().term, term);
         assert_eq!(world.member(id).counts().leader, leader);
     }
-    assert_eq!(complaints(&world, leader), (1, 0));
+    assert_eq!(slow_disk_reports(&world, leader), (1, 0));
     // One that is faster could not be elected alone; two lead without this one.
     world.stalled.remove(&others[1]);
     world.pass(1_000);
@@ -254,7 +254,7 @@ fn a_slow_disk_causes_no_handover_without_a_limit_or_without_peers() {
         world.pass(5_000);
         assert_eq!(world.leaders(), [leader]);
         let warned = usize::from(slow_sync_ms > 0);
-        assert_eq!(complaints(&world, leader), (warned, 0));
+        assert_eq!(slow_disk_reports(&world, leader), (warned, 0));
         world.stalled.clear();
         world.pass(500);
         assert!(world.acknowledged(token));

@@ -17,8 +17,8 @@ fn grant(world: &mut World, id: u64, lease: i64, ttl_seconds: i64) {
         ttl_seconds,
         actor: None,
     };
-    world.say(id, input);
-    world.calm();
+    world.turn_with(id, input);
+    world.run_until_idle();
     assert!(world.acknowledged(token), "{:?}", world.outcome(token));
 }
 
@@ -28,7 +28,7 @@ fn keep_alive(world: &mut World, id: u64, lease: i64) -> Token {
         Read::KeepAlive(LeaseId(lease)),
         Consistency::Linearizable,
     );
-    world.calm();
+    world.run_until_idle();
     token
 }
 
@@ -46,10 +46,10 @@ fn exists(world: &World, id: u64, lease: i64) -> bool {
 #[test]
 fn ends_after_its_time_and_takes_its_keys_along() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
     let write = world.propose(1, put_leased("k", "v", LeaseId(9)));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
     world.pass(9_990);
     assert!(exists(&world, 1, 9), "ended early");
@@ -63,7 +63,7 @@ fn ends_after_its_time_and_takes_its_keys_along() {
 #[test]
 fn a_keep_alive_resets_the_ttl() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
     for _ in 0..5 {
         world.pass(8_000);
@@ -79,7 +79,7 @@ fn a_keep_alive_resets_the_ttl() {
 #[test]
 fn a_short_time_to_live_is_raised() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 1);
     let lease = world.member(1).machine().lease(LeaseId(9)).unwrap();
     assert_eq!(lease.ttl_seconds, 2);
@@ -88,20 +88,20 @@ fn a_short_time_to_live_is_raised() {
 #[test]
 fn a_keep_alive_of_an_ended_lease_waits_for_its_revoke() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
     world.now = world.now.plus_ms(10_000);
     // The revoke is proposed in this turn and not durable yet.
     let token = world.read(1, Read::KeepAlive(LeaseId(9)), Consistency::Linearizable);
     assert!(world.outcome(token).is_none());
-    world.calm();
+    world.run_until_idle();
     assert_eq!(ttl(&world, token), 0);
 }
 
 #[test]
 fn many_ending_at_once_leave_room_for_writes() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     for lease in 1..=3_000 {
         let token = world.token();
         let input = Input::LeaseGrant {
@@ -110,14 +110,14 @@ fn many_ending_at_once_leave_room_for_writes() {
             ttl_seconds: 10,
             actor: None,
         };
-        world.say(1, input);
+        world.turn_with(1, input);
     }
-    world.calm();
+    world.run_until_idle();
     world.now = world.now.plus_ms(10_001);
     world.turn(1);
     let bound = store_member::limits::REVOKES_IN_FLIGHT_MAX as u64;
     assert!(world.member(1).counts().proposals_pending <= bound);
-    world.calm();
+    world.run_until_idle();
     assert_eq!(world.member(1).machine().leases().len(), 0);
 }
 
@@ -156,14 +156,14 @@ fn long_leases_are_checkpointed_and_a_renewal_clears_the_checkpoint() {
 #[test]
 fn a_client_may_revoke() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
     let revoke = Command::LeaseRevoke {
         id: LeaseId(9),
         term: 0,
     };
     let token = world.propose(1, revoke);
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
     world.pass(20_000);
     assert!(!exists(&world, 1, 9));
@@ -172,11 +172,11 @@ fn a_client_may_revoke() {
 #[test]
 fn a_new_leader_adds_the_time_without_a_leader() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
     world.crash(1, 9);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     let election_ms = world.node(1).config.election_ms;
     world.pass(10_000 + election_ms - 10);
     assert!(exists(&world, 1, 9), "ended early");
@@ -187,7 +187,7 @@ fn a_new_leader_adds_the_time_without_a_leader() {
 #[test]
 fn a_keep_alive_that_waits_is_given_up_like_any_request() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
     world.now = world.now.plus_ms(10_000);
     let token = world.read(1, Read::KeepAlive(LeaseId(9)), Consistency::Linearizable);
@@ -197,7 +197,7 @@ fn a_keep_alive_that_waits_is_given_up_like_any_request() {
     assert!(world.member(1).next_deadline(world.now) <= world.now);
     world.turn(1);
     assert_eq!(world.outcome(token), Some(&Err(Failure::TimedOut)));
-    world.calm();
+    world.run_until_idle();
     assert!(!exists(&world, 1, 9));
 }
 
@@ -205,12 +205,12 @@ fn a_keep_alive_that_waits_is_given_up_like_any_request() {
 #[test]
 fn ends_on_a_full_disk_and_does_not_spin() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     grant(&mut world, 1, 9, 10);
-    world.say(1, Input::DiskFull);
+    world.turn_with(1, Input::DiskFull);
     world.pass(11_000);
     assert!(!exists(&world, 1, 9));
-    // The room set aside is used up.
+    // The reserved space is used up.
     grant_though_full(&mut world);
     let delete = Command::Delete(DeleteRequest {
         keys: KeyRange::single(vec![0; 1 << 20].into()),
@@ -239,16 +239,16 @@ fn ends_on_a_full_disk_and_does_not_spin() {
     assert!(exists(&world, 1, 8));
     let now = world.now;
     assert!(world.member(1).next_deadline(now) > now, "it spins");
-    world.say(1, Input::DiskFree);
-    world.calm();
+    world.turn_with(1, Input::DiskFree);
+    world.run_until_idle();
     assert!(!exists(&world, 1, 8));
 }
 
 /// Grants lease 8 while the disk has room for a moment.
 fn grant_though_full(world: &mut World) {
-    world.say(1, Input::DiskFree);
+    world.turn_with(1, Input::DiskFree);
     grant(world, 1, 8, 10);
-    world.say(1, Input::DiskFull);
+    world.turn_with(1, Input::DiskFull);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn left(world: &mut World, lease: i64) -> i64 {
     );
     world.pass(100);
     match world.outcome(token) {
-        Some(Ok(Body::LeaseTtl(Some(life)))) => life.remaining_seconds,
+        Some(Ok(Body::LeaseTtl(Some(time_to_live)))) => time_to_live.remaining_seconds,
         other => panic!("{other:?}"),
     }
 }
@@ -331,7 +331,7 @@ fn a_new_leader_continues_with_the_remaining_ttl() {
             }
             _ => {
                 let token = world.token();
-                world.say(leader, Input::TransferLeadership { token, to: None });
+                world.turn_with(leader, Input::TransferLeadership { token, to: None });
             }
         }
         world.pass(3_000);

@@ -71,10 +71,10 @@ fn a_leader_with_a_full_disk_and_no_successor_refuses_writes() {
     assert!(change(&mut world, 1, add(2, true)).is_ok());
     start_joining(&mut world, 2);
     catches_up(&mut world, 2);
-    world.say(1, Input::DiskFull);
+    world.turn_with(1, Input::DiskFull);
     for id in [1, 2] {
         let token = world.propose(id, put("a", "1"));
-        world.calm();
+        world.run_until_idle();
         let full = Some(&Err(Failure::Refused(Refusal::NoSpace)));
         assert_eq!(world.outcome(token), full, "at {id}");
     }
@@ -88,7 +88,7 @@ fn a_cluster_grows_from_one_member_to_three_and_shrinks_to_one() {
     for i in 0..200 {
         world.propose(1, put(&format!("k{}", i % 7), &i.to_string()));
     }
-    world.calm();
+    world.run_until_idle();
     for id in 2..=3 {
         let ids: Vec<u64> = (1..=id).collect();
         assert_eq!(change(&mut world, 1, add(id, true)), Ok(ids));
@@ -228,8 +228,8 @@ fn a_sole_voter_is_silent_until_its_vote_is_durable() {
             world.pass_alone(200);
         }
         assert_eq!(world.leaders(), [1]);
-        let said = world.wire.iter().filter(|(from, _)| *from == 1).count();
-        assert_eq!(said, 0, "{:?}", world.wire);
+        let sent = world.wire.iter().filter(|(from, _)| *from == 1).count();
+        assert_eq!(sent, 0, "{:?}", world.wire);
     }
     serves(&mut world);
     catches_up(&mut world, 2);
@@ -333,7 +333,7 @@ fn a_voter_may_join_a_single_member() {
     assert_eq!(change(&mut world, 1, add(2, false)), Ok(vec![1, 2]));
     // Until it has started, nothing can be decided.
     let token = world.propose(1, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.outcome(token).is_none());
     start_joining(&mut world, 2);
     world.pass_until(10_000, |world| world.outcome(token).is_some());
@@ -480,7 +480,7 @@ fn members_survive_a_snapshot() {
     assert!(change(&mut world, leader, MemberChange::Remove { id: gone }).is_ok());
     for i in 0..400 {
         world.propose(leader, put("k", &i.to_string()));
-        world.calm();
+        world.run_until_idle();
     }
     let others: Vec<u64> = (1..=3).filter(|&id| id != gone).collect();
     for &id in &others {
@@ -503,7 +503,7 @@ fn a_member_that_joins_may_crash_at_any_step() {
         for i in 0..100 {
             world.propose(1, put("k", &i.to_string()));
         }
-        world.calm();
+        world.run_until_idle();
         assert!(change(&mut world, 1, add(2, true)).is_ok());
         start_joining(&mut world, 2);
         for _ in 0..steps {
@@ -540,7 +540,7 @@ fn changes_wait_until_connections_have_lasted() {
         assert_eq!(change(&mut world, leader, early), unhealthy);
     }
     world.pass(5_000);
-    world.say(leader, Input::PeerUnreachable { member });
+    world.turn_with(leader, Input::PeerUnreachable { member });
     world.pass(4_500);
     assert_eq!(change(&mut world, leader, add(4, true)), unhealthy);
     world.pass(1_000);

@@ -10,7 +10,7 @@ fn a_follower_serves_linearizable_reads() {
     let mut world = World::started(3);
     let leader = world.elect();
     let write = world.propose(leader, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
     for id in world.ids() {
         let read = world.read(id, Read::Range(range("a")), Consistency::Linearizable);
@@ -25,7 +25,7 @@ fn a_paused_leader_serves_nothing_stale() {
     let mut world = World::started(3);
     let old = world.elect();
     let write = world.propose(old, put("a", "1"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
     // The old leader is paused: messages to it wait, and it sends none.
     let paused = world.node(old).member.take();
@@ -37,7 +37,7 @@ fn a_paused_leader_serves_nothing_stale() {
         world.leaders()[0]
     };
     let write = world.propose(new, put("a", "2"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
     // It resumes and gets a read before it learns of the new leader.
     world.node(old).member = paused;
@@ -88,14 +88,14 @@ fn delayed_answers_do_not_confirm_a_later_round() {
     world.pass_until(20_000, |world| !world.leaders().is_empty());
     let new = world.elect();
     let write = world.propose(new, put("a", "new"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(write));
     // The old leader wakes, gets a read of its own, then the request again and the old answers.
     world.node(old).member = paused;
     let stale = world.read(old, Read::Range(range("a")), Consistency::Linearizable);
     for (from, envelope) in std::iter::once(request).chain(answers) {
         let message = envelope.message;
-        world.say(old, Input::PeerMessage { from, message });
+        world.turn_with(old, Input::PeerMessage { from, message });
     }
     assert!(
         world.outcome(stale).is_none(),

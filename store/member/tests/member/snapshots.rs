@@ -11,10 +11,10 @@ fn small(config: &mut store_member::Config) {
 fn the_log_is_cut_behind_a_durable_snapshot() {
     let mut world = World::new(1, small);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     for i in 0..1_000 {
         world.propose(1, put(&format!("k{}", i % 7), &i.to_string()));
-        world.calm();
+        world.run_until_idle();
         let held = world.node(1).disk.entries.len();
         // The state is tiny, but each write grows its history: the log may become as large.
         assert!(
@@ -31,7 +31,7 @@ fn the_log_is_cut_behind_a_durable_snapshot() {
 fn nothing_is_cut_before_the_snapshot_is_durable() {
     let mut world = World::new(1, small);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     for i in 0..150 {
         world.propose(1, put("k", &i.to_string()));
     }
@@ -40,7 +40,7 @@ fn nothing_is_cut_before_the_snapshot_is_durable() {
     for append in std::mem::take(&mut node.disk.unsynced) {
         node.disk.entries.extend(append.entries);
     }
-    world.say(1, store_member::Input::Synced { number });
+    world.turn_with(1, store_member::Input::Synced { number });
     assert!(world.node(1).disk.writing.is_some());
     assert_eq!(world.node(1).disk.entries.first().unwrap().index, 1);
     world.sync(1);
@@ -51,10 +51,10 @@ fn nothing_is_cut_before_the_snapshot_is_durable() {
 fn a_member_starts_from_snapshot_and_log() {
     let mut world = World::new(1, small);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     for i in 0..250 {
         world.propose(1, put(&format!("k{}", i % 7), &i.to_string()));
-        world.calm();
+        world.run_until_idle();
     }
     let before: Vec<_> = (0..7).map(|k| world.value(1, &format!("k{k}"))).collect();
     let hash = |world: &World| {
@@ -64,7 +64,7 @@ fn a_member_starts_from_snapshot_and_log() {
     let hashed = hash(&world);
     world.crash(1, 0);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     let after: Vec<_> = (0..7).map(|k| world.value(1, &format!("k{k}"))).collect();
     assert_eq!(before, after);
     assert_eq!(hash(&world), hashed);
@@ -74,19 +74,19 @@ fn a_member_starts_from_snapshot_and_log() {
 fn a_failed_snapshot_is_tried_again_later() {
     let mut world = World::new(1, small);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     for i in 0..105 {
         world.propose(1, put("k", &i.to_string()));
         if world.node(1).disk.writing.take().is_some() {
-            world.say(1, store_member::Input::SnapshotFailed);
+            world.turn_with(1, store_member::Input::SnapshotFailed);
         }
         world.sync(1);
     }
     world.node(1).disk.writing = None;
-    world.say(1, store_member::Input::SnapshotFailed);
+    world.turn_with(1, store_member::Input::SnapshotFailed);
     for i in 0..105 {
         world.propose(1, put("k", &i.to_string()));
-        world.calm();
+        world.run_until_idle();
     }
     assert!(world.node(1).disk.snapshot.is_some());
 }
@@ -95,10 +95,10 @@ fn a_failed_snapshot_is_tried_again_later() {
 fn a_restart_does_not_bring_the_next_snapshot_forward() {
     let mut world = World::new(1, small);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     let write = |world: &mut World| {
         world.propose(1, put("k", &"v".repeat(200)));
-        world.calm();
+        world.run_until_idle();
         let snapshot = world.node(1).disk.snapshot.as_ref();
         snapshot.map_or(0, |(mark, _)| mark.index)
     };
@@ -112,6 +112,6 @@ fn a_restart_does_not_bring_the_next_snapshot_forward() {
     }
     world.crash(1, 0);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     assert_eq!(write(&mut world), index);
 }

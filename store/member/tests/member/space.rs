@@ -20,11 +20,11 @@ fn full() -> World {
         config.limits = Limits { quota_bytes: QUOTA };
     });
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     let value = "v".repeat(1_000);
     for i in 0..1_000 {
         let token = world.propose(1, put(&format!("k{i:03}"), &value));
-        world.calm();
+        world.run_until_idle();
         if !world.acknowledged(token) {
             let refused = Err(Failure::Refused(Refusal::NoSpace));
             assert_eq!(world.outcome(token), Some(&refused));
@@ -52,7 +52,7 @@ fn the_alarm_clears_when_space_is_freed() {
         prev_kv: false,
     });
     let token = world.propose(1, delete);
-    world.calm();
+    world.run_until_idle();
     let deleted = |world: &World| match world.outcome(token) {
         Some(Ok(Body::Applied(Reply::Delete(reply)))) => reply.deleted,
         other => panic!("{other:?}"),
@@ -60,16 +60,16 @@ fn the_alarm_clears_when_space_is_freed() {
     assert!(deleted(&world) > 10);
     let revision = world.member(1).machine().revision();
     let token = world.propose(1, Command::Compact { revision });
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
     // It stays for a while, so that an operator who follows etcd's recipe can still disarm it.
-    world.calm();
+    world.run_until_idle();
     assert_eq!(world.member(1).machine().alarms().len(), 1);
     world.pass_until(20_000, |world| {
         world.member(1).machine().alarms().is_empty()
     });
     let token = world.propose(1, put("again", "x"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
 }
 
@@ -78,34 +78,34 @@ fn the_alarm_survives_a_restart_and_still_clears() {
     let mut world = full();
     world.crash(1, 0);
     world.start(1);
-    world.calm();
+    world.run_until_idle();
     assert_eq!(world.member(1).machine().alarms().len(), 1);
     let refused = world.propose(1, put("no", "x"));
-    world.calm();
+    world.run_until_idle();
     assert!(!world.acknowledged(refused));
 }
 
 #[test]
 fn a_manual_alarm_stays_until_it_is_cleared_manually() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let (member, kind) = (1, AlarmKind::NoSpace);
     world.propose(1, Command::AlarmRaise { member, kind });
     world.pass(5_000);
     assert_eq!(world.member(1).machine().alarms().len(), 1);
     let refused = world.propose(1, put("no", "x"));
-    world.calm();
+    world.run_until_idle();
     assert!(!world.acknowledged(refused));
     world.propose(1, Command::AlarmClear { member, kind });
     let token = world.propose(1, put("yes", "x"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
 }
 
 #[test]
 fn quota_usage_is_reported_once_per_threshold() {
     let mut world = full();
-    let said = |world: &World| -> Vec<u64> {
+    let reporters = |world: &World| -> Vec<u64> {
         let notices = world.nodes[&1].notices.iter();
         let percents = notices.filter_map(|notice| match notice {
             Notice::SpaceUsed { percent, .. } => Some(*percent),
@@ -113,9 +113,9 @@ fn quota_usage_is_reported_once_per_threshold() {
         });
         percents.collect()
     };
-    assert_eq!(said(&world), [80, 90]);
+    assert_eq!(reporters(&world), [80, 90]);
     world.pass(1_000);
-    assert_eq!(said(&world), [80, 90]);
+    assert_eq!(reporters(&world), [80, 90]);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn members_with_different_quotas_enforce_the_leader_s_quota() {
         world.pass(10);
         if i % 60 == 59 {
             let token = world.token();
-            world.say(leader, Input::TransferLeadership { token, to: None });
+            world.turn_with(leader, Input::TransferLeadership { token, to: None });
             world.pass(500);
         }
     }
@@ -155,12 +155,12 @@ fn members_with_different_quotas_enforce_the_leader_s_quota() {
 #[test]
 fn a_full_disk_accepts_space_freeing_commands_and_tries_snapshots() {
     let mut world = World::started(1);
-    world.calm();
+    world.run_until_idle();
     let token = world.propose(1, put("a", "x"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
-    world.say(1, Input::DiskFull);
-    world.calm();
+    world.turn_with(1, Input::DiskFull);
+    world.run_until_idle();
     let refused = Err(Failure::Refused(Refusal::NoSpace));
     let token = world.propose(1, put("b", "x"));
     assert_eq!(world.outcome(token), Some(&refused));
@@ -173,7 +173,7 @@ fn a_full_disk_accepts_space_freeing_commands_and_tries_snapshots() {
     });
     let token = world.propose(1, delete);
     let revision = world.member(1).machine().revision();
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
     let compact = world.propose(1, Command::Compact { revision });
     world.pass(35_000);
@@ -181,9 +181,9 @@ fn a_full_disk_accepts_space_freeing_commands_and_tries_snapshots() {
     // The log behind it can go.
     let (mark, _) = world.node(1).disk.snapshot.clone().unwrap();
     assert_eq!(mark.index, world.member(1).machine().applied().0);
-    world.say(1, Input::DiskFree);
+    world.turn_with(1, Input::DiskFree);
     let token = world.propose(1, put("b", "x"));
-    world.calm();
+    world.run_until_idle();
     assert!(world.acknowledged(token));
 }
 

@@ -118,7 +118,7 @@ fn perform(world: &mut World, command: &str) -> Effects {
                 .entries
                 .extend(appends.iter().flat_map(|append| append.entries.clone()));
             node.disk.vote = appends.last().and_then(|append| append.vote).unwrap();
-            world.say(1, Input::Synced { number })
+            world.turn_with(1, Input::Synced { number })
         }
         "turn" => world.turn(1),
         "pass" => {
@@ -128,7 +128,7 @@ fn perform(world: &mut World, command: &str) -> Effects {
         "put" => {
             let token = world.token();
             let command = put(words[1], words[2]);
-            world.say(1, Input::Propose { token, command })
+            world.turn_with(1, Input::Propose { token, command })
         }
         "get" | "get-local" => {
             let consistency = if words[0] == "get" {
@@ -146,7 +146,7 @@ fn perform(world: &mut World, command: &str) -> Effects {
                 ttl_seconds: number(2),
                 actor: None,
             };
-            world.say(1, input)
+            world.turn_with(1, input)
         }
         "keep-alive" => read(
             world,
@@ -165,7 +165,7 @@ fn perform(world: &mut World, command: &str) -> Effects {
             ));
             let mut effects = Effects::default();
             for event in [opened, create] {
-                world.tell(1, Input::Watch { stream, event }, &mut effects);
+                world.step_member(1, Input::Watch { stream, event }, &mut effects);
             }
             world.settle(1, effects)
         }
@@ -180,7 +180,7 @@ fn read(world: &mut World, read: Read, consistency: Consistency) -> Effects {
         read,
         consistency,
     };
-    world.say(1, input)
+    world.turn_with(1, input)
 }
 
 fn describe(effects: &Effects, out: &mut String) {

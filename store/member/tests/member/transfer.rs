@@ -39,10 +39,10 @@ fn write(world: &mut World, leader: u64, count: usize) {
         let value = format!("{i:01000}");
         world.propose(leader, put(&format!("k{}", i % KEYS), &value));
         if i % 50 == 49 {
-            world.calm();
+            world.run_until_idle();
         }
     }
-    world.calm();
+    world.run_until_idle();
 }
 
 fn parts(world: &World) -> Vec<(u64, usize)> {
@@ -129,13 +129,13 @@ fn lost_parts_are_sent_again_from_where_they_were_lost() {
     // The link goes down for a while and loses the messages in flight.
     world.cut.insert((leader, behind));
     world.cut.insert((behind, leader));
-    world.calm();
+    world.run_until_idle();
     world.cut.clear();
     let mut restarted = 0;
     for _ in 0..400 {
         world.pass_alone(10);
         restarted += parts(&world).iter().filter(|part| part.0 == 0).count();
-        world.calm();
+        world.run_until_idle();
     }
     assert!(restarted <= 1, "sent from the beginning {restarted} times");
     catches_up(&mut world, behind);
@@ -213,7 +213,7 @@ fn a_receiver_whose_snapshot_ack_is_lost_continues_from_the_snapshot() {
         } else {
             // Its messages are lost.
             world.cut.insert((behind, leader));
-            world.calm();
+            world.run_until_idle();
             world.cut.clear();
         }
         let term = world.member(leader).header().term;
@@ -270,7 +270,7 @@ fn a_snapshot_that_cannot_be_written_is_sent_again() {
         for id in world.ids() {
             world.turn(id);
             if id == behind && !failed && world.node(id).disk.writing.take().is_some() {
-                world.say(id, Input::SnapshotFailed);
+                world.turn_with(id, Input::SnapshotFailed);
                 failed = true;
             }
             world.sync(id);
@@ -295,7 +295,7 @@ fn watchers_see_the_events_of_a_received_snapshot_once_and_in_order() {
         Revision(0),
     );
     for event in [opened, StreamEvent::Create(spec)] {
-        world.say(behind, Input::Watch { stream, event });
+        world.turn_with(behind, Input::Watch { stream, event });
     }
     catches_up(&mut world, behind);
     let revisions: Vec<Revision> = world.nodes[&behind]

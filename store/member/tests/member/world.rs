@@ -197,7 +197,7 @@ impl World {
     }
 
     /// Gives a member an input, without ending its turn.
-    pub(crate) fn tell(&mut self, id: u64, input: Input, effects: &mut Effects) {
+    pub(crate) fn step_member(&mut self, id: u64, input: Input, effects: &mut Effects) {
         let now = self.now;
         if let Some(member) = &mut self.node(id).member {
             member.step(now, input, effects);
@@ -250,9 +250,9 @@ impl World {
     }
 
     /// A turn with one fact.
-    pub(crate) fn say(&mut self, id: u64, input: Input) -> Effects {
+    pub(crate) fn turn_with(&mut self, id: u64, input: Input) -> Effects {
         let mut effects = Effects::default();
-        self.tell(id, input, &mut effects);
+        self.step_member(id, input, &mut effects);
         self.settle(id, effects)
     }
 
@@ -270,7 +270,7 @@ impl World {
                 node.disk.entries.clear();
             }
             node.disk.snapshot = Some(written);
-            self.say(id, Input::SnapshotSynced);
+            self.turn_with(id, Input::SnapshotSynced);
             return true;
         }
         let Some(number) = node.disk.unsynced.last().map(|append| append.number) else {
@@ -282,7 +282,7 @@ impl World {
             released.extend(append.then.into_iter().map(|envelope| (id, envelope)));
         }
         self.wire.extend(released);
-        self.say(id, Input::Synced { number });
+        self.turn_with(id, Input::Synced { number });
         true
     }
 
@@ -296,13 +296,13 @@ impl World {
             let bytes = envelope.message.encode();
             let message = PeerMessage::decode(bytes.into()).expect("a message must be readable");
             assert_eq!(message, envelope.message);
-            self.say(envelope.to, Input::PeerMessage { from, message });
+            self.turn_with(envelope.to, Input::PeerMessage { from, message });
         }
         true
     }
 
     /// Lets everything happen that can happen now: syncs, messages, turns that members ask for.
-    pub(crate) fn calm(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..100_000 {
             let mut busy = self.deliver();
             for id in self.ids() {
@@ -340,14 +340,14 @@ impl World {
             for id in self.ids() {
                 self.turn(id);
             }
-            self.calm();
+            self.run_until_idle();
         }
     }
 
     /// Lets time pass until `done`, at most `ms`.
     pub(crate) fn pass_until(&mut self, ms: u64, done: impl Fn(&Self) -> bool) {
         let end = self.now.plus_ms(ms);
-        self.calm();
+        self.run_until_idle();
         while !done(self) {
             assert!(self.now < end, "it did not happen within {ms} ms");
             self.pass(10);
@@ -383,7 +383,7 @@ impl World {
 
     pub(crate) fn propose(&mut self, id: u64, command: Command) -> Token {
         let token = self.token();
-        self.say(id, Input::Propose { token, command });
+        self.turn_with(id, Input::Propose { token, command });
         token
     }
 
@@ -394,7 +394,7 @@ impl World {
             read,
             consistency,
         };
-        self.say(id, input);
+        self.turn_with(id, input);
         token
     }
 

@@ -167,7 +167,7 @@ impl World {
     }
 
     /// The store sends a progress notification to an idle watcher.
-    fn tell_progress(&mut self) {
+    fn notify_progress(&mut self) {
         self.feed(usize::MAX);
         let header = self.header();
         let revision = self.revision();
@@ -231,7 +231,7 @@ impl World {
     }
 }
 
-fn wish(key: u8, start_revision: i64) -> WatchCreateRequest {
+fn create_request(key: u8, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         key: vec![key].into(),
         start_revision,
@@ -243,7 +243,7 @@ fn wish(key: u8, start_revision: i64) -> WatchCreateRequest {
 fn a_hundred_watchers_are_one_upstream() {
     let mut world = World::default();
     for client in 0..100 {
-        world.watch(client, wish(b'k', 0));
+        world.watch(client, create_request(b'k', 0));
     }
     world.rest();
     assert_eq!(
@@ -267,13 +267,13 @@ fn a_hundred_watchers_are_one_upstream() {
 #[test]
 fn a_watcher_from_a_past_revision_catches_up_and_joins_the_main_feed() {
     let mut world = World::default();
-    world.watch(1, wish(b'k', 0));
+    world.watch(1, create_request(b'k', 0));
     world.rest();
     for _ in 0..3 {
         world.write(b'k', false);
     }
     world.rest();
-    world.watch(2, wish(b'k', 2));
+    world.watch(2, create_request(b'k', 2));
     assert_eq!(world.coalescer.feeds(), 2);
     world.rest();
     assert_eq!(world.coalescer.feeds(), 1);
@@ -283,7 +283,7 @@ fn a_watcher_from_a_past_revision_catches_up_and_joins_the_main_feed() {
     assert_eq!(world.revisions(2, 0), [2, 3, 4]);
     // From where the main feed is, nothing needs to be asked.
     let asked = world.created_upstream;
-    world.watch(3, wish(b'k', 5));
+    world.watch(3, create_request(b'k', 5));
     world.rest();
     assert_eq!(world.created_upstream, asked);
     assert!(world.of(3, 0)[0].created);
@@ -292,11 +292,11 @@ fn a_watcher_from_a_past_revision_catches_up_and_joins_the_main_feed() {
 #[test]
 fn a_new_watcher_receives_no_earlier_events() {
     let mut world = World::default();
-    world.watch(1, wish(b'k', 0));
+    world.watch(1, create_request(b'k', 0));
     world.rest();
     world.write(b'k', false);
     // The main feed has not shown that yet; the new one begins behind it.
-    world.watch(2, wish(b'k', 0));
+    world.watch(2, create_request(b'k', 0));
     world.serve();
     world.deliver();
     assert_eq!(world.coalescer.feeds(), 1);
@@ -312,7 +312,7 @@ fn ids_are_the_client_s_own() {
     let mut world = World::default();
     let with_id = |id| WatchCreateRequest {
         watch_id: id,
-        ..wish(b'k', 0)
+        ..create_request(b'k', 0)
     };
     for id in [0, 1, 0, 1] {
         world.watch(1, with_id(id));
@@ -339,13 +339,13 @@ fn ids_are_the_client_s_own() {
 #[test]
 fn refusals_and_compactions_reach_only_the_affected_watchers() {
     let mut world = World::default();
-    world.watch(1, wish(b'k', 0));
+    world.watch(1, create_request(b'k', 0));
     world.rest();
     world.watch(
         2,
         WatchCreateRequest {
             watch_id: 7,
-            ..wish(b'x', -1)
+            ..create_request(b'x', -1)
         },
     );
     world.requests.clear();
@@ -367,7 +367,7 @@ fn refusals_and_compactions_reach_only_the_affected_watchers() {
     }
     world.rest();
     world.compacted = 4;
-    world.watch(3, wish(b'k', 2));
+    world.watch(3, create_request(b'k', 2));
     world.rest();
     let ended = world.of(3, 0)[1];
     assert_eq!((ended.canceled, ended.compact_revision), (true, 4));
@@ -381,20 +381,20 @@ fn progress_goes_only_to_watchers_that_requested_it() {
         1,
         WatchCreateRequest {
             progress_notify: true,
-            ..wish(b'k', 0)
+            ..create_request(b'k', 0)
         },
     );
-    world.watch(2, wish(b'k', 0));
+    world.watch(2, create_request(b'k', 0));
     world.watch(
         3,
         WatchCreateRequest {
             progress_notify: true,
-            ..wish(b'k', 50)
+            ..create_request(b'k', 50)
         },
     );
     world.rest();
     world.write(b'z', false);
-    world.tell_progress();
+    world.notify_progress();
     world.rest();
     assert_eq!(world.of(1, 0).len(), 2);
     assert_eq!(world.of(1, 0)[1].header.unwrap().revision, 1);
@@ -451,7 +451,7 @@ proptest! {
     #[test]
     fn coalesced_watchers_receive_the_same_events_as_separate_ones(steps in prop::collection::vec(step(), 1..120)) {
         let mut world = World::default();
-        let mut twins: BTreeMap<(Client, i64), Alone> = BTreeMap::new();
+        let mut models: BTreeMap<(Client, i64), Alone> = BTreeMap::new();
         let mut generation = 0;
         let mut names: BTreeMap<Client, Client> = BTreeMap::new();
         let mut next_id: BTreeMap<Client, i64> = BTreeMap::new();
@@ -462,7 +462,7 @@ proptest! {
                     // A client that left and came again is another one.
                     let client = *names.entry(client).or_insert_with(|| { generation += 1; generation });
                     let id = next_id.entry(client).or_insert(1);
-                    let mut create = wish(key, start);
+                    let mut create = create_request(key, start);
                     create.watch_id = *id;
                     if open {
                         create.range_end = Bytes::from_static(b"\0");
@@ -472,14 +472,14 @@ proptest! {
                         1 => vec![FilterType::Noput.into()],
                         _ => vec![FilterType::Nodelete.into()],
                     };
-                    twins.insert((client, *id), Alone { create: create.clone(), ended: false });
+                    models.insert((client, *id), Alone { create: create.clone(), ended: false });
                     *id += 1;
                     world.watch(client, create);
                 }
                 Step::Cancel(client, id) => {
                     if let Some(client) = names.get(&client) {
-                        if let Some(twin) = twins.get_mut(&(*client, id)) {
-                            twin.ended = true;
+                        if let Some(model) = models.get_mut(&(*client, id)) {
+                            model.ended = true;
                         }
                         let cancel = WatchCancelRequest { watch_id: id };
                         world.ask(*client, RequestUnion::CancelRequest(cancel));
@@ -487,8 +487,8 @@ proptest! {
                 }
                 Step::Leave(client) => {
                     if let Some(client) = names.remove(&client) {
-                        for ((of, _), twin) in &mut twins {
-                            twin.ended |= *of == client;
+                        for ((of, _), model) in &mut models {
+                            model.ended |= *of == client;
                         }
                         world.coalescer.on_client_closed(client);
                         world.settle();
@@ -506,7 +506,7 @@ proptest! {
                 }
                 Step::Serve => world.serve(),
                 Step::Feed(most) => world.feed(most),
-                Step::Progress => world.tell_progress(),
+                Step::Progress => world.notify_progress(),
                 Step::Deliver => world.deliver(),
                 Step::Lose => world.lose(),
             }
@@ -516,15 +516,15 @@ proptest! {
             world.settle();
         }
         world.rest();
-        for ((client, id), twin) in &twins {
+        for ((client, id), model) in &models {
             let shown = world.revisions(*client, *id);
             let created = world.of(*client, *id).into_iter().find(|response| response.created);
             let Some(created) = created else {
-                prop_assert!(twin.ended, "{client}/{id} was never created");
+                prop_assert!(model.ended, "{client}/{id} was never created");
                 prop_assert!(shown.is_empty());
                 continue;
             };
-            let from = match twin.create.start_revision {
+            let from = match model.create.start_revision {
                 0 => created.header.unwrap().revision + 1,
                 start => start,
             };
@@ -535,11 +535,11 @@ proptest! {
                     EventType::Delete => FilterType::Nodelete,
                 };
                 pair.mod_revision >= from
-                    && in_range(&twin.create, &pair.key)
-                    && !twin.create.filters().any(|filter| filter == kind)
+                    && in_range(&model.create, &pair.key)
+                    && !model.create.filters().any(|filter| filter == kind)
             });
             let wanted: Vec<i64> = wanted.map(|event| event.kv.as_ref().unwrap().mod_revision).collect();
-            if twin.ended {
+            if model.ended {
                 prop_assert!(wanted.starts_with(&shown), "{client}/{id}: {shown:?} of {wanted:?}");
             } else {
                 prop_assert_eq!(shown, wanted, "{}/{} from {}", client, id, from);

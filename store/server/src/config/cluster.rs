@@ -181,10 +181,10 @@ pub(crate) fn texts(urls: &[Address]) -> String {
 mod tests {
     use super::*;
 
-    fn args(name: &str, ours: &str, cluster: &str) -> Args {
+    fn args(name: &str, own_url: &str, cluster: &str) -> Args {
         let mut args = Args::defaults();
         args.name = name.to_owned();
-        args.initial_advertise_peer_urls = ours.to_owned();
+        args.initial_advertise_peer_urls = own_url.to_owned();
         args.initial_cluster = Some(cluster.to_owned());
         args
     }
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn inconsistent_cluster_flags_are_refused_with_a_hint() {
-        for (name, ours, cluster, said, hint) in [
+        for (name, own_url, cluster, expected, hint) in [
             (
                 "d",
                 "http://10.0.0.4:2380",
@@ -278,10 +278,10 @@ mod tests {
             ("a", "http://h1:1", "a=h1", "invalid URL", "http://"),
             ("a", "http://h1:0", "a=http://h1:0", "not 0", "http://"),
         ] {
-            let error = members(&args(name, ours, cluster)).unwrap_err();
-            assert!(error.to_string().contains(said), "{error}");
-            let told = error.hint().unwrap();
-            assert!(told.contains(hint), "{told}");
+            let error = members(&args(name, own_url, cluster)).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+            let actual_hint = error.hint().unwrap();
+            assert!(actual_hint.contains(hint), "{actual_hint}");
         }
     }
 }

@@ -526,7 +526,7 @@ mod tests {
 
     #[test]
     fn unused_tls_flags_produce_a_warning() {
-        for (flags, said) in [
+        for (flags, expected) in [
             (&[CERT, KEY][..], "does not use TLS: --cert-file"),
             (&["--auto-tls"], "no URL of --listen-client-urls"),
             (
@@ -537,7 +537,7 @@ mod tests {
         ] {
             let warnings = config(flags).unwrap().warnings;
             assert!(
-                warnings.iter().any(|line| line.contains(said)),
+                warnings.iter().any(|line| line.contains(expected)),
                 "{flags:?}: {warnings:?}"
             );
         }
@@ -545,7 +545,7 @@ mod tests {
 
     #[test]
     fn incomplete_or_unsafe_tls_flags_are_refused() {
-        for (flags, said, hint) in [
+        for (flags, expected, hint) in [
             (&[HTTPS][..], "no certificate is given", "--auto-tls"),
             (
                 &[HTTPS, CERT],
@@ -591,7 +591,7 @@ mod tests {
             (&["--self-signed-cert-validity=0"], "at least 1", "default"),
         ] {
             let error = config(flags).unwrap_err();
-            assert!(error.to_string().contains(said), "{flags:?}: {error}");
+            assert!(error.to_string().contains(expected), "{flags:?}: {error}");
             assert!(error.hint().unwrap().contains(hint), "{flags:?}");
         }
     }

@@ -147,8 +147,8 @@ fn progress_is_sent_every_100_ms_at_most() {
         let config = Config::validate(args(|args| args.watch_progress_notify_interval = given));
         let config = config.unwrap();
         assert_eq!(config.watch_progress_interval, Duration::from_millis(used));
-        let said = |line: &String| line.contains("--watch-progress-notify-interval");
-        assert_eq!(config.warnings.iter().any(said), warned);
+        let names_flag = |line: &String| line.contains("--watch-progress-notify-interval");
+        assert_eq!(config.warnings.iter().any(names_flag), warned);
     }
 }
 
@@ -159,12 +159,12 @@ fn listening_everywhere_needs_an_address_to_advertise() {
         error(|args| args.listen_client_urls = everywhere.into()),
         ConfigError::AdvertiseMissing { .. }
     ));
-    let told = args(|args| {
+    let configured = args(|args| {
         args.listen_client_urls = everywhere.into();
         args.advertise_client_urls = Some("http://host:2379".into());
     });
     assert_eq!(
-        Config::validate(told).unwrap().advertise_client_urls,
+        Config::validate(configured).unwrap().advertise_client_urls,
         ["http://host:2379"]
     );
 }
@@ -181,13 +181,13 @@ fn a_cluster_listens_for_its_members() {
         "default=http://localhost:2380",
         "default=http://localhost:2380,other=http://localhost:2390",
     );
-    let told = "http://127.0.0.1:4";
+    let configured = "http://127.0.0.1:4";
     for (peers, members, wanted) in [
         (None, None, &["http://localhost:2380"][..]),
         (None, Some(one), &["http://localhost:2380"]),
         (None, Some(two), &["http://localhost:2380"]),
-        (Some(told), None, &[told]),
-        (Some(told), Some(two), &[told]),
+        (Some(configured), None, &[configured]),
+        (Some(configured), Some(two), &[configured]),
         (Some(""), None, &[]),
         (Some(""), Some(one), &[]),
     ] {

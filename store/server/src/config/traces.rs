@@ -90,7 +90,7 @@ mod tests {
         let traces = args.validate().unwrap().unwrap();
         assert_eq!(traces.collector, "http://localhost:4317");
         assert_eq!((traces.service.as_str(), traces.per_million), ("etcd", 0));
-        for (address, said) in [
+        for (address, expected) in [
             ("collector", "it has no port"),
             ("collector:x", "the port is not a number"),
             ("https://collector:4317", "without TLS"),
@@ -98,7 +98,7 @@ mod tests {
         ] {
             args.distributed_tracing_address = address.to_owned();
             let error = args.validate().unwrap_err();
-            assert!(error.to_string().contains(said), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
             assert!(error.hint().is_some(), "{error}");
         }
     }

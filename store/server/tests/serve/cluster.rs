@@ -151,10 +151,12 @@ async fn members_are_changed_and_answers_have_no_revision() {
             "FailedPrecondition: etcdserver: re-configuration failed due to not enough started members",
         ),
     ] {
-        let said = refused.map(|status| format!("{:?}: {}", status.code(), status.message()));
+        let actual = refused.map(|status| format!("{:?}: {}", status.code(), status.message()));
         assert!(
-            said.as_deref().is_some_and(|said| said.starts_with(wanted)),
-            "{said:?} {wanted}"
+            actual
+                .as_deref()
+                .is_some_and(|actual| actual.starts_with(wanted)),
+            "{actual:?} {wanted}"
         );
     }
     let moved = cluster

@@ -8,7 +8,7 @@ use store_proto::etcdserverpb as pb;
 use store_server::config::AutoCompaction;
 use store_server::lifecycle::server::Server;
 
-use super::life::config;
+use super::lifecycle::config;
 use super::running::{bytes, refusal, start_with};
 
 #[tokio::test]
@@ -25,7 +25,7 @@ async fn versions_older_than_the_retention_go() {
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(60), forgotten).await;
-    waited.expect("history is forgotten");
+    waited.expect("the history is compacted");
     let former = pb::RangeRequest {
         key: bytes("k"),
         revision: first,
@@ -101,7 +101,7 @@ async fn watchers_resume_after_hours_of_silence_and_a_restart() {
         }
     };
     let open = tokio::time::timeout(wait::LONG, open).await;
-    open.expect("all watch");
+    open.expect("all watches are open");
     for other in 0..100 {
         put("other", &other.to_string()).await;
     }

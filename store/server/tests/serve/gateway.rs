@@ -15,37 +15,37 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::net::TcpStream;
 
+use super::bad_input::{post, response_to};
 use super::http::get_at;
 use super::metrics::call_sample;
 use super::running::{Running, start};
-use super::strangers::{post, said_to};
 
-type Said = Result<Frame<Bytes>, std::convert::Infallible>;
+type BodyFrame = Result<Frame<Bytes>, std::convert::Infallible>;
 
 /// The body of a request; dropping it ends the body.
-struct Mouth(UnboundedSender<Said>);
+struct RequestBody(UnboundedSender<BodyFrame>);
 
-impl Mouth {
-    fn say(&self, text: &str) {
+impl RequestBody {
+    fn send(&self, text: &str) {
         let frame = Frame::data(Bytes::copy_from_slice(text.as_bytes()));
         self.0.unbounded_send(Ok(frame)).unwrap();
     }
 }
 
 /// The body of an answer, line by line.
-struct Ear {
+struct ResponseBody {
     status: StatusCode,
     body: Incoming,
     read: BytesMut,
 }
 
-fn body() -> (Mouth, UnboundedReceiver<Said>) {
-    let (mouth, body) = mpsc::unbounded();
-    (Mouth(mouth), body)
+fn body() -> (RequestBody, UnboundedReceiver<BodyFrame>) {
+    let (sender, body) = mpsc::unbounded();
+    (RequestBody(sender), body)
 }
 
 /// Sends a request; returns with the head of the answer.
-async fn ask(store: &Running, path: &str, body: UnboundedReceiver<Said>) -> Ear {
+async fn ask(store: &Running, path: &str, body: UnboundedReceiver<BodyFrame>) -> ResponseBody {
     let stream = TcpStream::connect(store.address()).await.unwrap();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
@@ -55,7 +55,7 @@ async fn ask(store: &Running, path: &str, body: UnboundedReceiver<Said>) -> Ear 
         .unwrap();
     let answer = sender.send_request(request).await.unwrap();
     assert_eq!(answer.headers()["content-type"], "application/json");
-    Ear {
+    ResponseBody {
         status: answer.status(),
         body: answer.into_body(),
         read: BytesMut::new(),
@@ -63,14 +63,14 @@ async fn ask(store: &Running, path: &str, body: UnboundedReceiver<Said>) -> Ear 
 }
 
 /// Sends the whole body at once.
-async fn ask_all(store: &Running, path: &str, text: &str) -> Ear {
-    let (mouth, body) = body();
-    mouth.say(text);
-    drop(mouth);
+async fn ask_all(store: &Running, path: &str, text: &str) -> ResponseBody {
+    let (sender, body) = body();
+    sender.send(text);
+    drop(sender);
     ask(store, path, body).await
 }
 
-impl Ear {
+impl ResponseBody {
     /// The next line, unparsed.
     async fn line(&mut self) -> Option<String> {
         loop {
@@ -103,12 +103,12 @@ impl Ear {
 #[tokio::test]
 async fn a_watch_answers_a_line_for_each_message() {
     let store = start().await;
-    let (mouth, said) = body();
+    let (sender, request_body) = body();
     // Two at once, and one that comes in pieces.
-    mouth.say(r#"{"create_request":{"key":"Zm9v"}} {"create_request":{"key":"Zm9v","prev_kv":true}}{"cre"#);
-    mouth.say(r#"ate_request":{"key":"Zm9v","range_end":"Zg=="}}"#);
-    let mut ear = ask(&store, "/v3/watch", said).await;
-    assert_eq!(ear.status, 200);
+    sender.send(r#"{"create_request":{"key":"Zm9v"}} {"create_request":{"key":"Zm9v","prev_kv":true}}{"cre"#);
+    sender.send(r#"ate_request":{"key":"Zm9v","range_end":"Zg=="}}"#);
+    let mut responses = ask(&store, "/v3/watch", request_body).await;
+    assert_eq!(responses.status, 200);
     let handle = store.server.handle();
     let header = |revision: u64| {
         let term = handle.counters().term.get();
@@ -119,15 +119,15 @@ async fn a_watch_answers_a_line_for_each_message() {
         )
     };
     assert_eq!(
-        ear.line().await.unwrap(),
+        responses.line().await.unwrap(),
         format!(r#"{{"result":{{{},"created":true}}}}"#, header(1))
     );
     assert_eq!(
-        ear.result().await,
+        responses.result().await,
         json!({"watch_id": "1", "created": true})
     );
     assert_eq!(
-        ear.result().await,
+        responses.result().await,
         json!({
             "watch_id": "-1",
             "created": true,
@@ -138,24 +138,24 @@ async fn a_watch_answers_a_line_for_each_message() {
     store.put("foo", "bar").await;
     let event = r#""events":[{"kv":{"key":"Zm9v","create_revision":"2","mod_revision":"2","version":"1","value":"YmFy"}}]"#;
     assert_eq!(
-        ear.line().await.unwrap(),
+        responses.line().await.unwrap(),
         format!(r#"{{"result":{{{},{event}}}}}"#, header(2))
     );
-    assert_eq!(ear.result().await["watch_id"], "1");
-    mouth.say(r#"{"cancel_request":{"watch_id":"0"}}"#);
-    assert_eq!(ear.result().await, json!({"canceled": true}));
+    assert_eq!(responses.result().await["watch_id"], "1");
+    sender.send(r#"{"cancel_request":{"watch_id":"0"}}"#);
+    assert_eq!(responses.result().await, json!({"canceled": true}));
     // The request body has ended, and the other watcher continues.
-    drop(mouth);
+    drop(sender);
     store.put("foo", "baz").await;
-    let event = &ear.result().await["events"][0];
+    let event = &responses.result().await["events"][0];
     assert_eq!(event["kv"]["value"], "YmF6");
     assert_eq!(event["prev_kv"]["value"], "YmFy");
     let stopped = tokio::spawn(store.server.stop());
     assert_eq!(
-        ear.line().await.unwrap(),
+        responses.line().await.unwrap(),
         r#"{"error":{"code":14,"message":"etcdserver: server stopped","details":[],"grpc_code":14,"http_code":503,"http_status":"Service Unavailable"}}"#
     );
-    assert_eq!(ear.line().await, None);
+    assert_eq!(responses.line().await, None);
     stopped.await.unwrap();
 }
 
@@ -164,11 +164,11 @@ async fn leases_are_kept_alive_one_by_one() {
     let store = start().await;
     let grant = store_proto::etcdserverpb::LeaseGrantRequest { ttl: 60, id: 7 };
     store.lease().lease_grant(grant).await.unwrap();
-    let mut ear = ask_all(&store, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":8}"#).await;
-    assert_eq!(ear.status, 200);
-    assert_eq!(ear.result().await, json!({"ID": "7", "TTL": "60"}));
-    assert_eq!(ear.result().await, json!({"ID": "8"}));
-    assert_eq!(ear.line().await, None);
+    let mut responses = ask_all(&store, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":8}"#).await;
+    assert_eq!(responses.status, 200);
+    assert_eq!(responses.result().await, json!({"ID": "7", "TTL": "60"}));
+    assert_eq!(responses.result().await, json!({"ID": "8"}));
+    assert_eq!(responses.line().await, None);
     let mut nothing = ask_all(&store, "/v3/lease/keepalive", "").await;
     assert_eq!(
         (nothing.status, nothing.line().await),
@@ -187,27 +187,27 @@ async fn an_invalid_request_ends_a_stream_with_an_error() {
             r#"{"ID": "x", "create_request": 7}"#,
             r#"{"ID"}"#,
         ] {
-            let mut ear = ask_all(&store, path, bad).await;
-            assert_eq!(ear.status, 400, "{path} {bad}");
-            let line = ear.line().await.unwrap();
+            let mut responses = ask_all(&store, path, bad).await;
+            assert_eq!(responses.status, 400, "{path} {bad}");
+            let line = responses.line().await.unwrap();
             assert!(
                 line.starts_with(r#"{"error":{"code":3,"message":""#),
                 "{line}"
             );
-            assert_eq!(ear.line().await, None);
+            assert_eq!(responses.line().await, None);
         }
     }
-    let mut ear = ask_all(&store, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":"x"}"#).await;
-    assert_eq!(ear.status, 200, "it began well");
-    assert_eq!(ear.result().await, json!({"ID": "7"}));
-    let line = ear.line().await.unwrap();
+    let mut responses = ask_all(&store, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":"x"}"#).await;
+    assert_eq!(responses.status, 200, "it began well");
+    assert_eq!(responses.result().await, json!({"ID": "7"}));
+    let line = responses.line().await.unwrap();
     assert!(line.starts_with(r#"{"error":{"code":3,"#), "{line}");
-    assert_eq!(ear.line().await, None);
+    assert_eq!(responses.line().await, None);
     // Longer than any message may be.
     let long = format!(r#"{{"create_request":{{"key":"{}"#, "A".repeat(5 << 20));
-    let mut ear = ask_all(&store, "/v3/watch", &long).await;
-    assert_eq!(ear.status, 400);
-    let line = ear.line().await.unwrap();
+    let mut responses = ask_all(&store, "/v3/watch", &long).await;
+    assert_eq!(responses.status, 400);
+    let line = responses.line().await.unwrap();
     assert!(line.contains("etcdserver: request is too large"), "{line}");
 }
 
@@ -215,10 +215,10 @@ async fn an_invalid_request_ends_a_stream_with_an_error() {
 async fn a_snapshot_comes_in_lines_and_its_sum_last() {
     let store = start().await;
     store.put("k", &"v".repeat(100_000)).await;
-    let mut ear = ask_all(&store, "/v3/maintenance/snapshot", "{}").await;
+    let mut responses = ask_all(&store, "/v3/maintenance/snapshot", "{}").await;
     let mut blobs = Vec::new();
     let mut left = Vec::new();
-    while let Some(line) = ear.line().await {
+    while let Some(line) = responses.line().await {
         let line: Value = serde_json::from_str(&line).unwrap();
         let result = &line["result"];
         blobs.push(STANDARD.decode(result["blob"].as_str().unwrap()).unwrap());
@@ -241,18 +241,18 @@ async fn an_election_is_observed() {
         let mut won = ask_all(&store, "/v3/election/campaign", campaign).await;
         won.body.frame().await.unwrap().unwrap();
     };
-    let (mut ear, ()) = tokio::join!(observed, campaign);
-    assert_eq!(ear.status, 200);
-    assert_eq!(ear.result().await["kv"]["value"], "bWU=");
+    let (mut responses, ()) = tokio::join!(observed, campaign);
+    assert_eq!(responses.status, 200);
+    assert_eq!(responses.result().await["kv"]["value"], "bWU=");
 }
 
 /// etcd's gateway is a client of its own port, so that its streams are counted as all others.
 #[tokio::test]
 async fn streams_are_counted_as_calls() {
     let store = start().await;
-    let (mouth, said) = body();
-    mouth.say(r#"{"create_request":{"key":"Zm9v"}}"#);
-    let mut watch = ask(&store, "/v3/watch", said).await;
+    let (sender, request_body) = body();
+    sender.send(r#"{"create_request":{"key":"Zm9v"}}"#);
+    let mut watch = ask(&store, "/v3/watch", request_body).await;
     assert_eq!(watch.result().await, json!({"created": true}));
     store.put("foo", "bar").await;
     assert!(watch.result().await["events"].is_array());
@@ -268,7 +268,7 @@ async fn streams_are_counted_as_calls() {
     // An invalid request is refused.
     let none = ask_all(&store, "/v3/maintenance/snapshot", "x").await;
     assert_eq!(none.status, 400);
-    drop((watch, mouth));
+    drop((watch, sender));
     let watch = ("Watch", "Watch");
     let handled = "grpc_server_handled_total";
     let deadline = std::time::Instant::now() + Duration::from_secs(20);
@@ -307,10 +307,10 @@ async fn streams_are_counted_as_calls() {
 #[tokio::test]
 async fn the_grpc_timeout_header_is_honoured() {
     let store = start().await;
-    let ask = async |path: &str, body: &str, patience: &str| {
+    let ask = async |path: &str, body: &str, timeout: &str| {
         let request = String::from_utf8(post(path, body.as_bytes())).unwrap();
-        let head = format!("Grpc-Timeout: {patience}\r\nHost:");
-        said_to(&store, request.replacen("Host:", &head, 1).as_bytes()).await
+        let head = format!("Grpc-Timeout: {timeout}\r\nHost:");
+        response_to(&store, request.replacen("Host:", &head, 1).as_bytes()).await
     };
     let lock = r#"{"name":"bG9jaw=="}"#;
     assert!(ask("/v3/lock/lock", lock, "1M").await.contains(" 200 "));

@@ -79,9 +79,9 @@ async fn alarm(store: &Running) {
 #[tokio::test]
 async fn health_fails_under_alarms_unless_they_are_excluded() {
     let store = start().await;
-    let well = (200, r#"{"health":"true","reason":""}"#.to_owned());
+    let healthy = (200, r#"{"health":"true","reason":""}"#.to_owned());
     for path in ["/health", "/health?serializable=true"] {
-        assert_eq!(get(&store, path).await, well);
+        assert_eq!(get(&store, path).await, healthy);
     }
     let refused = ask(&store, Method::POST, "/health", "").await;
     assert_eq!(refused.status(), 405);
@@ -106,7 +106,7 @@ async fn probes() {
     for path in ["/livez", "/readyz", "/readyz/non_learner"] {
         assert_eq!(get(&store, path).await, (200, "ok\n".to_owned()));
     }
-    for (path, told) in [
+    for (path, expected) in [
         ("/livez?verbose&exclude=serializable_read", "ok\n"),
         // A check that is requested by name is run.
         (
@@ -114,7 +114,7 @@ async fn probes() {
             "[+]serializable_read ok\nok\n",
         ),
     ] {
-        assert_eq!(get(&store, path).await, (200, told.to_owned()));
+        assert_eq!(get(&store, path).await, (200, expected.to_owned()));
     }
     assert_eq!(
         get(&store, "/readyz?verbose&exclude=non_learner").await,

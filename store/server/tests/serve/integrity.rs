@@ -1,5 +1,5 @@
 //! Three servers, one of which holds something else: it is found, named and asked no more, and the
-//! others go on.
+//! others keep serving.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -152,13 +152,13 @@ async fn a_diverged_member_is_reported_and_refuses_requests() {
     }
     let corrupt = "DataLoss: etcdserver: corrupt cluster";
     assert_eq!(refusal(get(&again, "k1").await), corrupt);
-    let sick = get_at(again.client_addrs()[0], "/health").await;
-    assert!(sick.contains("ALARM CORRUPT"), "{sick}");
+    let unhealthy = get_at(again.client_addrs()[0], "/health").await;
+    assert!(unhealthy.contains("ALARM CORRUPT"), "{unhealthy}");
     for server in &servers {
         let answer = get(server, "k49").await.unwrap().into_inner();
         assert_eq!(answer.kvs[0].value, "value-49");
-        let well = get_at(server.client_addrs()[0], "/health").await;
-        assert!(well.contains(r#""health":"true""#), "{well}");
+        let healthy = get_at(server.client_addrs()[0], "/health").await;
+        assert!(healthy.contains(r#""health":"true""#), "{healthy}");
     }
     for server in servers.into_iter().chain([again]) {
         server.stop().await;

@@ -176,7 +176,7 @@ fn range(answer: pb::TxnResponse) -> Option<pb::RangeResponse> {
 }
 
 /// Whether a store of that version is asked for progress: as the API server reads it.
-fn tells_progress(version: &str) -> bool {
+fn supports_progress(version: &str) -> bool {
     let numbers: Vec<u32> = version
         .split('.')
         .map(|part| part.parse().unwrap())
@@ -268,12 +268,12 @@ async fn watches_on(storage: &Storage, seen: i64) -> i64 {
     let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
     let request_union = Some(progress);
     requests.send(pb::WatchRequest { request_union }).unwrap();
-    let told = answers.message().await.unwrap().unwrap();
+    let response = answers.message().await.unwrap().unwrap();
     assert!(
-        told.events.is_empty() && !told.created && !told.canceled,
-        "{told:?}"
+        response.events.is_empty() && !response.created && !response.canceled,
+        "{response:?}"
     );
-    assert_eq!(told.header.unwrap().revision, now);
+    assert_eq!(response.header.unwrap().revision, now);
     now
 }
 
@@ -334,17 +334,17 @@ async fn version(channel: Channel) -> String {
 
 #[tokio::test]
 async fn kubernetes_storage_requests_work_on_muster() {
-    let ours = start().await;
-    assert!(tells_progress(&version(ours.channel.clone()).await));
-    play(ours.channel.clone()).await;
+    let muster = start().await;
+    assert!(supports_progress(&version(muster.channel.clone()).await));
+    play(muster.channel.clone()).await;
 }
 
 #[tokio::test]
 async fn kubernetes_storage_requests_work_on_etcd() {
-    let theirs = Store::start(Maker::Etcd);
-    let channel = Channel::from_shared(theirs.endpoint()).unwrap();
+    let etcd = Store::start(Maker::Etcd);
+    let channel = Channel::from_shared(etcd.endpoint()).unwrap();
     let channel = channel.connect().await.unwrap();
     // 3.5.1 is too early for it.
-    assert!(!tells_progress(&version(channel.clone()).await));
+    assert!(!supports_progress(&version(channel.clone()).await));
     play(channel).await;
 }

@@ -14,9 +14,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use self::pb::range_request::{SortOrder, SortTarget};
+use super::bad_input::post;
 use super::http::ask_at;
 use super::running::{Running, bytes, refusal, start, start_with};
-use super::strangers::post;
 
 /// Several pieces' worth.
 pub(crate) const KEYS: usize = 10_000;

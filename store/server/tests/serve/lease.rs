@@ -22,11 +22,14 @@ async fn a_lease_lives_and_ends_with_its_keys() {
         id: granted.id,
         keys: true,
     };
-    let life = lease.lease_time_to_live(question).await.unwrap();
-    let life = life.into_inner();
-    assert_eq!((life.id, life.granted_ttl), (granted.id, 60));
-    assert!((0..=60).contains(&life.ttl));
-    assert_eq!(life.keys, ["a"]);
+    let time_to_live = lease.lease_time_to_live(question).await.unwrap();
+    let time_to_live = time_to_live.into_inner();
+    assert_eq!(
+        (time_to_live.id, time_to_live.granted_ttl),
+        (granted.id, 60)
+    );
+    assert!((0..=60).contains(&time_to_live.ttl));
+    assert_eq!(time_to_live.keys, ["a"]);
     let all = lease.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap();
     assert_eq!(all.into_inner().leases[0].id, granted.id);
 

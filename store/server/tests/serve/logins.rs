@@ -9,7 +9,7 @@ use store_server::lifecycle::server::Server;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use crate::life::config;
+use crate::lifecycle::config;
 use crate::running::{bytes, refusal, start};
 
 const ROOT: &str = "root";
@@ -136,8 +136,8 @@ async fn a_watcher_outlives_its_token() {
             },
         )),
     };
-    let said = futures::stream::iter([create]);
-    let events = store.watch().watch(with(&old, said)).await;
+    let requests = futures::stream::iter([create]);
+    let events = store.watch().watch(with(&old, requests)).await;
     let mut events = events.unwrap().into_inner();
     assert!(!events.message().await.unwrap().unwrap().canceled);
     let change = pb::AuthUserChangePasswordRequest {

@@ -6,6 +6,7 @@
     reason = "the helpers are tests too, which clippy cannot know"
 )]
 
+mod bad_input;
 mod cluster;
 mod compaction;
 mod gateway;
@@ -15,20 +16,19 @@ mod kubernetes;
 mod kv;
 mod large;
 mod lease;
-mod life;
+mod lifecycle;
+mod locks;
 mod logins;
 mod maintenance;
+mod memory_budget;
 mod metrics;
-mod patience;
 mod raw;
 mod reflection;
 mod running;
 mod snapshot;
 mod spans;
-mod strangers;
 mod streams;
+mod timeouts;
 mod tls;
-mod turns;
 mod watch;
 mod websocket;
-mod weighed;

@@ -1,4 +1,4 @@
-//! The names dashboards and alerts for etcd know: each has a value, or `docs/metrics.md` says why it has none.
+//! The names dashboards and alerts for etcd know: each has a value, or `docs/metrics.md` explains its absence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +6,9 @@ use prost::Message as _;
 use store_proto::etcdserverpb as pb;
 use tokio_stream::StreamExt as _;
 
+use super::bad_input::{post, response_to};
 use super::http::get_at;
 use super::running::{bytes, start, start_with};
-use super::strangers::{post, said_to};
 
 /// The document that lists the exported and the omitted metrics.
 const DOCUMENT: &str = include_str!("../../../../docs/metrics.md");
@@ -106,9 +106,11 @@ async fn every_known_name_has_a_value_or_a_reason() {
     for (prefix, names) in KNOWN {
         for name in names.split_ascii_whitespace() {
             let name = format!("{prefix}{name}");
-            let (told, excused) = (announced.contains(&*name), absent.contains(&*name));
-            if told == excused {
-                wrong.push(format!("{name}: told {told}, listed as absent {excused}"));
+            let (is_announced, excused) = (announced.contains(&*name), absent.contains(&*name));
+            if is_announced == excused {
+                wrong.push(format!(
+                    "{name}: announced {is_announced}, listed as absent {excused}"
+                ));
             }
         }
     }
@@ -194,7 +196,7 @@ async fn requests_of_the_gateway_are_counted_as_calls() {
         "{}",
         "no request at all",
     ] {
-        said_to(&store, &post("/v3/kv/range", body.as_bytes())).await;
+        response_to(&store, &post("/v3/kv/range", body.as_bytes())).await;
     }
     let page = get_at(store.address(), "/metrics").await;
     for (name, code, wanted) in [

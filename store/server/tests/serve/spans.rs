@@ -110,14 +110,14 @@ fn attributes(all: &[KeyValue]) -> BTreeMap<&str, String> {
 }
 
 /// The spans that the collector has received.
-type Told = Arc<Mutex<Vec<ResourceSpans>>>;
+type Collected = Arc<Mutex<Vec<ResourceSpans>>>;
 
 /// A collector on a free port.
-async fn collector() -> (String, Told) {
+async fn collector() -> (String, Collected) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let told = Told::default();
-    let notes = Arc::clone(&told);
+    let collected = Collected::default();
+    let notes = Arc::clone(&collected);
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             let notes = Arc::clone(&notes);
@@ -140,7 +140,7 @@ async fn collector() -> (String, Told) {
             tokio::spawn(builder.serve_connection(TokioIo::new(socket), serve));
         }
     });
-    (address, told)
+    (address, collected)
 }
 
 fn traces(collector: &str, per_million: u32) -> Option<Traces> {
@@ -153,25 +153,25 @@ fn traces(collector: &str, per_million: u32) -> Option<Traces> {
 }
 
 /// The spans a collector has received by the time the server has stopped.
-fn spans(told: &Told) -> Vec<Span> {
-    let told = told.lock().unwrap();
-    for of_resource in told.iter() {
+fn spans(collected: &Collected) -> Vec<Span> {
+    let collected = collected.lock().unwrap();
+    for of_resource in collected.iter() {
         let resource = of_resource.resource.as_ref().unwrap();
         let names = attributes(&resource.attributes);
         assert_eq!(names["service.name"], "etcd");
         assert_eq!(names["service.instance.id"], "m1");
     }
-    let scopes = told.iter().flat_map(|one| &one.scope_spans);
+    let scopes = collected.iter().flat_map(|one| &one.scope_spans);
     scopes.flat_map(|scope| scope.spans.clone()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_is_a_span_from_its_head_to_its_end() {
-    let (address, told) = collector().await;
+    let (address, collected) = collector().await;
     let store = start_with(|config| config.traces = traces(&address, 1_000_000)).await;
     store.put("a", "1").await;
-    let nobody = pb::LeaseRevokeRequest { id: 404 };
-    store.lease().lease_revoke(nobody).await.unwrap_err();
+    let unknown_lease = pb::LeaseRevokeRequest { id: 404 };
+    store.lease().lease_revoke(unknown_lease).await.unwrap_err();
     let hash = pb::DowngradeRequest {
         action: 1,
         version: "3.6.0".to_owned(),
@@ -188,14 +188,14 @@ async fn every_request_is_a_span_from_its_head_to_its_end() {
     assert_eq!(revoked.0, 404);
     // Streams over JSON end with a line that gives the reason: the first one of all, or one behind others.
     for (body, status) in [("7", 400), (r#"{"ID":"404"}7"#, 200)] {
-        let (answered, said) = post_at(store.address(), "/v3/lease/keepalive", body).await;
-        assert_eq!(answered, status, "{said}");
-        let last = said.lines().last().unwrap();
-        assert!(last.starts_with(r#"{"error":"#), "{said}");
+        let (answered, response_body) = post_at(store.address(), "/v3/lease/keepalive", body).await;
+        assert_eq!(answered, status, "{response_body}");
+        let last = response_body.lines().last().unwrap();
+        assert!(last.starts_with(r#"{"error":"#), "{response_body}");
     }
     store.server.stop().await;
 
-    let spans = spans(&told);
+    let spans = spans(&collected);
     let seen: Vec<_> = spans
         .iter()
         .map(|span| {
@@ -226,7 +226,7 @@ async fn every_request_is_a_span_from_its_head_to_its_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sampled_request_gets_a_span_in_the_caller_s_trace() {
-    let (address, told) = collector().await;
+    let (address, collected) = collector().await;
     let store = start_with(|config| config.traces = traces(&address, 0)).await;
     let (trace, caller) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
     for (flags, key) in [("01", "traced"), ("00", "not traced")] {
@@ -243,7 +243,7 @@ async fn a_sampled_request_gets_a_span_in_the_caller_s_trace() {
     store.put("a", "1").await;
     store.server.stop().await;
 
-    let spans = spans(&told);
+    let spans = spans(&collected);
     assert_eq!(spans.len(), 1, "{spans:?}");
     let hex = |id: &[u8]| {
         id.iter()
@@ -257,9 +257,9 @@ async fn a_sampled_request_gets_a_span_in_the_caller_s_trace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_collector_blocks_neither_requests_nor_shutdown() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let nobody = listener.local_addr().unwrap().to_string();
+    let unknown_lease = listener.local_addr().unwrap().to_string();
     drop(listener);
-    let store = start_with(|config| config.traces = traces(&nobody, 1_000_000)).await;
+    let store = start_with(|config| config.traces = traces(&unknown_lease, 1_000_000)).await;
     for number in 0..50 {
         store.put("a", &number.to_string()).await;
     }

@@ -12,9 +12,9 @@ use tonic::Streaming;
 use crate::running::{Running, bytes, start_with};
 
 /// Long enough for an answer that is not held back, many times over.
-const A_WHILE: Duration = Duration::from_millis(300);
+const RESPONSE_WAIT: Duration = Duration::from_millis(300);
 
-/// A watch that has begun, and so a call that goes on until both are dropped.
+/// A watch that has begun, and so a call that stays open until both are dropped.
 async fn watch(store: &Running) -> (mpsc::Sender<pb::WatchRequest>, Streaming<pb::WatchResponse>) {
     let create = pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
@@ -36,7 +36,7 @@ async fn a_call_beyond_the_stream_limit_waits_for_one_to_end() {
     let first = watch(&store).await;
     let _second = watch(&store).await;
     let mut third = Box::pin(store.put("a", "1"));
-    let early = tokio::time::timeout(A_WHILE, &mut third).await;
+    let early = tokio::time::timeout(RESPONSE_WAIT, &mut third).await;
     assert!(early.is_err(), "a third call was answered: {early:?}");
     assert_eq!((&mut third).now_or_never(), None);
     drop(first);

@@ -199,13 +199,13 @@ async fn client_cert_auth_accepts_only_a_valid_certificate() {
     let expired = secured.authority.issue("expired", expired);
     let foreign = Authority::new(secured.folder.path(), "foreign").issue("f", Holder::default());
     assert!(secured.ask(Some(&good)).await.is_ok());
-    for (shown, said) in [
+    for (shown, expected) in [
         (None, "CertificateRequired"),
         (Some(&expired), "CertificateExpired"),
         (Some(&foreign), "UnknownCA"),
     ] {
         let error = secured.ask(shown).await.unwrap_err();
-        assert!(error.contains(said), "{said}: {error}");
+        assert!(error.contains(expected), "{expected}: {error}");
     }
     // Valid clients are not affected.
     assert!(secured.ask(Some(&good)).await.is_ok());
@@ -278,13 +278,13 @@ async fn files_that_change_are_used_at_once_and_streams_stay_open() {
     secured.authority.revoke("list", &[]);
     until(async || secured.ask(Some(&client)).await.is_ok()).await;
     let mut newer = Authority::new(secured.folder.path(), "newer");
-    let newcomer = newer.issue("newcomer", Holder::default());
+    let new_container = newer.issue("newcomer", Holder::default());
     // The test's client trusts the same file: it holds both, as while authorities change.
     let both = [secured.file("authority.pem"), secured.file("newer.pem")]
         .map(|file| std::fs::read_to_string(file).unwrap())
         .concat();
     std::fs::write(secured.file("authority.pem"), both).unwrap();
-    until(async || secured.ask(Some(&newcomer)).await.is_ok()).await;
+    until(async || secured.ask(Some(&new_container)).await.is_ok()).await;
     // The first stream has seen nothing of it.
     assert!(ask(&mut open, HEALTH).await.unwrap().contains("200 OK"));
 }
@@ -300,12 +300,12 @@ async fn shown_serial(secured: &Secured, client: &Pair) -> Option<u64> {
 }
 
 async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let patience = std::time::Duration::from_secs(20);
-    let deadline = tokio::time::Instant::now() + patience;
+    let timeout = std::time::Duration::from_secs(20);
+    let deadline = tokio::time::Instant::now() + timeout;
     while !holds().await {
         assert!(
             tokio::time::Instant::now() < deadline,
-            "not within {patience:?}"
+            "not within {timeout:?}"
         );
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }

@@ -29,12 +29,12 @@ async fn open(store: &Running, path: &str, protocol: Option<&str>) -> Result<Soc
         .map(|(socket, _)| socket)
 }
 
-async fn say(socket: &mut Socket, object: Value) {
+async fn send(socket: &mut Socket, object: Value) {
     let text = Message::text(object.to_string());
     socket.send(text).await.unwrap();
 }
 
-async fn hear(socket: &mut Socket) -> Value {
+async fn receive(socket: &mut Socket) -> Value {
     let message = tokio::time::timeout(Duration::from_secs(20), socket.next()).await;
     let message = message.unwrap().unwrap().unwrap();
     serde_json::from_str(message.to_text().unwrap()).unwrap()
@@ -45,19 +45,22 @@ async fn an_open_watch_accepts_further_requests() {
     let store = start().await;
     let mut socket = open(&store, "/v3/watch", None).await.unwrap();
     // YQ== = a, Yg== = b.
-    say(&mut socket, json!({ "create_request": { "key": "YQ==" } })).await;
-    assert_eq!(hear(&mut socket).await["result"]["created"], true);
+    send(&mut socket, json!({ "create_request": { "key": "YQ==" } })).await;
+    assert_eq!(receive(&mut socket).await["result"]["created"], true);
     store.put("a", "1").await;
-    let told = hear(&mut socket).await;
-    assert_eq!(told["result"]["events"][0]["kv"]["value"], "MQ==", "{told}");
-    say(&mut socket, json!({ "create_request": { "key": "Yg==" } })).await;
-    assert_eq!(hear(&mut socket).await["result"]["watch_id"], "1");
+    let response = receive(&mut socket).await;
+    assert_eq!(
+        response["result"]["events"][0]["kv"]["value"], "MQ==",
+        "{response}"
+    );
+    send(&mut socket, json!({ "create_request": { "key": "Yg==" } })).await;
+    assert_eq!(receive(&mut socket).await["result"]["watch_id"], "1");
     store.put("b", "2").await;
-    assert_eq!(hear(&mut socket).await["result"]["watch_id"], "1");
+    assert_eq!(receive(&mut socket).await["result"]["watch_id"], "1");
     // The server's shutdown is reported to the client and does not wait for it.
     store.server.stop().await;
-    let told = hear(&mut socket).await;
-    assert_eq!(told["error"]["grpc_code"], 14, "{told}");
+    let response = receive(&mut socket).await;
+    assert_eq!(response["error"]["grpc_code"], 14, "{response}");
     while let Some(Ok(message)) = socket.next().await {
         assert!(message.is_close(), "{message:?}");
     }
@@ -68,12 +71,12 @@ async fn a_unary_call_gets_one_response_and_a_close() {
     let store = start().await;
     store.put("a", &"long".repeat(300_000)).await;
     let mut socket = open(&store, "/v3/kv/range", None).await.unwrap();
-    say(&mut socket, json!({ "key": "YQ==" })).await;
-    let told = hear(&mut socket).await;
-    assert_eq!(told["count"], "1");
+    send(&mut socket, json!({ "key": "YQ==" })).await;
+    let response = receive(&mut socket).await;
+    assert_eq!(response["count"], "1");
     assert!(socket.next().await.unwrap().unwrap().is_close());
     let mut socket = open(&store, "/v3/no/such", None).await.unwrap();
-    assert_eq!(hear(&mut socket).await["message"], "Not Found");
+    assert_eq!(receive(&mut socket).await["message"], "Not Found");
 }
 
 #[tokio::test]
@@ -94,9 +97,13 @@ async fn a_page_shows_its_token_among_the_protocols() {
     let protocols = format!("Bearer, {}", answer["token"].as_str().unwrap());
     for (protocols, canceled) in [(Some(protocols.as_str()), false), (None, true)] {
         let mut socket = open(&store, "/v3/watch", protocols).await.unwrap();
-        say(&mut socket, json!({ "create_request": { "key": "YQ==" } })).await;
-        let told = hear(&mut socket).await;
-        assert_eq!(told["result"]["canceled"] == true, canceled, "{told}");
+        send(&mut socket, json!({ "create_request": { "key": "YQ==" } })).await;
+        let response = receive(&mut socket).await;
+        assert_eq!(
+            response["result"]["canceled"] == true,
+            canceled,
+            "{response}"
+        );
     }
 }
 
@@ -105,8 +112,8 @@ async fn a_websocket_counts_toward_the_connection_limit() {
     // One is the test's own.
     let store = start_with(|config| config.connections_max = 2).await;
     let mut socket = open(&store, "/v3/watch", None).await.unwrap();
-    say(&mut socket, json!({ "create_request": { "key": "YQ==" } })).await;
-    assert_eq!(hear(&mut socket).await["result"]["created"], true);
+    send(&mut socket, json!({ "create_request": { "key": "YQ==" } })).await;
+    assert_eq!(receive(&mut socket).await["result"]["created"], true);
     let mut next = Box::pin(get_at(store.address(), "/version"));
     let waits = tokio::time::timeout(Duration::from_millis(200), &mut next).await;
     assert!(waits.is_err(), "there was a place: {waits:?}");

@@ -76,7 +76,7 @@ impl Generator {
                 continue;
             }
             self.permissions.push(granted);
-            let perm_type = perm_type.unwrap_or_else(|| self.chance.random_range(0..3));
+            let perm_type = perm_type.unwrap_or_else(|| self.rng.random_range(0..3));
             return pb::AuthRoleGrantPermissionRequest {
                 name: role.to_owned(),
                 perm: Some(authpb::Permission {
@@ -100,7 +100,7 @@ impl Generator {
 
     pub(super) fn auth(&mut self) -> Act {
         let password = self.pick(&PASSWORDS);
-        match self.chance.random_range(0..100) {
+        match self.rng.random_range(0..100) {
             0..22 => self.login(),
             22..26 => Act::AuthStatus(pb::AuthStatusRequest {}),
             26..28 => Act::AuthEnable(pb::AuthEnableRequest {}),
@@ -156,7 +156,7 @@ impl Generator {
             _ => {
                 let known = self.permissions.len();
                 let (role, key, range_end) = if known > 0 && self.odds(70) {
-                    let at = self.chance.random_range(0..known);
+                    let at = self.rng.random_range(0..known);
                     self.permissions[at].clone()
                 } else {
                     let (key, range_end) = self.range_of_keys();

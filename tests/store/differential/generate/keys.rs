@@ -47,12 +47,12 @@ impl Generator {
     }
 
     fn value(&mut self) -> Bytes {
-        match self.chance.random_range(0..1000) {
+        match self.rng.random_range(0..1000) {
             0..4 => vec![b'v'; LARGE].into(),
             4 => vec![b'v'; TOO_LARGE].into(),
             5..100 => Bytes::new(),
             _ => {
-                let number = self.chance.random_range(0..5);
+                let number = self.rng.random_range(0..5);
                 format!("v{number}").into()
             }
         }
@@ -61,7 +61,7 @@ impl Generator {
     /// A key and the end of a range: one key, a prefix, all from the key, or any end at all.
     pub(super) fn range_of_keys(&mut self) -> (Vec<u8>, Vec<u8>) {
         let key = self.key();
-        let end = match self.chance.random_range(0..100) {
+        let end = match self.rng.random_range(0..100) {
             0..40 => Vec::new(),
             40..60 => after_prefix(&key),
             60..80 => vec![0],
@@ -71,7 +71,7 @@ impl Generator {
     }
 
     pub(super) fn keys(&mut self) -> Act {
-        match self.chance.random_range(0..100) {
+        match self.rng.random_range(0..100) {
             0..28 => Act::Range(self.range()),
             28..56 => Act::Put(self.put()),
             56..68 => Act::Delete(self.delete()),
@@ -189,7 +189,7 @@ impl Generator {
 
     fn op(&mut self, depth: usize) -> pb::RequestOp {
         use pb::request_op::Request;
-        let request = match self.chance.random_range(0..100) {
+        let request = match self.rng.random_range(0..100) {
             0 => None,
             1..35 => Some(Request::RequestPut(self.put())),
             35..65 => Some(Request::RequestRange(self.range())),
@@ -210,12 +210,12 @@ impl Generator {
         } else {
             self.range_of_keys()
         };
-        let target = self.chance.random_range(0..5);
+        let target = self.rng.random_range(0..5);
         // Sometimes the value is for another target than the named one, or is missing.
         let given = if self.odds(95) {
             target
         } else {
-            self.chance.random_range(0..6)
+            self.rng.random_range(0..6)
         };
         let number = self.pick(&[0, 0, 1, 2, CURRENT, CURRENT - 1, CURRENT - 3, -1]);
         let small = self.pick(&[0, 0, 1, 1, 2, 3, -1]);
@@ -232,7 +232,7 @@ impl Generator {
             _ => None,
         };
         pb::Compare {
-            result: self.chance.random_range(0..4),
+            result: self.rng.random_range(0..4),
             target,
             key: key.into(),
             range_end: range_end.into(),

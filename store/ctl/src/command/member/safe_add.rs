@@ -235,13 +235,13 @@ mod tests {
     #[test]
     fn each_stage_has_a_description() {
         let refused = Status::unavailable("etcdserver: unhealthy cluster");
-        for (stage, said) in [
+        for (stage, expected) in [
             (Stage::Unstarted, "not been started"),
             (Stage::Learning(Some(7)), "up to 7"),
             (Stage::Learning(None), "do not answer"),
             (Stage::Ready, "unhealthy cluster"),
         ] {
-            assert!(describe(stage, &refused).contains(said), "{stage:?}");
+            assert!(describe(stage, &refused).contains(expected), "{stage:?}");
         }
     }
 }

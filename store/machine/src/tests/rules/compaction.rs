@@ -160,8 +160,8 @@ fn a_key_written_twice_in_one_revision() {
             ..TxnRequest::default()
         })
         .unwrap();
-    let told_of = ["+k@2", "+k@2<", "-k@2<", "+k@2"];
-    assert_eq!(store.events(2).unwrap(), told_of);
+    let expected_events = ["+k@2", "+k@2<", "-k@2<", "+k@2"];
+    assert_eq!(store.events(2).unwrap(), expected_events);
     let versions = (65 + 1) + (65 + 2) + 65 + (65 + 3);
     assert_eq!(store.machine.size_bytes(), versions);
     store.compact(2).unwrap();

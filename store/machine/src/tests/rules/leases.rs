@@ -81,7 +81,11 @@ fn revoking_deletes_all_keys_in_one_revision() {
         (Ok(Reply::LeaseRevoke), Revision(6))
     );
     assert_eq!(
-        applied.events.iter().map(told).collect::<Vec<_>>(),
+        applied
+            .events
+            .iter()
+            .map(describe_event)
+            .collect::<Vec<_>>(),
         ["-a@6<", "-b@6<", "-c@6<"]
     );
     assert_eq!(store.keys(from("")), ["free"]);

@@ -247,15 +247,15 @@ fn deleting_and_compacting_make_room() {
 fn freed_space_clears_automatic_alarms_but_not_manual_ones() {
     use SpaceChange::{Free, Full};
     let full = AlarmKind::NoSpace;
-    let by_itself = Command::Space(Full { member: 1 });
+    let automatic = Command::Space(Full { member: 1 });
     let table = [
-        (vec![by_itself.clone()], false),
+        (vec![automatic.clone()], false),
         (vec![raise(1, full)], true),
-        (vec![raise(2, full), by_itself.clone()], true),
-        (vec![by_itself.clone(), raise(1, full)], true),
-        (vec![raise(1, full), by_itself.clone()], true),
+        (vec![raise(2, full), automatic.clone()], true),
+        (vec![automatic.clone(), raise(1, full)], true),
+        (vec![raise(1, full), automatic.clone()], true),
         (
-            vec![raise(1, full), clear(1, full), by_itself.clone()],
+            vec![raise(1, full), clear(1, full), automatic.clone()],
             false,
         ),
     ];

@@ -137,9 +137,9 @@ fn one_revision_and_events_in_the_order_of_operations() {
     ]);
     let applied = store.apply(Command::Txn(txn));
     assert_eq!(applied.revision, Revision(3));
-    let told_of: Vec<_> = applied.events.iter().map(told).collect();
-    assert_eq!(told_of, ["+z@3", "-old@3<", "+a@3"]);
-    assert_eq!(store.events(3).unwrap(), told_of);
+    let expected_events: Vec<_> = applied.events.iter().map(describe_event).collect();
+    assert_eq!(expected_events, ["+z@3", "-old@3<", "+a@3"]);
+    assert_eq!(store.events(3).unwrap(), expected_events);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn put_answers_with_the_former_pair_if_asked() {
     // Watchers get the previous pair whether or not the writer requested it.
     let applied = store.apply(Command::Put(put("k", "3")));
     assert_eq!(applied.reply, Ok(Reply::Put(PutReply { prev: None })));
-    assert_eq!(told(&applied.events[0]), "+k@4<");
+    assert_eq!(describe_event(&applied.events[0]), "+k@4<");
 }
 
 #[test]
@@ -118,7 +118,11 @@ fn deletes() {
         }))
     );
     assert_eq!(
-        applied.events.iter().map(told).collect::<Vec<_>>(),
+        applied
+            .events
+            .iter()
+            .map(describe_event)
+            .collect::<Vec<_>>(),
         ["-b@6<", "-c@6<"]
     );
     let bare = KeyValue {

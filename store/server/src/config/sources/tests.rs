@@ -42,9 +42,9 @@ fn switches_are_read_as_go_reads_them() {
         ("--unsafe-no-fsync=1", true),
         ("--unsafe-no-fsync=F", false),
     ] {
-        let said = read(&[flag, "--name", "n"], &[]).unwrap();
-        assert_eq!(said.args.unsafe_no_fsync, wanted, "{flag}");
-        assert_eq!(said.args.name, "n", "{flag} swallowed the next argument");
+        let parsed = read(&[flag, "--name", "n"], &[]).unwrap();
+        assert_eq!(parsed.args.unsafe_no_fsync, wanted, "{flag}");
+        assert_eq!(parsed.args.name, "n", "{flag} swallowed the next argument");
     }
     assert!(read(&["--unsafe-no-fsync=maybe"], &[]).is_err());
 }
@@ -52,18 +52,18 @@ fn switches_are_read_as_go_reads_them() {
 #[test]
 fn a_flag_wins_over_the_environment_with_a_warning() {
     let environment = [("ETCD_NAME", "from-env"), ("ETCD_MAX_TXN_OPS", "9")];
-    let said = read(&["--name=from-flag"], &environment).unwrap();
-    assert_eq!(said.args.name, "from-flag");
-    assert_eq!(said.args.max_txn_ops, 9);
+    let parsed = read(&["--name=from-flag"], &environment).unwrap();
+    assert_eq!(parsed.args.name, "from-flag");
+    assert_eq!(parsed.args.max_txn_ops, 9);
     assert_eq!(
-        said.warnings,
+        parsed.warnings,
         ["ETCD_NAME is overridden by the flag --name and not used"]
     );
 }
 
 #[test]
 fn variables_that_are_not_flags() {
-    let said = read(
+    let parsed = read(
         &[],
         &[
             ("ETCD_NAME", ""),
@@ -74,19 +74,19 @@ fn variables_that_are_not_flags() {
         ],
     )
     .unwrap();
-    assert_eq!(said.args.name, "default");
-    assert_eq!(said.warnings, ["ETCD_NONSENSE is unknown and ignored"]);
+    assert_eq!(parsed.args.name, "default");
+    assert_eq!(parsed.warnings, ["ETCD_NONSENSE is unknown and ignored"]);
 }
 
 #[test]
 fn experimental_spellings_are_taken_with_a_warning() {
-    let said = read(&["--experimental-watch-progress-notify-interval=5s"], &[]).unwrap();
+    let parsed = read(&["--experimental-watch-progress-notify-interval=5s"], &[]).unwrap();
     assert_eq!(
-        said.args.watch_progress_notify_interval,
+        parsed.args.watch_progress_notify_interval,
         Duration::from_secs(5)
     );
     assert_eq!(
-        said.warnings,
+        parsed.warnings,
         [
             "--experimental-watch-progress-notify-interval is now called --watch-progress-notify-interval"
         ]
@@ -95,7 +95,7 @@ fn experimental_spellings_are_taken_with_a_warning() {
 
 #[test]
 fn unsupported_flags_are_accepted_with_neutral_values() {
-    let said = read(
+    let parsed = read(
         &[
             "--cert-file=",
             "--client-cert-auth=false",
@@ -113,8 +113,8 @@ fn unsupported_flags_are_accepted_with_neutral_values() {
         ],
     )
     .unwrap();
-    assert_eq!(said.args.name, "n");
-    assert!(said.warnings.is_empty());
+    assert_eq!(parsed.args.name, "n");
+    assert!(parsed.warnings.is_empty());
 }
 
 #[test]
@@ -177,11 +177,11 @@ fn flags_of_etcd_3_4_map_to_their_current_equivalents() {
         (&[&debug, "--log-level=warn"], &[], "warn", 1),
         (&[&packages], &[], "info", 1),
     ] {
-        let said = read(flags, environment).unwrap();
-        let of = said.effective.iter().find(|of| of.name == "log-level");
+        let parsed = read(flags, environment).unwrap();
+        let of = parsed.effective.iter().find(|of| of.name == "log-level");
         assert_eq!(of.unwrap().value, level, "{flags:?} {environment:?}");
-        assert_eq!(said.warnings.len(), warnings, "{:?}", said.warnings);
-        assert!(said.warnings[0].contains("3.4"), "{:?}", said.warnings);
+        assert_eq!(parsed.warnings.len(), warnings, "{:?}", parsed.warnings);
+        assert!(parsed.warnings[0].contains("3.4"), "{:?}", parsed.warnings);
     }
 }
 
@@ -228,18 +228,18 @@ fn flags_override_the_environment_which_overrides_the_file() {
         ),
     ] {
         let environment: Vec<_> = environment.into_iter().chain(more).collect();
-        let said = read(&flags, &environment).unwrap();
-        assert_eq!(said.args.name, "of-file");
-        assert_eq!(said.args.max_txn_ops, 9);
-        assert_eq!(said.args.snapshot_count, 11);
-        let progress = said.args.watch_progress_notify_interval;
+        let parsed = read(&flags, &environment).unwrap();
+        assert_eq!(parsed.args.name, "of-file");
+        assert_eq!(parsed.args.max_txn_ops, 9);
+        assert_eq!(parsed.args.snapshot_count, 11);
+        let progress = parsed.args.watch_progress_notify_interval;
         assert_eq!(progress, Duration::from_secs(5));
-        let near = said
+        let near = parsed
             .warnings
             .iter()
             .any(|line| line.contains("did you mean data-dir?"));
-        assert!(near, "{:?}", said.warnings);
-        let lines: Vec<String> = said.effective.iter().map(Effective::to_string).collect();
+        assert!(near, "{:?}", parsed.warnings);
+        let lines: Vec<String> = parsed.effective.iter().map(Effective::to_string).collect();
         for line in [
             "name: \"of-file\"  # configuration file",
             "max-txn-ops: \"9\"  # ETCD_MAX_TXN_OPS",

@@ -95,10 +95,10 @@ const fn id(cluster: u64, member: u64) -> Identity {
 /// Member 1 of cluster 7 and the other, which knows it as member 1.
 fn pair(other: Identity) -> (End, End) {
     let (one, two) = (listener(), listener());
-    let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
     (
-        end(id(7, 1), one, 2, &two_too),
-        end(other, two, 1, &one_too),
+        end(id(7, 1), one, 2, &two_clone),
+        end(other, two, 1, &one_clone),
     )
 }
 
@@ -108,21 +108,21 @@ impl End {
     }
 
     /// The next peer events: a received message, or `None` for "unreachable".
-    fn heard(&self, until: impl Fn(&[Option<PeerMessage>]) -> bool) -> Vec<Option<PeerMessage>> {
+    fn receive(&self, until: impl Fn(&[Option<PeerMessage>]) -> bool) -> Vec<Option<PeerMessage>> {
         let deadline = Instant::now() + LONG;
-        let mut heard = Vec::new();
-        while !until(&heard) {
-            assert!(Instant::now() < deadline, "received only {heard:?}");
+        let mut received = Vec::new();
+        while !until(&received) {
+            assert!(Instant::now() < deadline, "received only {received:?}");
             let mut messages = Vec::new();
             self.inbox.wait(Some(deadline));
             self.inbox.drain_into(&mut messages);
-            heard.extend(messages.into_iter().filter_map(|message| match message {
+            received.extend(messages.into_iter().filter_map(|message| match message {
                 DriverMessage::Peer { message, .. } => Some(Some(message)),
                 DriverMessage::PeerUnreachable(_) => Some(None),
                 _ => None,
             }));
         }
-        heard
+        received
     }
 
     fn wait(&self, what: &str, holds: impl Fn(&PeerCounters) -> bool) {
@@ -146,7 +146,10 @@ fn entries_arrive_in_order_and_pings_are_answered() {
         .iter()
         .map(|&bytes| Some(append(2, 1, bytes)))
         .collect();
-    assert_eq!(two.heard(|heard| heard.len() >= sizes.len()), wanted);
+    assert_eq!(
+        two.receive(|received| received.len() >= sizes.len()),
+        wanted
+    );
     one.wait("a pong", |counters| counters.round_trip.count() > 0);
     two.wait("bytes", |counters| {
         counters.received_bytes.get() > 3_000_000
@@ -158,40 +161,44 @@ fn entries_arrive_in_order_and_pings_are_answered() {
 fn urgent_messages_are_queued_until_the_first_stream() {
     let (one, two) = pair(id(7, 2));
     one.send(2, heartbeat(2, 1));
-    let heard = two.heard(|heard| !heard.is_empty());
-    assert_eq!(heard, [Some(heartbeat(2, 1))]);
+    let received = two.receive(|received| !received.is_empty());
+    assert_eq!(received, [Some(heartbeat(2, 1))]);
 }
 
 #[test]
 fn a_peer_that_comes_back_is_connected_again() {
     let (one, two) = (listener(), listener());
-    let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
-    let here = end(id(7, 1), one, 2, &two_too);
-    let mut there = end(id(7, 2), two, 1, &one_too);
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let here = end(id(7, 1), one, 2, &two_clone);
+    let mut there = end(id(7, 2), two, 1, &one_clone);
     here.wait("connected", |counters| counters.connected.get() == 1);
     there.peers.take().unwrap().stop();
     here.wait("disconnected", |counters| counters.connected.get() == 0);
-    let heard = here.heard(|heard| !heard.is_empty());
-    assert_eq!(heard, [None], "raft is notified");
+    let received = here.receive(|received| !received.is_empty());
+    assert_eq!(received, [None], "raft is notified");
     here.send(2, append(2, 1, 1));
-    assert_eq!(here.heard(|heard| !heard.is_empty()), [None], "no stream");
+    assert_eq!(
+        here.receive(|received| !received.is_empty()),
+        [None],
+        "no stream"
+    );
 
-    let again = end(id(7, 2), two_too.try_clone().unwrap(), 1, &one_too);
+    let again = end(id(7, 2), two_clone.try_clone().unwrap(), 1, &one_clone);
     here.wait("connected again", |counters| counters.connected.get() == 1);
     here.send(2, append(2, 1, 5));
-    let heard = again.heard(|heard| !heard.is_empty());
-    assert_eq!(heard, [Some(append(2, 1, 5))]);
+    let received = again.receive(|received| !received.is_empty());
+    assert_eq!(received, [Some(append(2, 1, 5))]);
 }
 
 #[test]
 fn a_moved_peer_is_reconnected_and_a_removed_one_is_dropped() {
     let (one, two, elsewhere) = (listener(), listener(), listener());
-    let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
     let there = elsewhere.try_clone().unwrap();
-    let here = end(id(7, 1), one, 2, &two_too);
-    let _before = end(id(7, 2), two, 1, &one_too);
+    let here = end(id(7, 1), one, 2, &two_clone);
+    let _before = end(id(7, 2), two, 1, &one_clone);
     here.wait("connected", |counters| counters.connected.get() == 1);
-    let moved = end(id(7, 2), elsewhere, 1, &one_too);
+    let moved = end(id(7, 2), elsewhere, 1, &one_clone);
     here.directory.set(&[member(2, &there)], BTreeSet::new());
     here.wait("disconnected or connected again", |_| {
         here.send(2, append(2, 1, 9));
@@ -207,11 +214,11 @@ fn a_moved_peer_is_reconnected_and_a_removed_one_is_dropped() {
 
 #[test]
 fn peers_with_a_wrong_cluster_or_member_id_are_refused() {
-    for stranger in [id(8, 2), id(7, 3)] {
-        let (one, two) = pair(stranger);
+    for outsider in [id(8, 2), id(7, 3)] {
+        let (one, two) = pair(outsider);
         one.wait("refused", |counters| counters.sent_failures.get() > 0);
-        assert_eq!(one.counters.connected.get(), 0, "{stranger:?}");
-        if stranger.cluster != 7 {
+        assert_eq!(one.counters.connected.get(), 0, "{outsider:?}");
+        if outsider.cluster != 7 {
             two.wait("refused", |counters| counters.sent_failures.get() > 0);
             assert_eq!(two.counters.connected.get(), 0);
         }
@@ -224,21 +231,21 @@ fn a_removed_member_is_notified_and_its_stream_ended() {
     one.wait("connected", |counters| counters.connected.get() == 1);
     two.wait("connected", |counters| counters.connected.get() == 1);
     one.directory.set(&[], BTreeSet::from([2]));
-    let member_list = |said: &Option<PeerMessage>| *said == Some(PeerMessage::Removed);
-    let heard = two.heard(|heard| heard.iter().any(member_list));
-    assert_eq!(heard.into_iter().filter(member_list).count(), 1);
+    let member_list = |sent: &Option<PeerMessage>| *sent == Some(PeerMessage::Removed);
+    let received = two.receive(|received| received.iter().any(member_list));
+    assert_eq!(received.into_iter().filter(member_list).count(), 1);
 }
 
 /// Sends these bytes to the listener and waits until it closes the connection.
-fn closed(there: SocketAddr, said: &[u8]) {
+fn closed(there: SocketAddr, sent: &[u8]) {
     let mut stream = TcpStream::connect(there).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
     // Closed half way is closed.
-    let _ = stream.write_all(said);
-    let mut heard = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut heard) {
+    let _ = stream.write_all(sent);
+    let mut received = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut received) {
         let waited = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
-        assert!(!waited, "{:?} is listened to", &said[..said.len().min(60)]);
+        assert!(!waited, "{:?} is listened to", &sent[..sent.len().min(60)]);
     }
 }
 
@@ -246,10 +253,10 @@ fn closed(there: SocketAddr, said: &[u8]) {
 #[test]
 fn garbage_is_closed_and_harms_no_member() {
     let (one, two) = (listener(), listener());
-    let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
     let there = one.local_addr().unwrap();
-    let here = end(id(7, 1), one, 2, &two_too);
-    let other = end(id(7, 2), two, 1, &one_too);
+    let here = end(id(7, 1), one, 2, &two_clone);
+    let other = end(id(7, 2), two, 1, &one_clone);
     here.wait("connected", |counters| counters.connected.get() == 1);
     other.wait("connected", |counters| counters.connected.get() == 1);
 
@@ -274,7 +281,7 @@ fn garbage_is_closed_and_harms_no_member() {
     .take(1 << 20)
     .collect();
     let known = |frame: Vec<u8>| [greeting(7, 9, 1), frame].concat();
-    for said in [
+    for sent in [
         b"GET / HTTP/1.1\r\nHost: somewhere\r\nAccept: anything\r\n\r\n".to_vec(),
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\0\x04\x01\0\0\0\0".to_vec(),
         [b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03", &random[..512]].concat(),
@@ -292,7 +299,7 @@ fn garbage_is_closed_and_harms_no_member() {
         known([&5_u32.to_be_bytes(), &random[..100]].concat()),
         known(frame(300, &[&[0][..], &random[..299]].concat())),
     ] {
-        closed(there, &said);
+        closed(there, &sent);
     }
     // Incomplete frames from unknown members: the server waits for one, and has no memory for a second.
     let half = |member: u64| {
@@ -316,7 +323,7 @@ fn garbage_is_closed_and_harms_no_member() {
         .collect();
     other.send(1, append(1, 2, 3_000_000));
     assert_eq!(
-        here.heard(|heard| !heard.is_empty()),
+        here.receive(|received| !received.is_empty()),
         [Some(append(1, 2, 3_000_000))]
     );
     drop((both, silent));
@@ -337,11 +344,11 @@ async fn a_joining_member_can_fetch_the_member_list() {
     drop(end);
     // Something else listens there.
     let url = Address::http(there.local_addr().unwrap());
-    let stranger = std::thread::spawn(move || drop(there.accept()));
+    let outsider = std::thread::spawn(move || drop(there.accept()));
     let error = inquiry::fetch_members(&url, &Dialer::default())
         .await
         .unwrap_err();
-    stranger.join().unwrap();
+    outsider.join().unwrap();
     let refused = matches!(
         error,
         inquiry::InquiryError::Refused(_) | inquiry::InquiryError::Connect(_)
@@ -372,10 +379,10 @@ fn pair_over_tls(
         Some(TlsReloader::new("peer", settings, None).unwrap())
     };
     let (one, two) = (listener(), listener());
-    let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
     (
-        end_over(reloader(first), id(7, 1), one, 2, &two_too),
-        end_over(reloader(second), id(7, 2), two, 1, &one_too),
+        end_over(reloader(first), id(7, 1), one, 2, &two_clone),
+        end_over(reloader(second), id(7, 2), two, 1, &one_clone),
     )
 }
 
@@ -388,12 +395,12 @@ fn peers_exchange_messages_over_tls_in_both_directions() {
     two.wait("connected", |counters| counters.connected.get() == 1);
     one.send(2, append(2, 1, 3_000_000));
     assert_eq!(
-        two.heard(|heard| !heard.is_empty()),
+        two.receive(|received| !received.is_empty()),
         [Some(append(2, 1, 3_000_000))]
     );
     two.send(1, append(1, 2, 5));
     assert_eq!(
-        one.heard(|heard| !heard.is_empty()),
+        one.receive(|received| !received.is_empty()),
         [Some(append(1, 2, 5))]
     );
 }
@@ -401,7 +408,7 @@ fn peers_exchange_messages_over_tls_in_both_directions() {
 #[test]
 fn a_peer_with_a_wrong_certificate_is_refused() {
     let names = || Allowed::CommonNames(vec!["somebody".to_owned()]);
-    let stranger: fn(&mut Authority) -> Pair = |authority| {
+    let outsider: fn(&mut Authority) -> Pair = |authority| {
         authority.issue(
             "2",
             Holder {
@@ -429,7 +436,7 @@ fn a_peer_with_a_wrong_certificate_is_refused() {
         )
     };
     for (second, allowed) in [
-        (stranger, names()),
+        (outsider, names()),
         (expired, Allowed::All),
         (elsewhere, Allowed::All),
     ] {
@@ -458,9 +465,9 @@ fn over_tls_or_not_must_be_the_same_on_both_sides() {
     };
     let reloader = TlsReloader::new("peer", settings, None).unwrap();
     let (one, two) = (listener(), listener());
-    let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
-    let secure = end_over(Some(reloader), id(7, 1), one, 2, &two_too);
-    let plain = end(id(7, 2), two, 1, &one_too);
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let secure = end_over(Some(reloader), id(7, 1), one, 2, &two_clone);
+    let plain = end(id(7, 2), two, 1, &one_clone);
     secure.wait("refused", |counters| counters.sent_failures.get() > 0);
     plain.wait("refused", |counters| counters.sent_failures.get() > 0);
     assert_eq!(

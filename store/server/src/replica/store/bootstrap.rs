@@ -304,11 +304,11 @@ mod tests {
             ),
             ("a", "t", Existing, of("a", "u"), None),
         ] {
-            let said = resolve(&config(name, token, state), found).err();
-            let said = said.map(|error| error.to_string());
-            assert_eq!(said.is_some(), wanted.is_some(), "{said:?}");
-            if let (Some(said), Some(wanted)) = (said, wanted) {
-                assert!(said.contains(wanted), "{said}");
+            let actual = resolve(&config(name, token, state), found).err();
+            let actual = actual.map(|error| error.to_string());
+            assert_eq!(actual.is_some(), wanted.is_some(), "{actual:?}");
+            if let (Some(actual), Some(wanted)) = (actual, wanted) {
+                assert!(actual.contains(wanted), "{actual}");
             }
         }
     }

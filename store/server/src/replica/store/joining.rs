@@ -389,7 +389,7 @@ mod tests {
     fn inconsistent_join_settings_are_refused_with_a_hint() {
         let whole = [("a", A), ("c", C)];
         let id = |cluster, member| Some(Identity { cluster, member });
-        for (name, list, found, members, said, hint) in [
+        for (name, list, found, members, expected, hint) in [
             (
                 "c",
                 &whole[..],
@@ -442,7 +442,7 @@ mod tests {
         ] {
             let error = resolve(&config(name, list), found, &member_list(members));
             let error = error.err().unwrap();
-            assert!(error.to_string().contains(said), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
             assert!(error.hint().contains(hint), "{}", error.hint());
         }
     }

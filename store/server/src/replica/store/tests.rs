@@ -180,8 +180,8 @@ async fn a_lease_ends_with_its_keys_unless_kept_alive() {
     }
     handle.propose(with_lease).await.unwrap();
     assert_eq!(handle.lease_keep_alive(id).await.unwrap().body, 1);
-    let life = handle.lease_time_to_live(id, true).await.unwrap().body;
-    assert_eq!(life.unwrap().keys, [Bytes::from("leased")]);
+    let time_to_live = handle.lease_time_to_live(id, true).await.unwrap().body;
+    assert_eq!(time_to_live.unwrap().keys, [Bytes::from("leased")]);
     let mut stream = handle.watch();
     stream.create(WatchSpec {
         no_put: true,
@@ -301,9 +301,12 @@ fn a_failed_sync_ends_the_process_before_anything_is_acknowledged() {
         .output()
         .unwrap();
     assert_eq!(child.status.code(), Some(Exit::DiskFailed as i32));
-    let said = String::from_utf8_lossy(&child.stdout);
-    let acknowledged: usize = said.lines().filter(|line| *line == "acknowledged").count();
-    assert_eq!(acknowledged, 10, "{said}");
+    let stdout = String::from_utf8_lossy(&child.stdout);
+    let acknowledged: usize = stdout
+        .lines()
+        .filter(|line| *line == "acknowledged")
+        .count();
+    assert_eq!(acknowledged, 10, "{stdout}");
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let store = Store::start(&StoreConfig::new(dir.path()), vec![]).unwrap();

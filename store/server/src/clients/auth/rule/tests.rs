@@ -28,7 +28,7 @@ const LEASE: i64 = 7;
 const PASSWORD: &str = "secret";
 
 /// The authorization error that a caller gets; `None` = authorized, regardless of the later result.
-type Heard = Option<String>;
+type AuthError = Option<String>;
 
 /// A request of the method, about keys below `k/` where it is about keys.
 fn request(method: Method) -> Vec<u8> {
@@ -242,8 +242,8 @@ async fn every_method_is_authorized_for_each_kind_of_user() {
 
     for &method in Method::ALL {
         renew(&own).await;
-        let heard = call(&mut sender, method, None).await;
-        assert_eq!(heard, None, "{}, authentication off", method.name());
+        let error = call(&mut sender, method, None).await;
+        assert_eq!(error, None, "{}, authentication off", method.name());
     }
     users(&own).await;
     enable(&own).await;
@@ -254,24 +254,25 @@ async fn every_method_is_authorized_for_each_kind_of_user() {
     for &method in Method::ALL {
         let open = Rule::for_method(method) == Rule::Open;
         let [without, reader, writer] = may(method);
-        let say = |allowed: bool, text: &str| (!allowed).then(|| format!("etcdserver: {text}"));
+        let error_unless =
+            |allowed: bool, text: &str| (!allowed).then(|| format!("etcdserver: {text}"));
         let denied = "permission denied";
         let wrong = String::from("no token");
         for (who, token, wanted) in [
-            ("no token", None, say(open, "user name is empty")),
+            ("no token", None, error_unless(open, "user name is empty")),
             (
                 "a wrong token",
                 Some(&wrong),
-                say(open, "invalid auth token"),
+                error_unless(open, "invalid auth token"),
             ),
-            ("a user", Some(&tokens[0]), say(without, denied)),
-            ("a reader", Some(&tokens[1]), say(reader, denied)),
-            ("a writer", Some(&tokens[2]), say(writer, denied)),
+            ("a user", Some(&tokens[0]), error_unless(without, denied)),
+            ("a reader", Some(&tokens[1]), error_unless(reader, denied)),
+            ("a writer", Some(&tokens[2]), error_unless(writer, denied)),
             ("root", Some(&tokens[3]), None),
         ] {
             renew(&own).await;
-            let heard = call(&mut sender, method, token.map(String::as_str)).await;
-            assert_eq!(heard, wanted, "{} with {who}", method.name());
+            let error = call(&mut sender, method, token.map(String::as_str)).await;
+            assert_eq!(error, wanted, "{} with {who}", method.name());
             // Root may even end it all. With the same key, tokens are good again.
             enable(&own).await;
         }
@@ -281,7 +282,11 @@ async fn every_method_is_authorized_for_each_kind_of_user() {
 }
 
 /// Sends a request and returns the result of its authorization.
-async fn call(sender: &mut SendRequest<Full<Bytes>>, method: Method, token: Option<&str>) -> Heard {
+async fn call(
+    sender: &mut SendRequest<Full<Bytes>>,
+    method: Method,
+    token: Option<&str>,
+) -> AuthError {
     let (messages, headers) = exchange(sender, method, token, request(method)).await;
     if method == Method::Watch
         && let Some(answer) = messages.first()

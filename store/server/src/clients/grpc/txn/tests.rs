@@ -181,7 +181,7 @@ fn fields_are_checked_at_every_level() {
             ApiError::EmptyKey,
         ),
         (
-            "operation that says nothing",
+            "empty operation",
             txn(vec![pb::RequestOp { request: None }]),
             ApiError::KeyNotFound,
         ),

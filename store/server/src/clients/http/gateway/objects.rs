@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     /// Reference result from parsing the whole text at once.
-    fn twin(text: &str) -> Vec<serde_json::Value> {
+    fn model(text: &str) -> Vec<serde_json::Value> {
         let values = serde_json::Deserializer::from_str(text).into_iter();
         values.map(Result::unwrap).collect()
     }
@@ -217,7 +217,7 @@ mod tests {
             "{\"e\":\"\\\\\"}\n\n{\"f\":\"\u{fc}]\"}\r\n",
         ] {
             for piece in 1..=text.len().max(1) {
-                assert_eq!(split(text, piece), twin(text), "{text} by {piece}");
+                assert_eq!(split(text, piece), model(text), "{text} by {piece}");
             }
         }
     }

@@ -78,7 +78,7 @@ mod tests {
             assert!(message::<PutRequest>(text.as_bytes()).is_err(), "{text}");
         }
         assert!(message::<TxnRequest>(br#"{"success":[null]}"#).is_err());
-        let crowd = format!(r#"{{"key":null,"x":[{}0]}}"#, "0,".repeat(VALUES_MAX));
-        assert!(message::<PutRequest>(crowd.as_bytes()).is_err());
+        let too_many = format!(r#"{{"key":null,"x":[{}0]}}"#, "0,".repeat(VALUES_MAX));
+        assert!(message::<PutRequest>(too_many.as_bytes()).is_err());
     }
 }

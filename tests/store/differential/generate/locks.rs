@@ -18,14 +18,14 @@ impl Generator {
     fn contest(&mut self) -> Act {
         let elects = self.odds(60);
         let mut moves = Vec::new();
-        for _ in 0..self.chance.random_range(MOVES) {
+        for _ in 0..self.rng.random_range(MOVES) {
             let joined = moves
                 .iter()
                 .filter(|step| matches!(step, Move::Join { .. }));
             let joined = joined.count();
-            let place = self.chance.random_range(0..joined.max(1));
+            let place = self.rng.random_range(0..joined.max(1));
             let over_json = self.odds(40);
-            moves.push(match self.chance.random_range(0..100) {
+            moves.push(match self.rng.random_range(0..100) {
                 0..40 => Move::Join { over_json },
                 40..60 => Move::Release(place),
                 60..70 => Move::Expire(place),
@@ -41,7 +41,7 @@ impl Generator {
                 "contest/lock"
             },
             elects,
-            leases: self.chance.random_range(1..1 << 40) << 8,
+            leases: self.rng.random_range(1..1 << 40) << 8,
             moves,
         })
     }
@@ -50,7 +50,7 @@ impl Generator {
         if self.odds(CONTESTS_PERCENT) {
             return self.contest();
         }
-        let place = self.chance.random_range(0..LEASES.len());
+        let place = self.rng.random_range(0..LEASES.len());
         let lease = if self.odds(8) {
             NO_LEASE
         } else {
@@ -71,7 +71,7 @@ impl Generator {
             rev: self.pick(&[ELECTED, ELECTED, ELECTED, 0, 2]),
             lease,
         });
-        match self.chance.random_range(0..100) {
+        match self.rng.random_range(0..100) {
             0..25 => Act::Lock(lock::LockRequest {
                 name: name.into(),
                 lease,

@@ -9,10 +9,10 @@ use tokio::net::TcpStream;
 use super::running::{Running, start, start_with};
 
 /// Longest that an answer or an end may take here.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends a whole request and reads until the end.
-pub(crate) async fn said_to(store: &Running, bytes: &[u8]) -> String {
+pub(crate) async fn response_to(store: &Running, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(store.address()).await.unwrap();
     // Refused half way is an answer too.
     let _ = stream.write_all(bytes).await;
@@ -20,7 +20,7 @@ pub(crate) async fn said_to(store: &Running, bytes: &[u8]) -> String {
 }
 
 /// Sends bytes and that there will be no more.
-async fn said_to_the_last(store: &Running, bytes: &[u8]) -> String {
+async fn response_after_shutdown(store: &Running, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(store.address()).await.unwrap();
     let _ = stream.write_all(bytes).await;
     let _ = stream.shutdown().await;
@@ -29,7 +29,7 @@ async fn said_to_the_last(store: &Running, bytes: &[u8]) -> String {
 
 async fn read(mut stream: TcpStream, bytes: &[u8]) -> String {
     let mut answer = Vec::new();
-    let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await;
+    let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await;
     assert!(
         read.is_ok(),
         "no answer and no end to {:?}",
@@ -63,7 +63,7 @@ async fn invalid_json_is_refused_with_a_status_code() {
         (br#"{"key": "aw==", "limit": "-5"}"#, "200"),
         (br#"{"key": "aw==", "limit": "9223372036854775807"}"#, "200"),
     ] {
-        let answer = said_to(&store, &post("/v3/kv/range", body)).await;
+        let answer = response_to(&store, &post("/v3/kv/range", body)).await;
         let line = answer.lines().next().unwrap_or_default();
         assert!(
             line.contains(status),
@@ -113,7 +113,7 @@ async fn absurd_numbers_are_answered_or_refused() {
                 r#""#
             };
             let body = format!(r#"{{{named}"{field}":"{number}"}}"#);
-            let answer = said_to(&store, &post(&format!("/v3/{path}"), body.as_bytes())).await;
+            let answer = response_to(&store, &post(&format!("/v3/{path}"), body.as_bytes())).await;
             let status = answer.get(9..12).unwrap_or_default();
             if !matches!(status, "200" | "400" | "404") {
                 wrong.push(format!("{path} {body}: {answer}"));
@@ -152,7 +152,7 @@ async fn absurd_numbers_are_answered_or_refused() {
             "400",
         ),
     ] {
-        let answer = said_to(&store, &post(&format!("/v3/{path}"), body.as_bytes())).await;
+        let answer = response_to(&store, &post(&format!("/v3/{path}"), body.as_bytes())).await;
         if answer.get(9..12) != Some(status) {
             wrong.push(format!("{path} {body}, {status}: {answer}"));
         }
@@ -170,7 +170,7 @@ async fn absurd_numbers_are_answered_or_refused() {
     ] {
         let request =
             format!("{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
-        let answer = said_to(&store, request.as_bytes()).await;
+        let answer = response_to(&store, request.as_bytes()).await;
         if answer.get(9..12) != Some(status) {
             wrong.push(format!("{line}, {status}: {answer}"));
         }
@@ -183,7 +183,7 @@ async fn absurd_numbers_are_answered_or_refused() {
 async fn deeply_nested_json_is_refused_and_the_store_keeps_serving() {
     let store = start().await;
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
-    let answer = said_to(&store, &post("/v3/kv/txn", &deep)).await;
+    let answer = response_to(&store, &post("/v3/kv/txn", &deep)).await;
     assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
     store.put("a", "1").await;
 }
@@ -193,7 +193,7 @@ async fn an_oversized_request_is_refused_before_it_is_read() {
     let store = start().await;
     // A body announced as a gigabyte: refused or cut off, never waited for.
     let head = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 1073741824\r\n\r\n{";
-    let answer = said_to_the_last(&store, head).await;
+    let answer = response_after_shutdown(&store, head).await;
     assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
     // Heads without end.
     let many = "X-Y: z\r\n".repeat(200);
@@ -205,7 +205,7 @@ async fn an_oversized_request_is_refused_before_it_is_read() {
         format!("GET /health HTTP/1.1\r\nHost: x\r\n{many}\r\n"),
         long,
     ] {
-        let answer = said_to(&store, request.as_bytes()).await;
+        let answer = response_to(&store, request.as_bytes()).await;
         assert!(answer.starts_with("HTTP/1.1 431"), "{answer}");
     }
     store.put("a", "1").await;
@@ -231,11 +231,11 @@ async fn an_http2_protocol_violation_ends_the_connection() {
         // Settings of the wrong size, a window that overflows.
         frame([0, 0, 5], 4, 0, 0, &[0; 5]),
         frame([0, 0, 4], 8, 0, 0, &[0x7f, 0xff, 0xff, 0xff]),
-        // Headers that go on in no frame.
+        // Headers whose continuation frame never arrives.
         frame([0, 0, 1], 1, 0, 1, &[0x83]),
     ] {
         // Ends, with a GOAWAY or without.
-        let _ = said_to_the_last(&store, &bytes).await;
+        let _ = response_after_shutdown(&store, &bytes).await;
     }
     store.put("a", "1").await;
 }
@@ -258,7 +258,7 @@ async fn silent_connections_do_not_block_connected_clients() {
     drop(silent);
     let mut answer = String::new();
     let read = waiting.read_to_string(&mut answer);
-    tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, read).await.unwrap().unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 }
 
@@ -278,15 +278,15 @@ async fn listeners_serve_only_their_protocols_and_allowed_hosts() {
     // gRPC is served as before.
     store.put("k", "v").await;
     let addresses = store.server.client_addrs().to_vec();
-    let get = async |door: usize, path: &str, host: &str| {
-        let mut stream = TcpStream::connect(addresses[door]).await.unwrap();
+    let get = async |listener: usize, path: &str, host: &str| {
+        let mut stream = TcpStream::connect(addresses[listener]).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
         answer[9..12].to_owned()
     };
-    for (door, path, host, status) in [
+    for (listener, path, host, status) in [
         (0, "/health", "good.example", "200"),
         (0, "/v3/kv/range", "good.example", "404"),
         (1, "/version", "good.example:2379", "200"),
@@ -294,6 +294,10 @@ async fn listeners_serve_only_their_protocols_and_allowed_hosts() {
         (2, "/metrics", "good.example", "200"),
         (2, "/version", "good.example", "404"),
     ] {
-        assert_eq!(get(door, path, host).await, status, "{door} {path} {host}");
+        assert_eq!(
+            get(listener, path, host).await,
+            status,
+            "{listener} {path} {host}"
+        );
     }
 }

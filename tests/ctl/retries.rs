@@ -1,4 +1,4 @@
-//! `muster ctl` is as patient as etcd's client: a failed request is retried on another member, or a moment later. Over TLS, with a
+//! `muster ctl` retries like etcd's client: a failed request is retried on another member, or a moment later. Over TLS, with a
 //! user, and with as many endpoints as there are members.
 
 use std::path::Path;
@@ -10,12 +10,12 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::{port, wait};
 use tempfile::TempDir;
 
-use super::{Said, said};
+use super::{Outcome, outcome};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 const READY: &str = "ready to serve client requests";
 /// Far beyond the usual duration: a test must not fail because the machine is busy.
-const PATIENCE: &str = "--command-timeout=60s";
+const TIMEOUT: &str = "--command-timeout=60s";
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// A certificate in that name.
-    fn person(&mut self, name: &str) -> Person {
+    fn caller(&mut self, name: &str) -> Caller {
         let holder = Holder {
             name,
             ..Holder::default()
@@ -108,9 +108,9 @@ impl Cluster {
             .iter()
             .map(|(client, _)| format!("https://127.0.0.1:{client}"))
             .collect();
-        Person {
+        Caller {
             flags: vec![
-                PATIENCE.to_owned(),
+                TIMEOUT.to_owned(),
                 format!("--endpoints={}", endpoints.join(",")),
                 format!("--cacert={}", self.trust()),
                 format!("--cert={}", text(&pair.certificate)),
@@ -121,22 +121,22 @@ impl Cluster {
 }
 
 /// The caller's credentials and endpoints.
-struct Person {
+struct Caller {
     flags: Vec<String>,
 }
 
-impl Person {
-    fn said(&self, line: &str) -> Said {
+impl Caller {
+    fn outcome(&self, line: &str) -> Outcome {
         let mut command = Command::new(MUSTER);
         command.env_clear().arg("ctl").args(&self.flags);
         command.args(line.split(' '));
-        said(command, "")
+        outcome(command, "")
     }
 
     #[track_caller]
-    fn does(&self, lines: &str) {
+    fn run_all(&self, lines: &str) {
         for line in lines.lines() {
-            let (status, out, err) = self.said(line);
+            let (status, out, err) = self.outcome(line);
             assert_eq!(status, 0, "{line}: {} {err}", String::from_utf8_lossy(&out));
         }
     }
@@ -160,13 +160,13 @@ impl Drop for Stop<'_> {
 }
 
 /// Puts keys until `over`, and gives those that failed.
-fn failures(person: &Person, more: &str, over: &AtomicBool) -> (usize, Vec<Said>) {
+fn failures(caller: &Caller, more: &str, over: &AtomicBool) -> (usize, Vec<Outcome>) {
     let (mut count, mut failed) = (0, Vec::new());
     while !over.load(Ordering::Relaxed) {
-        let told = person.said(&format!("put k{count} {count}{more}"));
+        let output = caller.outcome(&format!("put k{count} {count}{more}"));
         count += 1;
-        if told.0 != 0 {
-            failed.push(told);
+        if output.0 != 0 {
+            failed.push(output);
         }
     }
     (count, failed)
@@ -175,12 +175,12 @@ fn failures(person: &Person, more: &str, over: &AtomicBool) -> (usize, Vec<Said>
 #[test]
 fn writes_go_on_while_every_member_restarts() {
     let mut cluster = Cluster::start(3);
-    let person = cluster.person("nobody");
-    person.does("role add root");
-    person.does(USERS);
+    let caller = cluster.caller("nobody");
+    caller.run_all("role add root");
+    caller.run_all(USERS);
     let over = AtomicBool::new(false);
     let (count, failed) = std::thread::scope(|scope| {
-        let puts = scope.spawn(|| failures(&person, " --user writer:pw", &over));
+        let puts = scope.spawn(|| failures(&caller, " --user writer:pw", &over));
         let stop = Stop(&over);
         for member in 0..3 {
             cluster.restart(member);
@@ -197,15 +197,15 @@ fn writes_go_on_while_every_member_restarts() {
 fn writes_by_a_certificate_go_on_while_users_change() {
     const CHANGES: usize = 40;
     let mut cluster = Cluster::start(1);
-    let (root, writer) = (cluster.person("root"), cluster.person("writer"));
-    root.does("role add root");
-    root.does(USERS);
+    let (root, writer) = (cluster.caller("root"), cluster.caller("writer"));
+    root.run_all("role add root");
+    root.run_all(USERS);
     let over = AtomicBool::new(false);
     let (count, failed) = std::thread::scope(|scope| {
         let puts = scope.spawn(|| failures(&writer, "", &over));
         let stop = Stop(&over);
         for number in 0..CHANGES {
-            root.does(&format!("user add u{number}:p\nuser delete u{number}"));
+            root.run_all(&format!("user add u{number}:p\nuser delete u{number}"));
         }
         drop(stop);
         puts.join().expect("the puts end")

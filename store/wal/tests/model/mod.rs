@@ -16,13 +16,13 @@ pub(crate) const IDENTITY: Identity = Identity {
 
 thread_local! {
     /// The log has a folder of its own.
-    static APART: Cell<bool> = const { Cell::new(false) };
+    static HAS_LOG_FOLDER: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Does it with the log in the data folder, and again with one in a folder of its own.
 pub(crate) fn in_both_places(test: impl Fn()) {
     for apart in [false, true] {
-        APART.set(apart);
+        HAS_LOG_FOLDER.set(apart);
         test();
     }
 }
@@ -32,7 +32,7 @@ pub(crate) fn config() -> WalConfig {
         segment_bytes: 4096,
         ..WalConfig::new("/data")
     };
-    config.with_log(APART.get().then_some(Path::new("/log")))
+    config.with_log(HAS_LOG_FOLDER.get().then_some(Path::new("/log")))
 }
 
 pub(crate) fn try_open(disk: &SimDisk) -> Result<(Wal<SimDisk>, Recovered<SimDisk>), OpenError> {
@@ -55,13 +55,13 @@ pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> Record {
 
 /// A naive reference model of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Twin {
+pub(crate) struct Model {
     pub(crate) entries: BTreeMap<u64, Entry>,
     pub(crate) vote: Option<Vote>,
     pub(crate) snapshot: Option<(u64, u64, Vec<Bytes>)>,
 }
 
-impl Twin {
+impl Model {
     pub(crate) fn append(&mut self, records: &[Record]) {
         for record in records {
             match record {

@@ -4,20 +4,20 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::dump::{dump, events};
+use super::model::Model;
 use super::strategies::{command, range};
-use super::twin::Twin;
 use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::{Index, Revision};
 use crate::{Limits, Machine};
 
-fn compare_all(machine: &Machine, twin: &Twin) {
-    assert_eq!(machine.revision(), twin.revision());
-    assert_eq!(machine.compacted().0, twin.compacted());
-    assert_eq!(machine.leases(), twin.leases());
-    assert_eq!(machine.alarms(), twin.alarms());
-    assert_eq!(machine.size_bytes(), twin.size_bytes());
+fn compare_all(machine: &Machine, model: &Model) {
+    assert_eq!(machine.revision(), model.revision());
+    assert_eq!(machine.compacted().0, model.compacted());
+    assert_eq!(machine.leases(), model.leases());
+    assert_eq!(machine.alarms(), model.alarms());
+    assert_eq!(machine.size_bytes(), model.size_bytes());
     for lease in machine.leases() {
-        assert_eq!(machine.lease_keys(lease.id), twin.lease_keys(lease.id));
+        assert_eq!(machine.lease_keys(lease.id), model.lease_keys(lease.id));
     }
     let mut machine = machine.clone();
     machine.alarms = Default::default();
@@ -25,22 +25,22 @@ fn compare_all(machine: &Machine, twin: &Twin) {
         start: Bytes::new(),
         end: RangeEnd::Open,
     };
-    assert_eq!(machine.keys(), twin.pairs(&all, i64::MAX).len() as u64);
+    assert_eq!(machine.keys(), model.pairs(&all, i64::MAX).len() as u64);
     for revision in -1..=machine.revision().0 + 1 {
         let mut request = RangeRequest::latest(all.clone());
         request.revision = Revision(revision);
         assert_eq!(
             machine.range(&request),
-            twin.range(&request),
+            model.range(&request),
             "at {revision}"
         );
         assert_eq!(
             events(&machine, revision, i64::MAX),
-            twin.events(revision, i64::MAX)
+            model.events(revision, i64::MAX)
         );
         assert_eq!(
             events(&machine, revision, revision + 3),
-            twin.events(revision, revision + 3)
+            model.events(revision, revision + 3)
         );
     }
 }
@@ -54,16 +54,16 @@ proptest! {
         quota_bytes in prop_oneof![3 => Just(u64::MAX), 1 => 1000u64..6000],
     ) {
         let mut machine = Machine::new(Limits { quota_bytes });
-        let mut twin = Twin::new(quota_bytes);
+        let mut model = Model::new(quota_bytes);
         // A member that has scrubbed nothing must give the same answers all the same.
         let mut lazy = Machine::new(Limits { quota_bytes });
         for (index, (command, scrub)) in commands.iter().enumerate() {
             let index = Index(index as u64 + 1);
             let before = machine.clone();
             let applied = machine.apply(index, command.clone());
-            prop_assert_eq!(&applied, &twin.apply(command), "{:?}", command);
+            prop_assert_eq!(&applied, &model.apply(command), "{:?}", command);
             prop_assert_eq!(&applied, &lazy.apply(index, command.clone()));
-            prop_assert_eq!(machine.size_bytes(), twin.size_bytes());
+            prop_assert_eq!(machine.size_bytes(), model.size_bytes());
             if applied.reply.is_err() {
                 let mut passed = before;
                 passed.skip_entry(index);
@@ -73,15 +73,15 @@ proptest! {
                 machine.scrub(*scrub);
             }
         }
-        compare_all(&machine, &twin);
+        compare_all(&machine, &model);
         prop_assert_eq!(dump(&machine), dump(&lazy));
         while !machine.scrub(3) {}
-        prop_assert_eq!(machine.keyspace.versions(), twin.versions());
-        compare_all(&machine, &twin);
+        prop_assert_eq!(machine.keyspace.versions(), model.versions());
+        compare_all(&machine, &model);
         prop_assert_eq!(dump(&machine), dump(&lazy));
         machine.alarms = Default::default();
         for request in &ranges {
-            prop_assert_eq!(machine.range(request), twin.range(request), "{:?}", request);
+            prop_assert_eq!(machine.range(request), model.range(request), "{:?}", request);
         }
     }
 }

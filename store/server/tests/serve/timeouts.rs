@@ -16,14 +16,14 @@ use transport::tls::{CertificateFiles, Settings};
 
 use super::running::{bytes, start_with};
 
-/// How long the servers here are patient.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// The request timeout of the servers in these tests.
+const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Many times that: only a server that has no patience to lose takes it.
+/// Many times that: only a server without a timeout takes so long.
 const LONG: Duration = Duration::from_secs(20);
 
 /// Of each kind, at once.
-const CROWD: usize = 50;
+const CLIENTS_PER_KIND: usize = 50;
 
 /// A gRPC call of which the head has come, and of its messages so much.
 fn call(path: &str, messages: &[u8]) -> Vec<u8> {
@@ -56,18 +56,18 @@ const HALF: &[u8] = b"\0\0\0\x01\0\x0a\x01a";
 const STATUS_4: &[u8] = b"\x88\x9a\xca\xc8\xb2\x12\x34\xda\x8f\x81\x6b";
 
 /// Sends only these bytes. Returns the response, up to the server's close or until `enough` of it has arrived.
-async fn heard(address: std::net::SocketAddr, said: &[u8], enough: Option<&[u8]>) -> Vec<u8> {
+async fn exchange(address: std::net::SocketAddr, request: &[u8], enough: Option<&[u8]>) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(said).await.unwrap();
-    let mut heard = Vec::new();
+    stream.write_all(request).await.unwrap();
+    let mut received = Vec::new();
     let closed = async {
         loop {
             if let Some(enough) = enough
-                && heard.windows(enough.len()).any(|part| part == enough)
+                && received.windows(enough.len()).any(|part| part == enough)
             {
                 return;
             }
-            match stream.read_buf(&mut heard).await {
+            match stream.read_buf(&mut received).await {
                 Ok(0) | Err(_) => return,
                 Ok(_) => {}
             }
@@ -77,21 +77,27 @@ async fn heard(address: std::net::SocketAddr, said: &[u8], enough: Option<&[u8]>
     assert!(
         ended.is_ok(),
         "{:?} is waited for",
-        String::from_utf8_lossy(said)
+        String::from_utf8_lossy(request)
     );
-    heard
+    received
 }
 
 /// A call ends with a status that gives the reason.
-async fn ended_in_time(address: std::net::SocketAddr, said: Vec<u8>) {
-    let heard = heard(address, &said, Some(STATUS_4)).await;
-    let told = heard.windows(STATUS_4.len()).any(|part| part == STATUS_4);
-    assert!(told, "{}: {heard:x?}", String::from_utf8_lossy(&said));
+async fn ended_in_time(address: std::net::SocketAddr, request: Vec<u8>) {
+    let received = exchange(address, &request, Some(STATUS_4)).await;
+    let has_status = received
+        .windows(STATUS_4.len())
+        .any(|part| part == STATUS_4);
+    assert!(
+        has_status,
+        "{}: {received:x?}",
+        String::from_utf8_lossy(&request)
+    );
 }
 
 #[tokio::test]
 async fn stalled_clients_are_disconnected_and_block_no_others() {
-    let store = start_with(|config| config.client_timeout = PATIENCE).await;
+    let store = start_with(|config| config.client_timeout = TIMEOUT).await;
     let address = store.address();
     let json = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{\"key\":";
     let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\
@@ -106,24 +112,29 @@ async fn stalled_clients_are_disconnected_and_block_no_others() {
         (json, "HTTP/1.1 504"),
         (form, "HTTP/1.1 400"),
     ];
-    let mut crowd = tokio::task::JoinSet::new();
-    for (said, answer) in kinds.iter().cycle().take(kinds.len() * CROWD).copied() {
-        crowd.spawn(async move {
-            let heard = heard(address, said, None).await;
-            let heard = String::from_utf8_lossy(&heard).into_owned();
-            assert!(heard.starts_with(answer), "{heard}");
-            assert_eq!(heard.is_empty(), answer.is_empty(), "{heard}");
+    let mut clients = tokio::task::JoinSet::new();
+    for (request, answer) in kinds
+        .iter()
+        .cycle()
+        .take(kinds.len() * CLIENTS_PER_KIND)
+        .copied()
+    {
+        clients.spawn(async move {
+            let received = exchange(address, request, None).await;
+            let received = String::from_utf8_lossy(&received).into_owned();
+            assert!(received.starts_with(answer), "{received}");
+            assert_eq!(received.is_empty(), answer.is_empty(), "{received}");
         });
     }
     // A call is refused; its connection may have others.
-    crowd.spawn(ended_in_time(address, call("/etcdserverpb.KV/Put", HALF)));
+    clients.spawn(ended_in_time(address, call("/etcdserverpb.KV/Put", HALF)));
     // Clients that do not stall are served meanwhile.
     let mut puts = 0;
-    while crowd.try_join_next().is_none() || puts < 10 {
+    while clients.try_join_next().is_none() || puts < 10 {
         store.put("k", &puts.to_string()).await;
         puts += 1;
     }
-    while let Some(ended) = crowd.join_next().await {
+    while let Some(ended) = clients.join_next().await {
         ended.unwrap();
     }
     store.put("k", "v").await;
@@ -132,7 +143,7 @@ async fn stalled_clients_are_disconnected_and_block_no_others() {
 /// Streams are idle for ever between messages, and end when one is half there.
 #[tokio::test]
 async fn streams_may_idle_only_between_messages() {
-    let store = start_with(|config| config.client_timeout = PATIENCE).await;
+    let store = start_with(|config| config.client_timeout = TIMEOUT).await;
     let address = store.address();
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 7 };
     store.lease().lease_grant(grant).await.unwrap();
@@ -150,13 +161,13 @@ async fn streams_may_idle_only_between_messages() {
     let mut renewed = renewed.unwrap().into_inner();
     assert_eq!(renewed.message().await.unwrap().unwrap().ttl, 60);
     let (silent, taken) = mpsc::channel(1);
-    let heard_late = tokio::spawn({
+    let late_response = tokio::spawn({
         let mut watch = store.watch();
         async move { watch.watch(ReceiverStream::new(taken)).await }
     });
 
     // Stalled streams, whose timeout the idle ones must outlast.
-    let mut crowd = tokio::task::JoinSet::new();
+    let mut clients = tokio::task::JoinSet::new();
     let whole = framed(&creation("a").encode_to_vec());
     for (path, messages) in [
         ("Watch/Watch", HALF),
@@ -167,26 +178,29 @@ async fn streams_may_idle_only_between_messages() {
         ("Maintenance/Snapshot", b""),
         ("KV/RangeStream", HALF),
     ] {
-        let said = call(&format!("/etcdserverpb.{path}"), messages);
-        for _ in 0..CROWD {
-            crowd.spawn(ended_in_time(address, said.clone()));
+        let request = call(&format!("/etcdserverpb.{path}"), messages);
+        for _ in 0..CLIENTS_PER_KIND {
+            clients.spawn(ended_in_time(address, request.clone()));
         }
     }
     let head = "POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"create\r\n";
     let whole = head.replace("8\r\n{", "2a\r\n{\"create_request\":{\"key\":\"aw==\"}} {");
-    for (said, status) in [(head.to_owned(), "504"), (whole, "200")] {
-        crowd.spawn(async move {
-            let heard = heard(address, said.as_bytes(), None).await;
-            let heard = String::from_utf8_lossy(&heard).into_owned();
-            assert!(heard.starts_with(&format!("HTTP/1.1 {status}")), "{heard}");
+    for (request, status) in [(head.to_owned(), "504"), (whole, "200")] {
+        clients.spawn(async move {
+            let received = exchange(address, request.as_bytes(), None).await;
+            let received = String::from_utf8_lossy(&received).into_owned();
+            assert!(
+                received.starts_with(&format!("HTTP/1.1 {status}")),
+                "{received}"
+            );
             let code = tonic::Code::DeadlineExceeded as i32;
             assert!(
-                heard.contains(&format!(r#"{{"error":{{"code":{code},"#)),
-                "{heard}"
+                received.contains(&format!(r#"{{"error":{{"code":{code},"#)),
+                "{received}"
             );
         });
     }
-    while let Some(ended) = crowd.join_next().await {
+    while let Some(ended) = clients.join_next().await {
         ended.unwrap();
     }
 
@@ -196,7 +210,7 @@ async fn streams_may_idle_only_between_messages() {
     renewals.send(renew).await.unwrap();
     assert_eq!(renewed.message().await.unwrap().unwrap().ttl, 60);
     silent.send(creation("k")).await.unwrap();
-    let mut late = heard_late.await.unwrap().unwrap().into_inner();
+    let mut late = late_response.await.unwrap().unwrap().into_inner();
     assert!(late.message().await.unwrap().unwrap().created);
 }
 
@@ -226,7 +240,7 @@ async fn stalled_handshakes_are_closed() {
         key: shown.key,
     };
     let store = start_with(|config| {
-        config.client_timeout = PATIENCE;
+        config.client_timeout = TIMEOUT;
         config.client_tls = Some(Tls {
             settings: Settings {
                 certificate: Some(own),
@@ -239,24 +253,24 @@ async fn stalled_handshakes_are_closed() {
     });
     let store = store.await;
     let secure = store.server.client_addrs()[1];
-    let mut crowd = tokio::task::JoinSet::new();
-    for said in [
+    let mut clients = tokio::task::JoinSet::new();
+    for request in [
         &b"\x16\x03"[..],
         b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03",
         b"",
     ]
-    .repeat(CROWD)
+    .repeat(CLIENTS_PER_KIND)
     {
-        crowd.spawn(async move { heard(secure, said, None).await });
+        clients.spawn(async move { exchange(secure, request, None).await });
     }
     // Invalid TLS records are answered at once, with an alert or a close.
-    for said in [
+    for request in [
         &b"\x16\xff\xff\xff\xff\xff\xff"[..],
         b"\x16\x03\x01\0\0\x16\x03\x01\0\0",
     ] {
-        crowd.spawn(async move { heard(secure, said, None).await });
+        clients.spawn(async move { exchange(secure, request, None).await });
     }
-    while let Some(ended) = crowd.join_next().await {
+    while let Some(ended) = clients.join_next().await {
         ended.unwrap();
     }
     store.put("k", "v").await;
@@ -264,7 +278,7 @@ async fn stalled_handshakes_are_closed() {
 
 #[tokio::test]
 async fn messages_of_a_stream_come_in_any_pieces() {
-    let store = start_with(|config| config.client_timeout = PATIENCE).await;
+    let store = start_with(|config| config.client_timeout = TIMEOUT).await;
     let mut wire = Vec::new();
     for id in 7..10 {
         let grant = pb::LeaseGrantRequest { ttl: 60, id };
@@ -275,12 +289,12 @@ async fn messages_of_a_stream_come_in_any_pieces() {
     let last = b"\x10\x09\x18\x3c";
     for step in [1, 3, 6, wire.len()] {
         let mut pieces = wire.chunks(step);
-        let mut said = call("/etcdserverpb.Lease/LeaseKeepAlive", pieces.next().unwrap());
-        said.extend(pieces.flat_map(|piece| frame(0, 0, piece)));
-        let heard = heard(store.address(), &said, Some(last)).await;
+        let mut request = call("/etcdserverpb.Lease/LeaseKeepAlive", pieces.next().unwrap());
+        request.extend(pieces.flat_map(|piece| frame(0, 0, piece)));
+        let received = exchange(store.address(), &request, Some(last)).await;
         for id in 7..10 {
             let answer = [0x10, id, 0x18, 60];
-            let count = heard.windows(4).filter(|part| *part == answer).count();
+            let count = received.windows(4).filter(|part| *part == answer).count();
             assert_eq!(count, 1, "lease {id} in pieces of {step}");
         }
     }

@@ -1,9 +1,9 @@
-//! Members and figures, and no API of version 2 at all.
+//! Members and statistics, and a store without the version 2 API.
 
 use end_to_end::store::{Maker, Store};
 use serde_json::Value;
 
-use super::{ask, ours, send, theirs};
+use super::{ask, send, start_etcd, start_muster};
 
 fn json(store: &Store, path: &str) -> Value {
     let answer = send(store, "", "GET", path, "", "");
@@ -13,7 +13,7 @@ fn json(store: &Store, path: &str) -> Value {
 
 #[test]
 fn member_requests_are_answered_as_by_etcd() {
-    let (ours, theirs) = (ours(), theirs());
+    let (muster, etcd) = (start_muster(), start_etcd());
     let mut wrong = Vec::new();
     for (line, body) in [
         ("GET /v2/machines", ""),
@@ -40,7 +40,7 @@ fn member_requests_are_answered_as_by_etcd() {
         ("GET /v2/nothing", ""),
     ] {
         let (method, path) = line.split_once(' ').expect("two words");
-        let [told, expected] = [&ours, &theirs].map(|store| {
+        let [actual, expected] = [&muster, &etcd].map(|store| {
             let answer = send(store, "", method, path, "application/json", body);
             let mut shape = serde_json::from_str(&answer.body).unwrap_or(Value::Null);
             shape_of(&mut shape);
@@ -50,13 +50,13 @@ fn member_requests_are_answered_as_by_etcd() {
                 shape,
             )
         });
-        if told != expected {
-            wrong.push(format!("{line} {body}: {told:?}, not {expected:?}"));
+        if actual != expected {
+            wrong.push(format!("{line} {body}: {actual:?}, not {expected:?}"));
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
     let form = "application/x-www-form-urlencoded";
-    for store in [&ours, &theirs] {
+    for store in [&muster, &etcd] {
         let answer = send(store, "", "POST", "/v2/members", form, "a=b");
         assert_eq!(answer.status, 415, "{answer:?}");
     }
@@ -73,8 +73,8 @@ fn shape_of(value: &mut Value) {
 
 #[test]
 fn statistics_are_counted_or_omitted() {
-    let (ours, theirs) = (ours(), theirs());
-    for store in [&ours, &theirs] {
+    let (muster, etcd) = (start_muster(), start_etcd());
+    for store in [&muster, &etcd] {
         for line in [
             "PUT /a value=1",
             "PUT /a value=2&prevExist=false",
@@ -85,7 +85,7 @@ fn statistics_are_counted_or_omitted() {
             ask(store, line);
         }
     }
-    let [told, expected] = [&ours, &theirs].map(|store| json(store, "/v2/stats/store"));
+    let [actual, expected] = [&muster, &etcd].map(|store| json(store, "/v2/stats/store"));
     for name in [
         "createFail",
         "deleteSuccess",
@@ -93,28 +93,31 @@ fn statistics_are_counted_or_omitted() {
         "expireCount",
         "watchers",
     ] {
-        assert_eq!(told[name], expected[name], "{name}");
+        assert_eq!(actual[name], expected[name], "{name}");
     }
     // etcd also counts its own internal reads and writes.
-    assert_eq!([&told["setsSuccess"], &told["getsFail"]], [1, 1]);
-    let [told, mut expected] = [&ours, &theirs].map(|store| json(store, "/v2/stats/self"));
+    assert_eq!([&actual["setsSuccess"], &actual["getsFail"]], [1, 1]);
+    let [actual, mut expected] = [&muster, &etcd].map(|store| json(store, "/v2/stats/self"));
     for name in ["recvAppendRequestCnt", "sendAppendRequestCnt"] {
         expected.as_object_mut().expect("a map").remove(name);
     }
-    assert_eq!(told["state"], "StateLeader");
-    assert_eq!(told["leaderInfo"]["leader"], told["id"]);
+    assert_eq!(actual["state"], "StateLeader");
+    assert_eq!(actual["leaderInfo"]["leader"], actual["id"]);
     // A whole second has no fraction, so the texts sort by time only without their `Z`.
     let started = |value: &Value| {
         value["startTime"]
             .as_str()
             .map(|time| time.replace('Z', ""))
     };
-    assert!(started(&told["leaderInfo"]) >= started(&told), "{told}");
-    let [mut told, mut expected] = [told, expected];
-    shape_of(&mut told);
+    assert!(
+        started(&actual["leaderInfo"]) >= started(&actual),
+        "{actual}"
+    );
+    let [mut actual, mut expected] = [actual, expected];
+    shape_of(&mut actual);
     shape_of(&mut expected);
-    assert_eq!(told, expected);
-    let leader = json(&ours, "/v2/stats/leader");
+    assert_eq!(actual, expected);
+    let leader = json(&muster, "/v2/stats/leader");
     assert_eq!(leader["followers"], Value::Object(serde_json::Map::new()));
 }
 

@@ -10,17 +10,17 @@ use tokio::task::JoinHandle;
 use crate::store::differential::answer::{normal, normal_json};
 use crate::store::differential::peer::{Caller, settled};
 
-/// See the module. Looks away when dropped.
-pub(crate) struct Looking {
-    told: Arc<Mutex<Vec<Value>>>,
+/// Stops observing when dropped.
+pub(crate) struct Observer {
+    responses: Arc<Mutex<Vec<Value>>>,
     task: JoinHandle<()>,
 }
 
-impl Looking {
+impl Observer {
     /// From now on.
     pub(crate) fn begin(caller: &Caller, name: &'static str, over_json: bool) -> Self {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let (notes, caller) = (Arc::clone(&told), caller.clone());
+        let responses = Arc::new(Mutex::new(Vec::new()));
+        let (notes, caller) = (Arc::clone(&responses), caller.clone());
         let task = tokio::spawn(async move {
             let note = |what: Value| {
                 let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -32,27 +32,33 @@ impl Looking {
             };
             note(json!({ "ended": ended }));
         });
-        Self { told, task }
+        Self { responses, task }
     }
 
     /// Waits until the last response is that pair.
     pub(crate) async fn sees(&self, pair: &KeyValue) {
         let wanted = normal(pair);
         settled("an election observer", async || {
-            let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-            (told.last()?["kv"] == wanted).then_some(())
+            let responses = self
+                .responses
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            (responses.last()?["kv"] == wanted).then_some(())
         })
         .await;
     }
 
     /// Everything.
-    pub(crate) fn told(&self) -> Value {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.clone().into()
+    pub(crate) fn responses(&self) -> Value {
+        let responses = self
+            .responses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        responses.clone().into()
     }
 }
 
-impl Drop for Looking {
+impl Drop for Observer {
     fn drop(&mut self) {
         self.task.abort();
     }

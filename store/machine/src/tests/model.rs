@@ -23,7 +23,7 @@ struct Version {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Twin {
+pub(super) struct Model {
     pub(super) quota_bytes: u64,
     revision: i64,
     /// Revision of the writes under way.
@@ -40,7 +40,7 @@ pub(super) struct Twin {
 
 type Done = Result<Reply, Refusal>;
 
-impl Twin {
+impl Model {
     pub(super) fn new(quota_bytes: u64) -> Self {
         Self {
             quota_bytes,
@@ -94,10 +94,10 @@ impl Twin {
             };
             self.alarms.contains(&alarm)
         };
-        let stranger = (0..10).any(|id| corrupt(id) && !self.members.contains(&id));
+        let has_unknown_member = (0..10).any(|id| corrupt(id) && !self.members.contains(&id));
         let sound = self.members.iter().filter(|&&id| !corrupt(id)).count();
         let majority = sound == self.members.len() || sound * 2 > self.members.len();
-        if guarded && (stranger || !majority) {
+        if guarded && (has_unknown_member || !majority) {
             return Err(Refusal::Corrupt);
         }
         match command {

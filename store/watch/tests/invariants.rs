@@ -1,5 +1,5 @@
 //! etcd's watch promises (API guarantees, "Watch APIs": ordered, unique, reliable, atomic, resumable, bookmarkable),
-//! each checked on everything a hub hands out, against a twin that keeps all of history in a list.
+//! each checked on everything a hub hands out, against a reference model that keeps all of history in a list.
 
 mod world;
 

@@ -108,22 +108,33 @@ async fn a_lock_is_granted_to_one_client_at_a_time() {
     let held = client.lock(claim(0)).await.unwrap().into_inner();
     let id = str::from_utf8(held.key.strip_prefix(b"l/").unwrap()).unwrap();
     let id = i64::from_str_radix(id, 16).unwrap();
-    let life = pb::LeaseTimeToLiveRequest { id, keys: true };
-    let life = store.lease().lease_time_to_live(life).await.unwrap();
-    let life = life.into_inner();
-    assert_eq!((life.granted_ttl, life.keys), (60, vec![held.key]));
+    let time_to_live = pb::LeaseTimeToLiveRequest { id, keys: true };
+    let time_to_live = store
+        .lease()
+        .lease_time_to_live(time_to_live)
+        .await
+        .unwrap();
+    let time_to_live = time_to_live.into_inner();
+    assert_eq!(
+        (time_to_live.granted_ttl, time_to_live.keys),
+        (60, vec![held.key])
+    );
 }
 
 #[tokio::test]
 async fn an_election_leader_proclaims_and_resigns() {
     let store = start().await;
     let mut client = ElectionClient::new(store.channel.clone());
-    let who = LeaderRequest { name: bytes("e") };
+    let leader_request = LeaderRequest { name: bytes("e") };
     assert_eq!(
-        refusal(client.leader(who.clone()).await),
+        refusal(client.leader(leader_request.clone()).await),
         "Unknown: election: no leader"
     );
-    let mut seen = client.observe(who.clone()).await.unwrap().into_inner();
+    let mut seen = client
+        .observe(leader_request.clone())
+        .await
+        .unwrap()
+        .into_inner();
     let stand = |lease, value: &str| CampaignRequest {
         name: bytes("e"),
         lease,
@@ -144,13 +155,16 @@ async fn an_election_leader_proclaims_and_resigns() {
         tokio::spawn(async move { client.campaign(stand(second, "two")).await })
     };
     until_keys(&store, "e/", 2).await;
-    let say = |leader: &LeaderKey, value: &str| ProclaimRequest {
+    let proclaim = |leader: &LeaderKey, value: &str| ProclaimRequest {
         leader: Some(leader.clone()),
         value: bytes(value),
     };
-    client.proclaim(say(&leader, "one more")).await.unwrap();
+    client
+        .proclaim(proclaim(&leader, "one more"))
+        .await
+        .unwrap();
     assert_eq!(value().await, bytes("one more"));
-    let now = client.leader(who).await.unwrap().into_inner();
+    let now = client.leader(leader_request).await.unwrap().into_inner();
     assert_eq!(now.kv.unwrap().value, bytes("one more"));
     let resign = |leader: &LeaderKey| ResignRequest {
         leader: Some(leader.clone()),
@@ -160,7 +174,7 @@ async fn an_election_leader_proclaims_and_resigns() {
     assert_eq!(next.key, bytes("e/2"));
     assert_eq!(value().await, bytes("two"));
     assert_eq!(
-        refusal(client.proclaim(say(&leader, "late")).await),
+        refusal(client.proclaim(proclaim(&leader, "late")).await),
         "Unknown: election: not leader"
     );
     client.resign(resign(&leader)).await.unwrap();

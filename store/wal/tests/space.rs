@@ -1,14 +1,14 @@
-//! Room and faults: admitted appends always fit; a full disk harms nothing; a failed write or sync ends it.
+//! Disk space and faults: admitted appends always fit; a full disk harms nothing; a failed write or sync ends it.
 
-mod twin;
+mod model;
 
 use std::io::ErrorKind;
 
+use model::{IDENTITY, Model, config, entry, open, try_open};
 use store_wal::sim::{Operation, SimDisk, Tear};
 use store_wal::{
     Disk, DiskFile, ENTRY_BYTES_MAX, RealDisk, Record, Vote, Wal, WalConfig, WalError,
 };
-use twin::{IDENTITY, Twin, config, entry, open, try_open};
 
 /// Small deterministic numbers.
 fn below(state: &mut u64, bound: u64) -> u64 {
@@ -31,23 +31,23 @@ fn bytes(record: &Record) -> u64 {
 fn admitted_appends_never_fail_for_lack_of_space() {
     let (mut refused, mut rotations) = (0, 0);
     for seed in 0..200_u64 {
-        let mut chance = seed;
+        let mut rng = seed;
         let disk = SimDisk::new();
         let (mut wal, _) = open(&disk);
         let (mut next, mut admitted, mut admitted_bytes) = (1, Vec::new(), 0);
         for _ in 0..120 {
             // As last seen; the log may have used the spare up since.
             let seen = wal.has_reserve();
-            for _ in 0..below(&mut chance, 4) {
-                let record = entry(next, 1, below(&mut chance, 900) as usize);
+            for _ in 0..below(&mut rng, 4) {
+                let record = entry(next, 1, below(&mut rng, 900) as usize);
                 if seen && admitted_bytes + bytes(&record) <= wal.reserve_bytes() {
                     admitted_bytes += bytes(&record);
                     admitted.push(record);
                     next += 1;
                 }
             }
-            match below(&mut chance, 6) {
-                0 => disk.set_free_bytes(Some(below(&mut chance, 6000))),
+            match below(&mut rng, 6) {
+                0 => disk.set_free_bytes(Some(below(&mut rng, 6000))),
                 1 => disk.set_free_bytes(None),
                 2 => match wal.prepare_reserve() {
                     Ok(_) => {}
@@ -55,7 +55,7 @@ fn admitted_appends_never_fail_for_lack_of_space() {
                     Err(error) => panic!("seed {seed}: {error}"),
                 },
                 _ => {
-                    let count = below(&mut chance, admitted.len() as u64 + 1) as usize;
+                    let count = below(&mut rng, admitted.len() as u64 + 1) as usize;
                     let batch: Vec<_> = admitted.drain(..count).collect();
                     let before = wal.segments();
                     wal.append(&batch)
@@ -77,7 +77,7 @@ fn admitted_appends_never_fail_for_lack_of_space() {
 fn a_full_disk_refuses_appends_and_damages_nothing() {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk);
-    let mut twin = Twin::default();
+    let mut model = Model::default();
     disk.set_free_bytes(Some(1000));
     let mut index = 0;
     let error = loop {
@@ -85,7 +85,7 @@ fn a_full_disk_refuses_appends_and_damages_nothing() {
         match wal.append(&records) {
             Ok(()) => {
                 index += 1;
-                twin.append(&records);
+                model.append(&records);
             }
             Err(error) => break error,
         }
@@ -100,7 +100,7 @@ fn a_full_disk_refuses_appends_and_damages_nothing() {
     ));
     let mut writer = wal
         .snapshot_begin(2, 1, b"meta 2")
-        .expect("room for the head");
+        .expect("space for the head");
     assert!(matches!(
         writer.write(&[0; 5000]),
         Err(WalError::NoSpace { .. })
@@ -112,26 +112,26 @@ fn a_full_disk_refuses_appends_and_damages_nothing() {
             .iter()
             .any(|path| path.extension().is_some_and(|e| e == "new"))
     );
-    // A vote still fits, earlier appends can be synced, and reading goes on.
+    // A vote still fits, earlier appends can be synced, and reads still work.
     let vote = [Record::Vote(Vote {
         term: 1,
         vote: 2,
         commit: index,
     })];
-    wal.append(&vote).expect("room for a vote");
-    twin.append(&vote);
+    wal.append(&vote).expect("space for a vote");
+    model.append(&vote);
     wal.sync().expect("a sync");
     let (_, recovered) = open(&disk.after_power_cut(Tear::Lose, 0));
-    assert_eq!(Twin::of(recovered), twin);
-    // Space comes back, and it goes on.
+    assert_eq!(Model::of(recovered), model);
+    // Space is freed, and appends work again.
     disk.set_free_bytes(None);
-    while !wal.prepare_reserve().expect("room") {}
+    while !wal.prepare_reserve().expect("disk space") {}
     let records = [entry(index + 1, 1, 700)];
-    wal.append(&records).expect("room");
-    twin.append(&records);
+    wal.append(&records).expect("disk space");
+    model.append(&records);
     wal.close().expect("a clean end");
     let (_, recovered) = open(&disk);
-    assert_eq!(Twin::of(recovered), twin);
+    assert_eq!(Model::of(recovered), model);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_full_disk_does_not_keep_a_log_from_opening() {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk);
     wal.append(&[entry(1, 1, 1500), entry(2, 1, 1500)])
-        .expect("room");
+        .expect("disk space");
     let image = disk.after_power_cut(Tear::Keep, 0);
     // Torn, so that there is something to repair.
     image.damage("/data/0000000000000001.wal".as_ref(), |bytes| {
@@ -161,31 +161,31 @@ fn a_log_is_used_while_its_zeros_are_written() {
     let open = |disk: &SimDisk| Wal::open(disk.clone(), settings(), IDENTITY).expect("a log");
     let (mut wal, recovered) = open(&disk);
     assert!(recovered.fresh && !wal.has_reserve());
-    let mut twin = Twin::default();
+    let mut model = Model::default();
     let (mut index, mut slices) = (0, 0);
     // Over to the second segment, which was the spare.
     while wal.segments() < 2 {
         let records = [entry(index + 1, 1, 100_000), entry(index + 2, 1, 7)];
         index += 2;
-        wal.append(&records).expect("room");
-        twin.append(&records);
-        while !wal.prepare_reserve().expect("room") {
+        wal.append(&records).expect("disk space");
+        model.append(&records);
+        while !wal.prepare_reserve().expect("disk space") {
             slices += 1;
         }
         wal.sync().expect("a sync");
         let image = disk.after_power_cut(Tear::Lose, slices);
         let (_, recovered) = open(&image);
         assert_eq!(
-            (recovered.torn_tail.is_some(), Twin::of(recovered)),
-            (false, twin.clone())
+            (recovered.torn_tail.is_some(), Model::of(recovered)),
+            (false, model.clone())
         );
     }
     assert!(slices >= 3, "{slices}");
     wal.close().expect("a clean end");
-    assert_eq!(Twin::of(open(&disk).1), twin);
+    assert_eq!(Model::of(open(&disk).1), model);
 }
 
-/// On a real disk, a small log takes the room of two segments and writes little of it, before and after it is opened again.
+/// On a real disk, a small log takes the space of two segments and writes little of it, before and after it is opened again.
 #[test]
 fn a_small_log_writes_little() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -197,9 +197,10 @@ fn a_small_log_writes_little() {
     };
     for round in 0..2 {
         let (mut wal, _) = Wal::open(RealDisk, settings(), IDENTITY).expect("a log");
-        while !wal.prepare_reserve().expect("room") {}
-        wal.append(&[entry(round + 1, 1, 1000)]).expect("room");
-        while !wal.prepare_reserve().expect("room") {}
+        while !wal.prepare_reserve().expect("disk space") {}
+        wal.append(&[entry(round + 1, 1, 1000)])
+            .expect("disk space");
+        while !wal.prepare_reserve().expect("disk space") {}
         wal.close().expect("a clean end");
         for name in ["0000000000000001.wal", "reserve.wal"] {
             let bytes = written(name);
@@ -227,7 +228,7 @@ fn after_a_failed_write_or_sync_everything_is_refused() {
     for operation in [Operation::Write, Operation::Sync] {
         let disk = SimDisk::new();
         let (mut wal, _) = open(&disk);
-        wal.append(&[entry(1, 1, 10)]).expect("room");
+        wal.append(&[entry(1, 1, 10)]).expect("disk space");
         wal.sync().expect("a sync");
         disk.fail(operation, 1, ErrorKind::Other);
         let failed = wal.append(&[entry(2, 1, 10)]).and_then(|()| wal.sync());
