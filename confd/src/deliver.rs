@@ -7,7 +7,7 @@ pub(crate) mod drivers;
 pub(crate) mod faults;
 pub mod files;
 pub(crate) mod generations;
-pub(crate) mod passwords;
+pub(crate) mod side_files;
 pub(crate) mod state;
 pub(crate) mod supervisor;
 pub mod switch;

@@ -216,6 +216,19 @@ impl Shipped {
         template.render(Reader::new(case.snapshot(), scope), &globals)
     }
 
+    /// Writes the output into `file`, and the files that it refers to beside it.
+    fn install(&self, case: &Case, file: &Path) {
+        std::fs::write(file, self.text(case)).unwrap();
+        let routes = self.render(case).reads.routes;
+        for (folder, files) in routes.into_iter().flat_map(|routes| routes.side_files) {
+            let folder = file.with_file_name(folder);
+            std::fs::create_dir_all(&folder).unwrap();
+            for (name, text) in files {
+                std::fs::write(folder.join(name), text).unwrap();
+            }
+        }
+    }
+
     fn text(&self, case: &Case) -> String {
         let text = self.render(case).result;
         let text = text.unwrap_or_else(|error| panic!("{error} {:?}", error.hint()));
@@ -269,6 +282,21 @@ fn a_template_reaches_a_protected_service_only_if_it_declares_auth() {
         own.resource.src = src.to_owned();
         own.sources = [(src.to_owned(), text.replace("ARGS", arguments).into())].into();
         assert_eq!(own.text(&case), expected, "{src} {arguments}");
+    }
+    let guarded = Case::read(include_str!("../../templates/nginx/cases/access.yaml"));
+    let tera = "{% for r in [r for r in routes(ARGS) if r.protected] %}{{ r.instances | length }}{% endfor %}";
+    for (arguments, expected) in [
+        ("auth='bcrypt'", "000"),
+        ("enforces='allow'", "001"),
+        ("enforces='allow,forward-auth'", "111"),
+    ] {
+        let mut own = Shipped::read("nginx");
+        own.sources = [(
+            own.resource.src.clone(),
+            tera.replace("ARGS", arguments).into(),
+        )]
+        .into();
+        assert_eq!(own.text(&guarded), expected, "{arguments}");
     }
     let envoy = Shipped::read("envoy-routes").text(&case);
     assert!(!envoy.contains("cluster:"), "{envoy}");
@@ -385,7 +413,7 @@ fn haproxy_accepts_every_case() {
         case.vars
             .insert("stats_socket".to_owned(), Value::from(socket));
         let file = home.path().join("haproxy.cfg");
-        std::fs::write(&file, shipped.text(&case)).unwrap();
+        shipped.install(&case, &file);
         accepts(Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&file));
     }
 }
@@ -651,7 +679,7 @@ fn text_of_labels_becomes_no_syntax() {
             let odd: Vec<String> = words(&text).difference(&known).cloned().collect();
             assert_eq!(odd, [""; 0], "{name}");
             let file = home.path().join("conf");
-            std::fs::write(&file, &text).unwrap();
+            shipped.install(&case, &file);
             let mut check = Command::new(name);
             match name {
                 "nginx" => check

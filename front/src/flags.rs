@@ -7,6 +7,7 @@ use confd::ConfigError;
 use ipnet::IpNet;
 
 use crate::proxy::{Proxy, ProxyOptions};
+use crate::requests::{self, RequestOptions};
 
 /// Flags of the built-in proxy.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -28,6 +29,30 @@ pub struct FrontArgs {
     /// on [default: none]
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]
     pub trusted_proxies: Option<String>,
+    #[command(flatten)]
+    pub requests: RequestArgs,
+}
+
+/// Flags for how the built-in proxy treats requests. `muster up` has them too.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct RequestArgs {
+    /// Further addresses of the proxy, for HTTP and after a comma HTTPS, at which the load balancers of
+    /// --trusted-proxies connect with the PROXY protocol
+    #[arg(long, value_name = "HOST:PORT", env = "MUSTER_PROXY_PROTOCOL")]
+    pub proxy_protocol: Option<String>,
+    /// File to which the proxy appends a line for each request, with its route, service and instance [default: none]
+    #[arg(long, value_name = "FILE", env = "MUSTER_PROXY_ACCESS_LOG")]
+    pub proxy_access_log: Option<PathBuf>,
+    /// HTML page for routes that have no instance, up to 64 KiB
+    #[arg(
+        long = "proxy-503-page",
+        value_name = "FILE",
+        env = "MUSTER_PROXY_503_PAGE"
+    )]
+    pub proxy_503_page: Option<PathBuf>,
+    /// Compress text on every route, for clients that accept gzip
+    #[arg(long, env = "MUSTER_PROXY_COMPRESS", value_parser = clap::builder::BoolishValueParser::new())]
+    pub proxy_compress: bool,
 }
 
 impl FrontArgs {
@@ -40,22 +65,8 @@ impl FrontArgs {
                 problem,
             })
         };
-        let mut listen = [None, None];
         let given = self.proxy_listen.as_deref().unwrap_or_default();
-        for (at, text) in given.split(',').map(str::trim).enumerate() {
-            match (listen.get_mut(at), address(text)) {
-                _ if text.is_empty() => {}
-                (Some(slot), Some(address)) => *slot = Some(address),
-                _ => {
-                    return bad(
-                        "--proxy-listen",
-                        given,
-                        "must be one or two addresses like :80,:443",
-                    );
-                }
-            }
-        }
-        let [listen, listen_tls] = listen;
+        let [listen, listen_tls] = addresses("--proxy-listen", given)?;
         let proxy = match self.proxy.as_deref() {
             None | Some("") => return Ok(None),
             Some(name) if onetime => {
@@ -72,13 +83,14 @@ impl FrontArgs {
             .split([',', ' ', '\n'])
             .map(str::trim)
             .filter(|text| !text.is_empty());
-        let Some(trusted_proxies) = networks.map(network).collect() else {
+        let Some(trusted_proxies) = networks.map(network).collect::<Option<Vec<_>>>() else {
             return bad(
                 "--trusted-proxies",
                 trusted,
                 "must be addresses or networks like 10.0.0.5,192.168.0.0/16",
             );
         };
+        let requests = self.requests.options(&trusted_proxies)?;
         let certificates = self.proxy_certs.clone();
         Ok(Some(ProxyOptions {
             proxy,
@@ -86,7 +98,42 @@ impl FrontArgs {
             listen_tls,
             certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
             trusted_proxies,
+            requests,
         }))
+    }
+}
+
+impl RequestArgs {
+    fn options(&self, trusted_proxies: &[IpNet]) -> Result<RequestOptions, ConfigError> {
+        let bad = |option, value: &str, problem| ConfigError::Value {
+            option,
+            value: value.to_owned(),
+            problem,
+        };
+        let given = self.proxy_protocol.as_deref().unwrap_or_default();
+        let proxy_protocol = addresses("--proxy-protocol", given)?;
+        if proxy_protocol.iter().any(Option::is_some) && trusted_proxies.is_empty() {
+            let problem = "needs --trusted-proxies, the addresses of the load balancers";
+            return Err(bad("--proxy-protocol", given, problem));
+        }
+        let file = |path: &Option<PathBuf>| std::path::absolute(path.as_ref()?).ok();
+        let access_log = file(&self.proxy_access_log);
+        if let Some(path) = &access_log
+            && requests::create_log(path).is_err()
+        {
+            let problem = "cannot be opened for appending";
+            return Err(bad("--proxy-access-log", &path.to_string_lossy(), problem));
+        }
+        let page = file(&self.proxy_503_page).map(|path| {
+            let page = requests::read_page(&path);
+            page.map_err(|problem| bad("--proxy-503-page", &path.to_string_lossy(), problem))
+        });
+        Ok(RequestOptions {
+            proxy_protocol,
+            access_log,
+            unavailable_page: page.transpose()?,
+            compress: self.proxy_compress,
+        })
     }
 }
 
@@ -97,6 +144,25 @@ fn network(text: &str) -> Option<IpNet> {
         .ok()
         .or_else(|| text.parse().ok())
         .map(|network| network.trunc())
+}
+
+/// An HTTP address, and after a comma an HTTPS address. Each may be empty.
+fn addresses(option: &'static str, given: &str) -> Result<[Option<SocketAddr>; 2], ConfigError> {
+    let mut found = [None, None];
+    for (at, text) in given.split(',').map(str::trim).enumerate() {
+        match (found.get_mut(at), address(text)) {
+            _ if text.is_empty() => {}
+            (Some(slot), Some(address)) => *slot = Some(address),
+            _ => {
+                return Err(ConfigError::Value {
+                    option,
+                    value: given.to_owned(),
+                    problem: "must be one or two addresses like :80,:443",
+                });
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// `10.0.0.5:80`, `:8080`, `8080`.

@@ -30,6 +30,8 @@ impl BuiltIn for Front {
         for fault in found.iter().flat_map(|found| &found.faults) {
             tracing::warn!("skipping certificate: {fault}");
         }
+        let page = self.requests.write_page(&self.folder);
+        page.map_err(|error| format!("copy the page of --proxy-503-page: {error}"))?;
         Ok(self.resource_with(found.as_ref()))
     }
 

@@ -11,14 +11,13 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use crate::certificates::Certificates;
+use crate::requests::{RequestOptions, Requests};
 
 /// Name of the resource.
 pub(crate) const NAME: &str = "proxy";
 /// How long requests in flight may take to finish at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Upstream timeout. Long enough for a request that takes a full minute.
-const UPSTREAM_TIMEOUT: &str = "75s";
 /// How long connections outlive a reload. Any container may cause one, which must not end the WebSockets of the others.
 const OLD_WORKERS_MAX: &str = "1h";
 
@@ -59,6 +58,7 @@ pub struct ProxyOptions {
     pub certificates: Option<PathBuf>,
     /// The senders whose forwarding headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    pub(crate) requests: RequestOptions,
 }
 
 /// The proxy with its program, folder and ports resolved for this host.
@@ -74,6 +74,7 @@ pub struct Front {
     pub(crate) tls: Option<(SocketAddr, PathBuf)>,
     /// The senders whose forwarding headers are believed.
     pub(crate) trusted_proxies: Vec<IpNet>,
+    pub(crate) requests: Requests,
     /// Whether nginx supports `-e` (since 1.19.5), which sends even startup errors to stderr.
     pub(crate) has_error_flag: bool,
     /// Whether haproxy has a built-in HTTP client (since 2.6).
@@ -156,8 +157,13 @@ impl Front {
             Proxy::Haproxy => {
                 let master = Self::quote_path(&self.folder.join("master.sock"));
                 let pid = Self::quote_path(&self.pid_file());
+                // haproxy opens no log file itself.
+                let log = self.requests.options.access_log.as_deref();
+                let log = log.map_or(String::new(), |file| {
+                    format!(" 3>>{}", Self::quote_path(file))
+                });
                 (
-                    format!("{program} -W -db -S {master} -p {pid} -f {file}"),
+                    format!("{program} -W -db -S {master} -p {pid} -f {file}{log}"),
                     "USR1",
                 )
             }
@@ -192,11 +198,9 @@ impl Front {
         // The file contains password hashes, or the names of the files that do.
         resource["mode"] = json!("0600");
         let vars = &mut resource["vars"];
-        // A request on a reused connection to a vanished host would wait for the whole timeout.
-        vars["keepalive"] = json!(0);
+        self.requests.set_vars(vars, &self.folder);
         vars["listen"] = json!(self.listen.to_string());
         vars["routes"] = json!([]);
-        vars["timeout"] = json!(UPSTREAM_TIMEOUT);
         vars["trusted_proxies"] = self
             .trusted_proxies
             .iter()
@@ -215,7 +219,6 @@ impl Front {
                 vars["pid"] = json!(pid_file);
                 vars["temp_dir"] = json!(self.folder);
                 vars["error_log"] = json!("stderr");
-                vars["access_log"] = json!("off");
                 vars["refusal_socket"] = json!(self.refusal_socket());
                 // Only this nginx reads the file, and its master checks it on reload. A check before would take as long again.
                 let command = format!(
@@ -241,7 +244,6 @@ impl Front {
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["skip_system_ca"] = json!(self.has_http_client);
-                vars["tcp_probes"] = json!(self.has_http_client);
                 vars["stats_socket"] = json!(socket);
                 resource["check_cmd"] = json!(format!("{} -c -f {{{{src}}}}", self.program()));
                 resource["reload"] =
@@ -273,6 +275,7 @@ mod tests {
                 user: None,
                 tls: None,
                 trusted_proxies: Vec::new(),
+                requests: Requests::default(),
                 fallback_reason: Some("port 80 is taken".to_owned()),
             };
             let (text, sources) = front.resource_with(None);

@@ -15,6 +15,7 @@ use confd::render::hash::ContentHash;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::proxy::{Front, Proxy, ProxyOptions};
+use crate::requests::Requests;
 
 const PORT: u16 = 80;
 /// The HTTP ports to try if port 80 is unavailable.
@@ -98,6 +99,10 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Front, FrontEr
             ),
         tls: None,
         trusted_proxies: options.trusted_proxies.clone(),
+        requests: Requests::detect(
+            &options.requests,
+            (proxy == Proxy::Nginx).then_some(&program),
+        ),
         user: user(proxy),
         fallback_reason: None,
         program,

@@ -116,6 +116,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]
     pub(crate) trusted_proxies: Option<String>,
 
+    #[command(flatten)]
+    pub(crate) requests: front::RequestArgs,
+
     /// Serve DNS on all addresses of this host, or on these (comma-separated, with :port unless it is 53); the
     /// MUSTER_DNS_… variables of `muster dns` apply
     #[arg(long, value_name = "ADDRESSES", num_args = 0..=1, require_equals = true, default_missing_value = "[::]")]
@@ -300,6 +303,7 @@ fn front(args: &Args, config: &confd::Config) -> Result<Option<Arc<front::Front>
         proxy_listen: args.proxy_listen.clone(),
         proxy_certs: args.proxy_certs.clone(),
         trusted_proxies: args.trusted_proxies.clone(),
+        requests: args.requests.clone(),
     };
     let options = flags
         .proxy_options(config.onetime)

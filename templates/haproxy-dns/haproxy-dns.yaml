@@ -1,11 +1,14 @@
 # haproxy's whole configuration, with instances from `muster dns`: instance changes need neither confd nor a reload.
-# Only a new service does.
+# Only a new service does. haproxy reads a record's weight in steps of 256 and ignores its priority, so instances with weights
+# up to 256 get equal shares, standbys included. The last instance of a service gets requests until it fails its check, also
+# if it is drained. The template `haproxy` has none of these limits.
 src: haproxy-dns.cfg.tera
 dest: /etc/haproxy/haproxy.cfg
 mode: "0644"
 keys: [/services]
 vars:
-  listen: "*:80"
+  # One address or several. Remove the second on a host without IPv6.
+  listen: ["*:80", "[::]:80"]
   # Addresses or networks of proxies in front of this one. Only their X-Forwarded-… headers are passed on.
   trusted_proxies: []
   # Address and domain of `muster dns`.
@@ -17,11 +20,12 @@ vars:
   balance: roundrobin
   # Maximum instances per service; further ones get no traffic.
   instances_max: 50
-  maxconn: 4096
+  maxconn: 16384
   # The account that haproxy switches to. Leave empty if it is not started as root.
   user: haproxy
   group: haproxy
-  timeout: 60s
+  # A request or WebSocket ends if both sides are silent for this long.
+  timeout: 24h
   # How long a connection may stay open after a reload.
   hard_stop_after: 60s
 check_cmd: haproxy -c -f {{src}}

@@ -4,22 +4,32 @@ dest: /etc/nginx/nginx.conf
 mode: "0644"
 keys: [/services]
 vars:
-  listen: 0.0.0.0:80
+  # One address or several. Remove the second on a host without IPv6.
+  listen: [0.0.0.0:80, "[::]:80"]
   # Addresses or networks of proxies in front of this one. Only their X-Forwarded-… headers are passed on.
   trusted_proxies: []
+  # Further addresses, at which those proxies connect with the PROXY protocol. For HTTPS: proxy_protocol_tls.
+  proxy_protocol: []
   # Maps hosts and paths to services. The host "_" matches every other host.
   routes:
     - {host: _, path: /, service: web}
   # Hosts with a certificate are served over HTTPS, and HTTP redirects to it. Each file holds a certificate and its key.
-  #   listen_tls: 0.0.0.0:443
+  #   listen_tls: [0.0.0.0:443, "[::]:443"]
   #   certificates: [{names: [shop.example.com, "*.shop.example.com"], file: /etc/ssl/private/shop.pem}]
-  # A request fails if the service is silent for this long. This also applies to WebSockets: send pings more often than
-  # this, or raise the timeout.
-  timeout: 60s
+  # How HTTP/2 is enabled: "listen", or "directive" from nginx 1.25.1, which warns of the former. Empty disables it, and gRPC.
+  http2: listen
+  # A request or WebSocket ends if the service is silent for this long.
+  timeout: 24h
   # Maximum size of a request body; 0 for no limit.
-  body_max: 64m
-  # Idle connections kept open to each service, per worker. A request on such a connection to a vanished host waits for
-  # `timeout`; 0 avoids that with a new connection for each request.
+  body_max: "0"
+  # Compresses text on every route.
+  compress: false
+  # An HTML file for routes without an instance, which nginx's workers can read.
+  unavailable_page: ""
+  # Name servers and certificate authorities for login services that are not in the registry, such as ["10.0.0.2:53"].
+  resolvers: []
+  ca_file: /etc/ssl/certs/ca-certificates.crt
+  # Idle connections kept open to each service, per worker; 0 opens a new connection for each request.
   keepalive: 32
   # How long idle client connections stay usable after a reload. With nginx 1.27.4 or later, set 10s so that clients do not
   # send on a connection that is being closed. Earlier versions lack the directive; see README.md.
@@ -27,11 +37,12 @@ vars:
   # How long a connection may stay open after a reload.
   shutdown_timeout: 60s
   worker_processes: auto
-  worker_connections: 4096
+  # Also the limit of open files of a worker. A request needs two.
+  worker_connections: 16384
   pid: /run/nginx.pid
   error_log: /var/log/nginx/error.log
   access_log: /var/log/nginx/access.log
-  # Where bodies are buffered; empty for nginx's defaults.
+  # For temporary files; empty for nginx's defaults and /run/muster-login.
   temp_dir: ""
   # confd writes the password files of protected routes into this folder next to `dest`. Each resource needs its own.
   auth_folder: muster-auth

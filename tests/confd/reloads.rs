@@ -360,7 +360,7 @@ impl Balanced {
                 "/run/haproxy-master.sock",
                 text(&Haproxy::master_socket(&file)),
             ),
-            ("*:80", proxy.to_string()),
+            (r#"["*:80", "[::]:80"]"#, proxy.to_string()),
         ] {
             assert!(resource.contains(theirs), "{theirs}");
             resource = resource.replace(theirs, &ours);

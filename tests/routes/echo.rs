@@ -9,7 +9,7 @@ use end_to_end::{http, wait};
 use serde_json::{Value, json};
 
 /// The hash of the password `secret` for the user `ann`, and the header that presents it.
-const HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
+pub(super) const HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
 pub(super) const LOGIN: &str = "Authorization: Basic YW5uOnNlY3JldA==";
 
 /// Starts a service that runs until the tests end, and returns its port.
@@ -44,14 +44,31 @@ pub(super) fn register(store: &str, name: &str, port: u16, routes: &[&str]) {
         json!({"host": host, "path": path, "exact": text.contains(" exact"), "strip": text.contains(" strip"),
             "options": {"auth": auth}})
     };
-    let record = json!({"version": 1, "id": name, "instance": name, "name": name, "node": "n", "address": "127.0.0.1",
+    put(
+        store,
+        (name, name),
+        port,
+        &routes.iter().map(route).collect::<Vec<_>>(),
+    );
+}
+
+/// Writes the record of a service's instance on loopback. A route without a path gets `/`.
+pub(super) fn put(store: &str, (name, instance): (&str, &str), port: u16, routes: &[Value]) {
+    let mut routes = routes.to_vec();
+    for route in routes
+        .iter_mut()
+        .filter(|route| route.get("path").is_none())
+    {
+        route["path"] = "/".into();
+    }
+    let record = json!({"version": 1, "id": instance, "instance": instance, "name": name, "node": "n", "address": "127.0.0.1",
         "addresses": [{"address": "127.0.0.1", "family": "ipv4"}], "port": port, "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "state": "up",
-        "tags": [], "meta": {}, "updated_at": "", "protected_routes": routes.iter().map(route).collect::<Value>()});
-    let _ = Etcdctl::new(Release::V3_5, store).run(&[
-        "put",
-        &format!("/services/{name}/{name}"),
-        &record.to_string(),
-    ]);
+        "tags": [], "meta": {}, "updated_at": "", "protected_routes": routes});
+    put_value(store, &format!("/services/{name}/{instance}"), &record);
+}
+
+pub(super) fn put_value(store: &str, key: &str, value: &Value) {
+    let _ = Etcdctl::new(Release::V3_5, store).run(&["put", key, &value.to_string()]);
 }
 
 /// A request as a service received it.

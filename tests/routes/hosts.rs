@@ -1,5 +1,6 @@
 //! Routes across hosts: store, nginx and haproxy on one, a Docker engine on a second, a plain process on a third. Containers are
-//! replaced, stopped and killed, and their host disappears; no request is lost.
+//! replaced, stopped and killed, and no request is lost. When their host disappears, only the requests on its open
+//! connections wait.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -338,47 +339,71 @@ fn no_request_is_lost_between_hosts() {
         sockets_are_open();
     }
     drain_waits_for_requests_and_names_what_it_cuts(&hosts);
-    hosts.without_loss("a host that disappears", || {
-        hosts.net.unplug(DOCKER);
-        wait::until("its instances to leave", wait::LONG, || {
-            let routes = hosts.ask(FRONT, "routes");
-            (!routes.contains("api.wiki.test"))
-                .then_some(())
-                .ok_or(routes)
-        });
-        hosts.serve("shop.test", ["plain".to_owned()]);
+    hosts.net.unplug(DOCKER);
+    wait::until("its instances to leave", wait::LONG, || {
+        let routes = hosts.ask(FRONT, "routes");
+        (!routes.contains("api.wiki.test"))
+            .then_some(())
+            .ok_or(routes)
     });
+    hosts.serve("shop.test", ["plain".to_owned()]);
     are_answered(minute);
     sockets_are_open();
 }
 
-/// A request on a dead connection would take the route's timeout of 75 s.
-#[test]
-fn no_request_waits_on_a_connection_to_a_vanished_host() {
+/// Two instances of one route, on two hosts. The second value keeps them running.
+fn with_two_instances() -> (Hosts, [Process; 2]) {
     let mut hosts = Hosts::start();
-    let front = hosts.net.address(FRONT);
-    let _servers = [DOCKER, PLAIN].map(|host| {
+    let servers = [DOCKER, PLAIN].map(|host| {
         let (store, address) = (hosts.store(), hosts.net.address(host));
-        hosts.run(FRONT, &format!("ctl --endpoints {store} service register shop --address {address} --port 808{host} --route {front}"));
+        hosts.run(FRONT, &format!("ctl --endpoints {store} service register shop --address {address} --port 808{host} --route shop.test"));
         let mut server = hosts.net.command(host, Path::new("env"));
         server.args([format!("INSTANCE={host}"), format!("PORT=808{host}")]);
         Process::spawn("demo-web", server.arg(programs::demo_web()))
     });
-    hosts.serve(
-        &front.to_string(),
-        [DOCKER, PLAIN].map(|host| host.to_string()),
-    );
-    let mut clients = hosts.proxies().map(http::Kept::to);
-    let mut all_are_answered = || {
-        for _ in 0..4 {
-            for client in &mut clients {
-                let began = std::time::Instant::now();
-                assert_eq!(client.get("/").map(|response| response.status), Ok(200));
-                assert!(began.elapsed() < Duration::from_secs(10));
-            }
-        }
-    };
-    all_are_answered();
+    hosts.serve("shop.test", [DOCKER, PLAIN].map(|host| host.to_string()));
+    (hosts, servers)
+}
+
+/// Whether a GET is answered within this time. Any answer must be a success.
+fn is_answered(proxy: SocketAddr, seconds: u64) -> bool {
+    let mut stream = TcpStream::connect(proxy).unwrap();
+    stream
+        .set_read_timeout(Some(Duration::from_secs(seconds)))
+        .unwrap();
+    write!(stream, "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").unwrap();
+    let mut start = [0; 12];
+    let is_answered = stream.read_exact(&mut start).is_ok();
+    assert!(!is_answered || start == *b"HTTP/1.1 200", "{start:?}");
+    is_answered
+}
+
+#[test]
+fn only_requests_on_the_open_connections_of_a_vanished_host_wait() {
+    let (hosts, _servers) = with_two_instances();
     hosts.net.unplug(PLAIN);
-    all_are_answered();
+    std::thread::scope(|scope| {
+        for proxy in hosts.proxies() {
+            scope.spawn(move || {
+                // The requests so far came one after the other, so each proxy has a connection or two to that host.
+                let waiting = (0..12).filter(|_| !is_answered(proxy, 5)).count();
+                assert!(waiting <= 2, "{waiting} requests wait at {proxy}");
+            });
+        }
+    });
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn haproxy_repeats_a_get_on_a_connection_to_a_vanished_host() {
+    let (mut hosts, _servers) = with_two_instances();
+    // A server that was added without a reload lacks the limit. A new route causes a reload.
+    let (store, address) = (hosts.store(), hosts.net.address(PLAIN));
+    hosts.run(FRONT, &format!("ctl --endpoints {store} service register other --address {address} --port 808{PLAIN} --route other.test"));
+    hosts.serve("other.test", [PLAIN.to_string()]);
+    hosts.serve("shop.test", [DOCKER, PLAIN].map(|host| host.to_string()));
+    hosts.net.unplug(PLAIN);
+    for _ in 0..4 {
+        assert!(is_answered(hosts.proxies()[1], 45));
+    }
 }

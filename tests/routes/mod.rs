@@ -3,11 +3,15 @@
 mod auth;
 mod chain;
 mod echo;
+mod fronts;
 mod held;
 mod hosts;
+mod options;
 mod requests;
+mod service;
 mod spellings;
 mod traefik;
+mod traffic;
 mod unlocked;
 
 use std::net::SocketAddr;

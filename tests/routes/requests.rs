@@ -2,17 +2,13 @@
 //! which host, path and forwarding headers.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
-use end_to_end::agents::Agent;
-use end_to_end::confdir::Confdir;
 use end_to_end::nginx::Nginx;
-use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
-use end_to_end::{port, programs, wait};
+use end_to_end::{port, wait};
 
+use super::Scene;
 use super::echo::{self, LOGIN};
-use super::{MUSTER, Scene};
+use super::fronts::{Front, Kind};
 
 const SERVICES: [(&str, &[&str]); 7] = [
     ("site", &["site.test/", "plain.test/"]),
@@ -82,7 +78,7 @@ const TABLE: &str = r"
     b.test%2e /open                       | 400                             | anyhost b.test%2e /open";
 
 /// Every header that a client may forge, and that names a sender, a scheme or a path.
-const FORGED: [&str; 15] = [
+const FORGED: [&str; 17] = [
     "X-Real-IP",
     "X-Forwarded-For",
     "X-Forwarded-Host",
@@ -97,13 +93,15 @@ const FORGED: [&str; 15] = [
     "Forwarded",
     "X-Original-Url",
     "X_Forwarded_For",
+    "X-Forwarded_Host",
+    "X_Forwarded-Tls_Client-Cert_Info",
     "Proxy",
 ];
 /// Traefik removes only the first ones.
 const REMOVED_BY_TRAEFIK: usize = 11;
 
 /// Registers the services. The result keeps the real one running.
-fn register(store: &str, proxy: SocketAddr) -> (Nginx, tempfile::TempDir) {
+fn register(store: &str) -> (Nginx, tempfile::TempDir) {
     for (name, routes) in SERVICES {
         echo::register(store, name, echo::service(name), routes);
     }
@@ -115,7 +113,6 @@ fn register(store: &str, proxy: SocketAddr) -> (Nginx, tempfile::TempDir) {
         files.address().port(),
         &["files.test/ password", "files.test/public"],
     );
-    echo::wait_until_served(store, proxy);
     (files, folder)
 }
 
@@ -207,7 +204,8 @@ fn assert_own_headers(proxy: SocketAddr, forged: &[&str]) {
 
 fn table_holds_for(proxy: &str) {
     let mut scene = Scene::without_engine(proxy, &["--trusted-proxies", "192.0.2.0/24,::1"]);
-    let _files = register(&scene.store, scene.proxy);
+    let _files = register(&scene.store);
+    echo::wait_until_served(&scene.store, scene.proxy);
     assert_table(scene.proxy, false);
     assert_own_headers(scene.proxy, &FORGED);
     let tunnel = [
@@ -255,7 +253,8 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
     for proxy in ["nginx", "haproxy"] {
         for flags in [&[][..], &["--trusted-proxies", "10.0.0.0/8, 127.0.0.1"]] {
             let scene = Scene::without_engine(proxy, flags);
-            let _files = register(&scene.store, scene.proxy);
+            let _files = register(&scene.store);
+            echo::wait_until_served(&scene.store, scene.proxy);
             if flags.is_empty() {
                 assert_own_headers(scene.proxy, &FORGED);
             } else {
@@ -284,24 +283,35 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
     }
 }
 
+fn table_holds_without_trusted_proxies(kind: Kind) {
+    let mut files = None;
+    let front = Front::start(kind, false, |store| files = Some(register(store)));
+    let is_traefik = kind == Kind::Traefik;
+    assert_table(front.plain, is_traefik);
+    assert_own_headers(
+        front.plain,
+        &FORGED[..if is_traefik {
+            REMOVED_BY_TRAEFIK
+        } else {
+            FORGED.len()
+        }],
+    );
+}
+
+#[test]
+fn the_shipped_templates_give_the_same_results() {
+    table_holds_without_trusted_proxies(Kind::Shipped("nginx"));
+    table_holds_without_trusted_proxies(Kind::Shipped("haproxy"));
+}
+
+#[test]
+#[ignore = "run by `make peers`"]
+fn peer_nginx_gives_the_same_results() {
+    table_holds_without_trusted_proxies(Kind::NewNginx);
+}
+
 #[test]
 #[ignore = "run by `make peers`"]
 fn traefik_gives_the_reference_results() {
-    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
-    let template = include_str!("../../templates/traefik/traefik.yaml.tera");
-    confdir.write("out/dynamic.yaml", "");
-    confdir.add("dynamic.yaml", "/services", template, "vars: {routes: []}");
-    let _confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
-    let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
-    let mut command = Command::new(programs::peer("traefik/bin/traefik"));
-    command.arg("--global.checknewversion=false");
-    command.arg(format!("--entrypoints.web.address={address}"));
-    command.arg(format!(
-        "--providers.file.filename={}",
-        confdir.output("dynamic.yaml").display()
-    ));
-    let _traefik = Process::spawn("traefik", &mut command);
-    let _files = register(&store.endpoint(), address);
-    assert_table(address, true);
-    assert_own_headers(address, &FORGED[..REMOVED_BY_TRAEFIK]);
+    table_holds_without_trusted_proxies(Kind::Traefik);
 }

@@ -74,8 +74,8 @@ pub fn render(
         rendered = computed;
     }
     if let Some(routes) = &mut rendered.reads.routes {
-        let folders = std::mem::take(&mut routes.password_files).into_iter();
-        routes.password_files = folders
+        let folders = std::mem::take(&mut routes.side_files).into_iter();
+        routes.side_files = folders
             .map(|(name, texts)| (resource.dest.with_file_name(name), texts))
             .collect();
     }

@@ -11,6 +11,7 @@ use catalog::route::lock;
 use store_client::mirror::ChangeKind;
 
 use crate::render::glob::Glob;
+use crate::render::hash::ContentHash;
 
 /// Reads of one render, as paths of the resource's view.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,11 +31,33 @@ pub struct ReadSet {
     /// The roots below which the template looked for services.
     pub(crate) registries: BTreeSet<String>,
     /// Present if the template asked for routes.
-    pub(crate) routes: Option<Box<RoutesRead>>,
+    pub routes: Option<Box<RoutesRead>>,
 }
 
-/// The contents of htpasswd files, by folder. Each file is named by the hash of its content.
-pub(crate) type PasswordFiles = BTreeMap<PathBuf, BTreeSet<String>>;
+/// The files that an output refers to: their contents by folder and name.
+pub type SideFiles = BTreeMap<PathBuf, BTreeMap<String, String>>;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum SideFileKind {
+    Passwords,
+    RouteMap,
+}
+
+impl SideFileKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Passwords, Self::RouteMap];
+
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Self::Passwords => ".htpasswd",
+            Self::RouteMap => ".map",
+        }
+    }
+
+    /// A file is named by the hash of its content.
+    pub(crate) fn name(self, text: &str) -> String {
+        format!("{}{}", ContentHash::of(text.as_bytes()), self.suffix())
+    }
+}
 
 /// The part of a render's routes that is needed after the render.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,8 +68,7 @@ pub struct RoutesRead {
     pub drained: BTreeSet<SocketAddr>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
-    /// The htpasswd files that the output refers to.
-    pub(crate) password_files: PasswordFiles,
+    pub side_files: SideFiles,
 }
 
 /// One entry of a [`ReadSet`].
@@ -120,8 +142,8 @@ impl ReadSet {
         self.registries.extend(other.registries);
         if let (Some(own), Some(other)) = (&mut self.routes, &other.routes) {
             own.has_locks |= other.has_locks;
-            for (folder, texts) in other.password_files.clone() {
-                own.password_files.entry(folder).or_default().extend(texts);
+            for (folder, texts) in other.side_files.clone() {
+                own.side_files.entry(folder).or_default().extend(texts);
             }
         }
         self.routes = self.routes.take().or(other.routes);

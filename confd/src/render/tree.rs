@@ -332,10 +332,10 @@ impl Reader {
         locks.collect()
     }
 
-    /// The htpasswd files to write into a folder next to the destination.
-    pub(crate) fn password_files(&mut self, folder: &str) -> &mut BTreeSet<String> {
+    /// The files to write into a folder next to the destination. Earlier ones are removed from it.
+    pub(crate) fn side_files(&mut self, folder: &str) -> &mut BTreeMap<String, String> {
         let routes = self.reads.routes.get_or_insert_default();
-        routes.password_files.entry(folder.into()).or_default()
+        routes.side_files.entry(folder.into()).or_default()
     }
 
     /// Records why an item was skipped.

@@ -10,7 +10,7 @@ vars:
     - {host: _, path: /, service: web}
   balance: roundrobin
   maxconn: 4096
-  timeout: 60s
+  timeout: 24h
   hard_stop_after: 60s
   stats_socket: ""
 reload:

@@ -27,7 +27,7 @@ use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
 use crate::render::engine::Globals;
-use crate::render::reads::PasswordFiles;
+use crate::render::reads::SideFiles;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 
 /// Capacity of the result channel. 16 is twice the number of concurrent passes, each of which runs one step.
@@ -52,7 +52,7 @@ struct Job {
     compiled: CompiledResource,
     /// Kept only when diffs are printed, to redact secrets in them.
     snapshot: Option<Snapshot>,
-    password_files: PasswordFiles,
+    side_files: SideFiles,
     staged: Vec<Staged>,
 }
 
@@ -190,7 +190,7 @@ impl Jobs {
             if let Done::Rendered(output) | Done::RenderedOlder(output, _) = &mut finished.done
                 && let Some(routes) = &mut output.reads.routes
             {
-                job.password_files = std::mem::take(&mut routes.password_files);
+                job.side_files = std::mem::take(&mut routes.side_files);
             }
         }
         if !finished.staged.is_empty()

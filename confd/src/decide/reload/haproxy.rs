@@ -236,7 +236,12 @@ fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
     }
     // A server added at run time does not inherit `default-server` options, so pass them explicitly.
     let mut words = vec![line.address.clone()];
-    words.extend(line.defaults.iter().chain(&line.options).cloned());
+    words.extend(line.defaults.iter().cloned());
+    // haproxy 2.6 refuses this option at run time. The server gets it with the next reload.
+    if let Some(at) = words.iter().position(|word| word == "tcp-ut") {
+        words.drain(at..words.len().min(at + 2));
+    }
+    words.extend(line.options.iter().cloned());
     if let Some(weight) = line.weight {
         words.extend([WEIGHT.to_owned(), weight.to_string()]);
     }

@@ -38,6 +38,7 @@ pub(super) const NAMES: &[&str] = &[
     "regex_find",
     "regex_replace",
     "sha256",
+    "underscore_spellings",
     "one_of",
     "must_int",
     "nginx_quote",
@@ -110,6 +111,7 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_filter("repeat", repeat);
     tera.register_filter("regex_find", regex_find);
     tera.register_filter("regex_replace", regex_replace);
+    tera.register_filter("underscore_spellings", underscore_spellings);
     tera.register_filter("one_of", one_of);
     for (name, change) in STRING_FILTERS {
         tera.register_filter(*name, move |text: &str, kwargs: Kwargs, _: &State| {
@@ -233,6 +235,30 @@ fn sort_by_length(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<V
     let mut sorted = list.to_vec();
     sorted.sort_by_key(|value| value.to_string().len());
     Ok(sorted)
+}
+
+/// The other spellings of a header name that CGI reads as the same, with `_` for any of its dashes. Empty for more than
+/// five dashes, since each one doubles the number.
+fn underscore_spellings(name: &str, kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {
+    check("underscore_spellings", &kwargs, &[])?;
+    let dashes: Vec<usize> = name.match_indices('-').map(|(at, _)| at).collect();
+    let count = if dashes.len() > 5 {
+        0
+    } else {
+        1_u32 << dashes.len()
+    };
+    let spellings = (1..count).map(|choice| {
+        let mut spelling = name.to_owned();
+        for (_, at) in dashes
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| choice & (1 << bit) != 0)
+        {
+            spelling.replace_range(*at..=*at, "_");
+        }
+        Value::from(spelling)
+    });
+    Ok(spellings.collect())
 }
 
 /// Appends a value to a list. Tera itself has only list literals.

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use super::host::{SrvRecord, sorted_services, srv_name};
-use super::routes::{self, AuthSupport, Certificate, FixedRoute, Selection, certificate_for};
+use super::routes::{self, AuthSupport, Certificate, FixedRoute, Selection};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 
@@ -446,24 +446,31 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             "held",
             "auth",
             "auth_folder",
+            "enforces",
+            "map_folder",
         ],
     )?;
-    let auth = AuthSupport::new(kwargs.get("auth")?, kwargs.get("auth_folder")?)
-        .map_err(Error::message)?;
+    let auth = AuthSupport::new(
+        kwargs.get("auth")?,
+        kwargs.get("auth_folder")?,
+        kwargs.get("enforces")?,
+    )
+    .map_err(Error::message)?;
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let given: Option<Value> = kwargs.get("fixed")?;
     let fixed = fixed_routes(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
     let given: Option<Value> = kwargs.get("certificates")?;
     let certificates = certificates(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
+    let map_folder = kwargs.get("map_folder")?.map(routes::folder_name);
     let selection = Selection {
+        certificates: &certificates,
+        map_folder: map_folder.transpose().map_err(Error::message)?,
         fixed: &fixed,
         per_host: kwargs.get("per_host")?.unwrap_or(false),
         held: kwargs.get("held")?.unwrap_or(false),
     };
     let found = with_frame(|frame| Ok(routes::routes(&mut frame.reader, root, selection, &auth)))?;
-    let value = |mut route: routes::TemplateRoute| {
-        let host = route.fields["host"].as_str().unwrap_or_default();
-        route.fields["certificate"] = certificate_for(host, &certificates).into();
+    let value = |route: routes::TemplateRoute| {
         let fields = Value::try_from_serializable(&route.fields)?;
         let mut map = fields.into_map().unwrap_or_default();
         let instances: TeraResult<Vec<Value>> = route.instances.iter().map(service_value).collect();

@@ -1,15 +1,23 @@
 //! Pure: Builds the route list for both engines from the template's fixed routes and the routes that records claim.
 //! Each rejected claim becomes a note of the render.
 
+mod hosts;
+mod protection;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::record::Record;
-use catalog::route::lookalike::{Place, lookalikes};
-use catalog::route::{ANY_HOST, Auth, Claim, HASH_KINDS, Route, ServedRoute, Table, covers};
+use catalog::route::{ANY_HOST, Claim, Route, Table};
 use serde_json::{Map, Value, json};
 
+pub(super) use self::hosts::Certificate;
+pub(super) use self::protection::AuthSupport;
 use crate::render::hash::ContentHash;
+use crate::render::reads::SideFileKind;
 use crate::render::tree::{Reader, Registration};
+
+/// 80 bits: no label can be made to give another route's id.
+const ID_CHARS: usize = 20;
 
 /// A route for a template.
 #[derive(Debug, Clone, PartialEq)]
@@ -21,6 +29,10 @@ pub(super) struct TemplateRoute {
 }
 
 impl TemplateRoute {
+    fn text(&self, field: &str) -> &str {
+        self.fields[field].as_str().unwrap_or_default()
+    }
+
     /// The fields and the instances as one JSON object.
     pub(super) fn to_json(&self) -> Value {
         let mut fields = self.fields.clone();
@@ -62,102 +74,6 @@ impl FixedRoute {
     }
 }
 
-/// The authentication that a template declares to implement.
-#[derive(Debug)]
-pub(super) struct AuthSupport {
-    /// The kinds of hashes that its proxy checks.
-    kinds: Vec<String>,
-    /// The folder for htpasswd files, next to the destination.
-    folder: Option<String>,
-}
-
-impl AuthSupport {
-    /// `kinds` is a comma-separated list.
-    pub(super) fn new(kinds: Option<&str>, folder: Option<&str>) -> Result<Self, String> {
-        let kinds = kinds.unwrap_or_default().split_terminator(',');
-        let kinds: Vec<String> = kinds.map(|kind| kind.trim().to_owned()).collect();
-        if let Some(kind) = kinds
-            .iter()
-            .find(|kind| !HASH_KINDS.contains(&kind.as_str()))
-        {
-            return Err(format!(
-                "unknown hash kind {kind:?}; expected {}",
-                HASH_KINDS.join(", ")
-            ));
-        }
-        let is_odd = |char: char| !char.is_ascii_alphanumeric() && char != '-';
-        if let Some(name) = folder.filter(|name| name.is_empty() || name.contains(is_odd)) {
-            return Err(format!(
-                "the folder name {name:?} must consist of letters, digits and dashes"
-            ));
-        }
-        Ok(Self {
-            kinds,
-            folder: folder.map(str::to_owned),
-        })
-    }
-
-    /// Adds `auth` to a route. Without a user that the proxy can check, the route keeps its place but leads nowhere.
-    fn protect(
-        &self,
-        template_route: &mut TemplateRoute,
-        route: &Route,
-        auth: &Auth,
-        reader: &mut Reader,
-    ) {
-        if self.kinds.is_empty() {
-            reader.note(format!("route {route} is closed: it needs a password, and the template declares no hash kinds"));
-        } else if let Some(reason) = auth.locked_out(&self.kinds) {
-            reader.note(format!(
-                "route {route}: this proxy {reason}; use {}",
-                self.kinds.join(" or ")
-            ));
-        }
-        let users = auth.users(&self.kinds);
-        let htpasswd: String = users
-            .iter()
-            .map(|(name, hash)| format!("{name}:{hash}\n"))
-            .collect();
-        let mut file = None;
-        if users.is_empty() {
-            template_route.instances.clear();
-            // A template may look up the instances by this name.
-            template_route.fields["service"] = route.upstream().into();
-        } else {
-            // Routes and upstreams may be in separate files. A route without the password must not find this upstream.
-            template_route.fields["upstream"] = format!("auth_{}", route.upstream()).into();
-            if let Some(folder) = &self.folder {
-                file = Some(format!(
-                    "{folder}/{}.htpasswd",
-                    ContentHash::of(htpasswd.as_bytes())
-                ));
-                reader.password_files(folder).insert(htpasswd.clone());
-            }
-        }
-        let users = users
-            .iter()
-            .map(|(name, hash)| json!({"name": name, "hash": hash}));
-        template_route.fields["auth"] =
-            json!({"users": users.collect::<Value>(), "htpasswd": htpasswd, "file": file});
-    }
-}
-
-/// A certificate from the template's variables.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Certificate {
-    pub(super) names: Vec<String>,
-    pub(super) file: String,
-}
-
-/// Finds the certificate file for a host. An exact name wins over a wildcard (RFC 6125 6.4.3).
-pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<&'a str> {
-    let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
-    let wanted = [Some(host.to_owned()), pattern];
-    let mut wanted = wanted.into_iter().flatten();
-    let found = wanted.find_map(|name| all.iter().find(|one| one.names.contains(&name)));
-    found.map(|one| one.file.as_str())
-}
-
 /// The routes that a template wants besides the claimed ones.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Selection<'a> {
@@ -167,6 +83,9 @@ pub(super) struct Selection<'a> {
     pub(super) per_host: bool,
     /// Include the routes that have an owner but no instance.
     pub(super) held: bool,
+    pub(super) certificates: &'a [Certificate],
+    /// The folder for a map of the claimed routes, next to the destination.
+    pub(super) map_folder: Option<&'a str>,
 }
 
 /// Returns all routes in matching order.
@@ -177,12 +96,14 @@ pub(super) fn routes(
         fixed,
         per_host,
         held,
+        certificates,
+        map_folder,
     }: Selection<'_>,
     support: &AuthSupport,
 ) -> Vec<TemplateRoute> {
-    if let Some(folder) = &support.folder {
+    for folder in support.folder.as_deref().into_iter().chain(map_folder) {
         // The folder is cleaned even when no route needs it any more.
-        reader.password_files(folder);
+        reader.side_files(folder);
     }
     let found = reader.services(root, None);
     reader.record_routes(root, &found);
@@ -223,6 +144,7 @@ pub(super) fn routes(
         .iter()
         .map(|one| (std::ptr::from_ref(&one.record), one))
         .collect();
+    let records: Vec<&Record> = found.iter().map(|one| &one.record).collect();
     let mut taken: BTreeSet<_> = fixed
         .iter()
         .map(|route| (route.host.as_str(), route.path.clone(), false))
@@ -232,7 +154,7 @@ pub(super) fn routes(
         .iter()
         .map(|served| (served.route.host.as_str(), served));
     let inherited = if per_host {
-        inherited(&table)
+        hosts::inherited(&table)
     } else {
         Vec::new()
     };
@@ -261,56 +183,93 @@ pub(super) fn routes(
             // A lock's text is not validated, and a template may look up instances by this name.
             fields["service"] = route.upstream().into();
         }
-        fields["tls"] = json!(route.options.tls);
-        if route.options.https {
-            fields["scheme"] = "https".into();
+        add_options(&mut fields, route);
+        fields["log_name"] = log_name(host, &route.path, served.service).into();
+        if let Some(login) = &route.options.forward_auth {
+            fields["forward_auth"] =
+                protection::login_fields(login, served, (&records, &table), reader);
         }
-        fields["request_headers"] = json!(route.options.request_headers);
-        fields["response_headers"] = json!(route.options.response_headers);
-        fields["priority"] = route.options.priority.into();
-        fields["strip"] = route.strip.into();
-        fields["timeout"] = route.timeout_seconds.into();
-        fields["body_max"] = route.body_bytes_max.into();
         let own = served.instances.iter();
         let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
         let mut template_route = TemplateRoute {
             fields,
             instances: own.map(|one| (*one).clone()).collect(),
         };
-        if let Some(auth) = &route.options.auth {
-            support.protect(&mut template_route, route, auth, reader);
-        }
+        support.protect(&mut template_route, route, reader);
         Some(template_route)
     });
     let mut all: Vec<TemplateRoute> = fixed_routes.chain(claimed).collect();
-    add_path_rules(&mut all);
+    if per_host {
+        hosts::add_certified_hosts(&mut all, certificates);
+    }
+    hosts::add_path_rules(&mut all);
+    for route in &mut all {
+        route.fields["certificate"] =
+            hosts::certificate_for(route.text("host"), certificates).into();
+    }
+    let map = map_folder.map(|folder| (folder, hosts::map_text(&all)));
+    if let Some((folder, text)) = map.filter(|(_, text)| !text.is_empty()) {
+        let file = add_side_file(reader, folder, SideFileKind::RouteMap, text);
+        hosts::add_map(&mut all, &file);
+    }
     all
 }
 
-/// Gives the first route of each host whose requests are divided by path the rules that keep that division safe.
-fn add_path_rules(all: &mut [TemplateRoute]) {
-    let mut hosts: BTreeMap<&str, (usize, Vec<Place<'_>>)> = BTreeMap::new();
-    for (at, TemplateRoute { fields, .. }) in all.iter().enumerate() {
-        let host = fields["host"].as_str().unwrap_or_default();
-        let places = fields["places"].as_array().into_iter().flatten();
-        let (_, known) = hosts.entry(host).or_insert((at, Vec::new()));
-        known.extend(places.map(|place| Place {
-            path: place["path"].as_str().unwrap_or_default(),
-            exact: place["exact"] == true,
-            // A lock does not say whether its route has a password.
-            is_protected: !fields["auth"].is_null() || fields["held"] == true,
-        }));
+fn add_options(fields: &mut Map<String, Value>, route: &Route) {
+    let options = &route.options;
+    fields["tls"] = json!(options.tls);
+    if options.https {
+        fields["scheme"] = "https".into();
     }
-    let divided = hosts
-        .into_values()
-        .filter(|(_, places)| places.iter().any(Place::is_partial));
-    let rules: Vec<_> = divided
-        .map(|(first, places)| (first, lookalikes(&places)))
-        .collect();
-    for (first, lookalikes) in rules {
-        all[first].fields["by_path"] = true.into();
-        all[first].fields["lookalikes"] = json!(lookalikes);
+    fields["http2"] = options.http2.into();
+    fields["request_headers"] = json!(options.request_headers);
+    fields["response_headers"] = json!(options.response_headers);
+    fields["priority"] = options.priority.into();
+    fields["strip"] = route.strip.into();
+    fields["timeout"] = route.timeout_seconds.into();
+    fields["body_max"] = route.body_bytes_max.into();
+    fields["allow"] = json!(options.allow);
+    fields["rate_limit"] = json!(options.rate_limit);
+    fields["compress"] = options.compress.into();
+    // Unlike in a record, every field is present.
+    if let Some(redirect) = &options.redirect {
+        fields["redirect"] =
+            json!({"to": redirect.to, "keep": redirect.keep, "permanent": redirect.permanent});
     }
+    if let Some(sticky) = &options.sticky {
+        fields["sticky"] = json!({"cookie": sticky.cookie, "secure": sticky.secure, "http_only": sticky.http_only,
+            "same_site": sticky.same_site});
+    }
+}
+
+/// Checks the name of a folder for side files.
+pub(super) fn folder_name(name: &str) -> Result<&str, String> {
+    let is_odd = |char: char| !char.is_ascii_alphanumeric() && char != '-';
+    match name.is_empty() || name.contains(is_odd) {
+        true => Err(format!(
+            "the folder name {name:?} must consist of letters, digits and dashes"
+        )),
+        false => Ok(name),
+    }
+}
+
+/// Has a file written next to the destination, and returns its relative path.
+fn add_side_file(reader: &mut Reader, folder: &str, kind: SideFileKind, text: String) -> String {
+    let name = kind.name(&text);
+    let path = format!("{folder}/{name}");
+    reader.side_files(folder).insert(name, text);
+    path
+}
+
+/// Route and service as two words that need no escaping in a proxy's configuration or log.
+fn log_name(host: &str, path: &str, service: &str) -> String {
+    let word = |text: &str| {
+        let is_odd = |char: char| !char.is_ascii_alphanumeric() && !"/-._~@+=:*".contains(char);
+        // A name in a record may be of any length, and proxies limit a line.
+        let text: String = text.chars().take(1024).collect();
+        text.replace(is_odd, "_")
+    };
+    format!("{} {}", word(&format!("{host}{path}")), word(service))
 }
 
 fn fields(
@@ -321,10 +280,14 @@ fn fields(
     locations: &[Value],
 ) -> Map<String, Value> {
     let any_host = host == ANY_HOST;
+    let mut id = ContentHash::of(upstream.as_bytes()).to_string();
+    id.truncate(ID_CHARS);
     let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
         "places": locations, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
         "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0,
-        "held": false, "by_path": false, "lookalikes": []});
+        "held": false, "by_path": false, "lookalikes": [], "id": id, "log_name": log_name(host, path, service),
+        "protected": false, "allow": [], "forward_auth": null, "redirect": null, "rate_limit": null, "compress": false,
+        "sticky": null, "http2": false, "map": null});
     match value {
         Value::Object(fields) => fields,
         // Unreachable: the literal above is an object.
@@ -341,59 +304,5 @@ fn locations(route: &Route) -> Vec<(String, bool)> {
             (route.path.clone(), true),
             (format!("{}/", route.path), false),
         ],
-    }
-}
-
-/// For each host, the wildcard routes that receive the requests which the host's own routes do not match.
-fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a ServedRoute<'a>)> {
-    let is_pattern = |served: &&ServedRoute<'_>| {
-        served.route.host == ANY_HOST || served.route.host.starts_with('*')
-    };
-    let patterns: Vec<_> = table.routes.iter().filter(is_pattern).collect();
-    let mut found = Vec::new();
-    for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {
-        let host = own[0].route.host.as_str();
-        let mut before: Vec<&Route> = own.iter().map(|served| served.route).collect();
-        for wildcard in patterns
-            .iter()
-            .filter(|wildcard| wildcard.route.host != host && covers(&wildcard.route.host, host))
-        {
-            if !before
-                .iter()
-                .any(|route| !route.exact && route.matches(host, &wildcard.route.path))
-            {
-                before.push(wildcard.route);
-                found.push((host, *wildcard));
-            }
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_certificate_with_the_name_goes_first() {
-        let one = |names: &[&str], file: &str| Certificate {
-            names: names.iter().map(|name| (*name).to_owned()).collect(),
-            file: file.to_owned(),
-        };
-        let all = [
-            one(&["*.a.test", "a.test"], "wide"),
-            one(&["shop.a.test"], "narrow"),
-        ];
-        for (host, file) in [
-            ("shop.a.test", Some("narrow")),
-            ("other.a.test", Some("wide")),
-            ("a.test", Some("wide")),
-            ("*.a.test", Some("wide")),
-            ("x.y.a.test", None),
-            ("b.test", None),
-            ("_", None),
-        ] {
-            assert_eq!(certificate_for(host, &all), file, "{host}");
-        }
     }
 }

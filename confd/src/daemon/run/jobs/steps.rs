@@ -16,7 +16,7 @@ use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
-use crate::deliver::passwords;
+use crate::deliver::side_files;
 use crate::render::hash::ContentHash;
 
 impl Jobs {
@@ -27,7 +27,7 @@ impl Jobs {
         let job = Job {
             compiled: compiled.clone(),
             snapshot: self.prints_diffs.then(|| snapshot.clone()),
-            password_files: Default::default(),
+            side_files: Default::default(),
             staged: Vec::new(),
         };
         self.jobs.insert(name.clone(), job);
@@ -67,15 +67,13 @@ impl Jobs {
         };
         let (disk, is_guarded) = (self.storage.disk.clone(), !self.accepts_loss);
         let job = self.jobs.get(&name);
-        let password_files = job
-            .map(|job| job.password_files.clone())
-            .unwrap_or_default();
+        let side_files = job.map(|job| job.side_files.clone()).unwrap_or_default();
         self.spawn_blocking(name, pass, move || {
             if resource.is_removed() {
                 let is_gone = stage_removal(&*disk, &resource, is_guarded);
                 return (Done::Staged(is_gone), Vec::new());
             }
-            let written = passwords::write(&resource, &password_files);
+            let written = side_files::write(&resource, &side_files);
             match written.and_then(|()| staging::stage(&*disk, &resource, &text, is_guarded)) {
                 Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
                 Err(fault) => (Done::Staged(Err(fault)), Vec::new()),

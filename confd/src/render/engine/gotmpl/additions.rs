@@ -136,7 +136,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let root = args.text_or_none(0)?;
         let root = root.as_deref().unwrap_or("/services");
         let (kinds, folder) = (args.text_or_none(1)?, args.text_or_none(2)?);
-        let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref()).map_err(Failure::new)?;
+        let enforces = args.text_or_none(3)?;
+        let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref(), enforces.as_deref())
+            .map_err(Failure::new)?;
         let found =
             with_frame(|frame| routes(&mut frame.reader, root, Selection::default(), &auth));
         let found = found.ok_or_else(no_frame_error)?;

@@ -1,0 +1,182 @@
+//! Pure: What a proxy needs to know per host: its certificate, the wildcard routes that it inherits, the paths to refuse,
+//! and a map that finds a request's route in constant time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::route::lookalike::{Place, lookalikes};
+use catalog::route::{ANY_HOST, Route, ServedRoute, Table, covers};
+use serde_json::json;
+
+use super::TemplateRoute;
+
+/// A certificate from the template's variables.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in super::super) struct Certificate {
+    pub(in super::super) names: Vec<String>,
+    pub(in super::super) file: String,
+}
+
+/// Finds the certificate file for a host. An exact name wins over a wildcard (RFC 6125 6.4.3).
+pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<&'a str> {
+    let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+    let wanted = [Some(host.to_owned()), pattern];
+    let mut wanted = wanted.into_iter().flatten();
+    let found = wanted.find_map(|name| all.iter().find(|one| one.names.contains(&name)));
+    found.map(|one| one.file.as_str())
+}
+
+fn is_pattern(host: &str) -> bool {
+    host == ANY_HOST || host.starts_with('*')
+}
+
+/// For each host, the wildcard routes that receive the requests which the host's own routes do not match.
+pub(super) fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a ServedRoute<'a>)> {
+    let patterns: Vec<_> = table
+        .routes
+        .iter()
+        .filter(|served| is_pattern(&served.route.host))
+        .collect();
+    let mut found = Vec::new();
+    for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {
+        let host = own[0].route.host.as_str();
+        let mut before: Vec<&Route> = own.iter().map(|served| served.route).collect();
+        for wildcard in patterns
+            .iter()
+            .filter(|wildcard| wildcard.route.host != host && covers(&wildcard.route.host, host))
+        {
+            if !before
+                .iter()
+                .any(|route| !route.exact && route.matches(host, &wildcard.route.path))
+            {
+                before.push(wildcard.route);
+                found.push((host, *wildcard));
+            }
+        }
+    }
+    found
+}
+
+/// Repeats the routes of a wildcard host for each name below it that has a certificate but no routes of its own.
+pub(super) fn add_certified_hosts(all: &mut Vec<TemplateRoute>, certificates: &[Certificate]) {
+    let hosts: BTreeSet<&str> = all.iter().map(|route| route.text("host")).collect();
+    let patterns: Vec<&str> = hosts
+        .iter()
+        .copied()
+        .filter(|host| is_pattern(host))
+        .collect();
+    let names: BTreeSet<&String> = certificates.iter().flat_map(|one| &one.names).collect();
+    let mut added = Vec::new();
+    for name in names {
+        let is_host = Route::new(name, "/").is_ok_and(|route| route.host == *name);
+        if !is_host || hosts.contains(name.as_str()) {
+            continue;
+        }
+        let wider = patterns.iter().filter(|pattern| covers(pattern, name));
+        let Some(nearest) = wider.max_by_key(|pattern| pattern.len()) else {
+            continue;
+        };
+        let is_redirected = certificate_for(nearest, certificates).is_some();
+        for route in all.iter().filter(|route| route.text("host") == *nearest) {
+            let mut route = route.clone();
+            route.fields["host"] = name.as_str().into();
+            route.fields["any_host"] = false.into();
+            // Plain HTTP is treated as for the wildcard's other names.
+            if route.fields["tls"] == "auto" && !is_redirected {
+                route.fields["tls"] = "optional".into();
+            }
+            added.push(route);
+        }
+    }
+    all.append(&mut added);
+}
+
+/// Gives the first route of each host whose requests are divided by path the rules that keep that division safe.
+pub(super) fn add_path_rules(all: &mut [TemplateRoute]) {
+    let mut hosts: BTreeMap<&str, (usize, Vec<Place<'_>>)> = BTreeMap::new();
+    for (at, TemplateRoute { fields, .. }) in all.iter().enumerate() {
+        let host = fields["host"].as_str().unwrap_or_default();
+        let places = fields["places"].as_array().into_iter().flatten();
+        let (_, known) = hosts.entry(host).or_insert((at, Vec::new()));
+        known.extend(places.map(|place| Place {
+            path: place["path"].as_str().unwrap_or_default(),
+            exact: place["exact"] == true,
+            // A lock does not say whether its route has a password.
+            is_protected: fields["protected"] == true || fields["held"] == true,
+        }));
+    }
+    let divided = hosts
+        .into_values()
+        .filter(|(_, places)| places.iter().any(Place::is_partial));
+    let rules: Vec<_> = divided
+        .map(|(first, places)| (first, lookalikes(&places)))
+        .collect();
+    for (first, lookalikes) in rules {
+        all[first].fields["by_path"] = true.into();
+        all[first].fields["lookalikes"] = json!(lookalikes);
+    }
+}
+
+/// One line for each place of a claimed route: host and path, a `?` if the path is exact, and the upstream. The longest
+/// key that a request's `HOST/PATH?` begins with is its route.
+pub(super) fn map_text(all: &[TemplateRoute]) -> String {
+    let claimed = all.iter().filter(|route| route.fields["claimed"] == true);
+    let lines = claimed.flat_map(|route| {
+        let places = route.fields["places"].as_array().into_iter().flatten();
+        places.map(move |place| {
+            let path = place["path"].as_str().unwrap_or_default();
+            let end = if place["exact"] == true { "?" } else { "" };
+            [
+                route.text("host"),
+                path,
+                end,
+                " ",
+                route.text("upstream"),
+                "\n",
+            ]
+            .concat()
+        })
+    });
+    lines.collect()
+}
+
+/// Names the map on the routes after which it must be searched: the last one with a plain host, and the last one of each
+/// wildcard host.
+pub(super) fn add_map(all: &mut [TemplateRoute], file: &str) {
+    let mut last = BTreeMap::new();
+    for (at, route) in all.iter().enumerate() {
+        if route.fields["claimed"] == true {
+            last.insert(Some(route.text("host")).filter(|host| is_pattern(host)), at);
+        }
+    }
+    for at in last.into_values().collect::<Vec<_>>() {
+        all[at].fields["map"] = file.into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_with_the_name_goes_first() {
+        let one = |names: &[&str], file: &str| Certificate {
+            names: names.iter().map(|name| (*name).to_owned()).collect(),
+            file: file.to_owned(),
+        };
+        let all = [
+            one(&["*.a.test", "a.test"], "wide"),
+            one(&["shop.a.test"], "narrow"),
+        ];
+        for (host, file) in [
+            ("shop.a.test", Some("narrow")),
+            ("other.a.test", Some("wide")),
+            ("a.test", Some("wide")),
+            ("*.a.test", Some("wide")),
+            ("x.y.a.test", None),
+            ("b.test", None),
+            ("_", None),
+        ] {
+            assert_eq!(certificate_for(host, &all), file, "{host}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! How the built-in proxy treats requests: the operator's settings, and what this host and program allow. Both become
+//! variables of the shipped templates.
+
+use std::io::{self, Read as _};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use confd::render::hash::ContentHash;
+use rustix::process::{Resource, getrlimit};
+use serde_json::{Value, json};
+
+/// 64 KiB: haproxy sends the page from one buffer.
+const PAGE_BYTES_MAX: u64 = 64 << 10;
+/// Open files of one proxy process; a request needs two. nginx reserves 400 bytes for each, in every worker.
+const FILES_MAX: u64 = 65_536;
+/// The first nginx with the directive `http2`.
+const HTTP2_DIRECTIVE: [u32; 3] = [1, 25, 1];
+/// The first nginx with `keepalive_min_timeout`.
+const KEEPALIVE_MIN_TIMEOUT: [u32; 3] = [1, 27, 4];
+/// The system's certificate authorities on Debian, Alpine and Arch, on Red Hat, and on SUSE.
+const CA_FILES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
+
+/// The settings from the command line.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct RequestOptions {
+    /// The HTTP and the HTTPS address that expect the PROXY protocol.
+    pub(crate) proxy_protocol: [Option<SocketAddr>; 2],
+    /// An absolute path.
+    pub(crate) access_log: Option<PathBuf>,
+    /// The content of the 503 page.
+    pub(crate) unavailable_page: Option<Vec<u8>>,
+    pub(crate) compress: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Requests {
+    pub(crate) options: RequestOptions,
+    /// Files that one process of the proxy may open.
+    files: u64,
+    /// `None` for haproxy.
+    nginx: Option<Nginx>,
+}
+
+/// What only nginx needs to know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Nginx {
+    version: [u32; 3],
+    has_http2: bool,
+    /// The name servers and certificate authorities for login services outside the registry.
+    resolvers: Vec<SocketAddr>,
+    ca_file: Option<&'static str>,
+}
+
+impl Requests {
+    /// Blocks briefly to ask `nginx`, the program, for its version.
+    pub(crate) fn detect(options: &RequestOptions, nginx: Option<&Path>) -> Self {
+        let nginx = nginx.map(|program| {
+            let output = Command::new(program).arg("-V").output();
+            let build = output.map(|output| output.stderr).unwrap_or_default();
+            let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+            Nginx {
+                resolvers: name_servers(&resolv_conf),
+                ca_file: CA_FILES.into_iter().find(|file| Path::new(file).exists()),
+                ..Nginx::parse(&String::from_utf8_lossy(&build))
+            }
+        });
+        let hard_limit = getrlimit(Resource::Nofile).maximum;
+        Self {
+            options: options.clone(),
+            files: hard_limit.unwrap_or(FILES_MAX).min(FILES_MAX),
+            nginx,
+        }
+    }
+
+    /// The name changes with the content, so that a new page changes the configuration.
+    fn page(&self, folder: &Path) -> Option<(PathBuf, &[u8])> {
+        let page = self.options.unavailable_page.as_deref()?;
+        Some((
+            folder.join(format!("503-{}.html", ContentHash::of(page))),
+            page,
+        ))
+    }
+
+    /// Copies the 503 page into the proxy's folder, where unprivileged workers can read it.
+    pub(crate) fn write_page(&self, folder: &Path) -> io::Result<()> {
+        match self.page(folder) {
+            Some((file, page)) if !std::fs::read(&file).is_ok_and(|found| found == page) => {
+                std::fs::write(&file, page)?;
+                std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn set_vars(&self, vars: &mut Value, folder: &Path) {
+        let RequestOptions {
+            proxy_protocol: [plain, tls],
+            access_log,
+            ..
+        } = &self.options;
+        vars["proxy_protocol"] = json!(plain.as_slice());
+        vars["proxy_protocol_tls"] = json!(tls.as_slice());
+        vars["unavailable_page"] = json!(self.page(folder).map(|(file, _)| file));
+        vars["compress"] = json!(self.options.compress);
+        let Some(nginx) = &self.nginx else {
+            // A tenth is left for health checks, listeners and idle connections.
+            vars["maxconn"] = json!(self.files * 9 / 20);
+            vars["access_log"] = json!(access_log.as_ref().map(|_| "fd@3"));
+            return;
+        };
+        vars["worker_connections"] = json!(self.files);
+        vars["open_files"] = json!(self.files);
+        vars["access_log"] = json!(access_log.as_deref().unwrap_or(Path::new("off")));
+        vars["http2"] = json!(match nginx.has_http2 {
+            true if nginx.version >= HTTP2_DIRECTIVE => "directive",
+            true => "listen",
+            false => "",
+        });
+        if nginx.version >= KEEPALIVE_MIN_TIMEOUT {
+            vars["keepalive_min_timeout"] = json!("10s");
+        }
+        vars["resolvers"] = json!(nginx.resolvers);
+        vars["ca_file"] = json!(nginx.ca_file);
+    }
+}
+
+impl Nginx {
+    /// Reads the output of `nginx -V`.
+    fn parse(build: &str) -> Self {
+        let after_name = build.split_once('/').map_or("", |(_, rest)| rest);
+        let mut numbers = after_name.split(|char: char| !char.is_ascii_digit());
+        Self {
+            version: [(); 3].map(|()| {
+                numbers
+                    .next()
+                    .and_then(|text| text.parse().ok())
+                    .unwrap_or(0)
+            }),
+            has_http2: build.contains("--with-http_v2_module"),
+            ..Self::default()
+        }
+    }
+}
+
+fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
+    let servers = resolv_conf.lines().filter_map(|line| {
+        let address = line.strip_prefix("nameserver")?.split_whitespace().next()?;
+        Some(SocketAddr::new(address.parse::<IpAddr>().ok()?, 53))
+    });
+    servers.collect()
+}
+
+/// Creates the access log. Its lines hold addresses and queries, so other users may not read it.
+pub(crate) fn create_log(path: &Path) -> io::Result<()> {
+    let mut options = std::fs::OpenOptions::new();
+    options
+        .append(true)
+        .create(true)
+        .mode(0o640)
+        .open(path)
+        .map(drop)
+}
+
+pub(crate) fn read_page(path: &Path) -> Result<Vec<u8>, &'static str> {
+    let mut page = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(PAGE_BYTES_MAX + 1).read_to_end(&mut page));
+    match read {
+        Err(_) => Err("cannot be read"),
+        Ok(bytes) if bytes as u64 > PAGE_BYTES_MAX => Err("is larger than 64 KiB"),
+        Ok(_) => Ok(page),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_of_nginx_decides_how_http2_is_enabled() {
+        for (build, expected) in [
+            (
+                "nginx version: nginx/1.22.1\n--with-http_v2_module",
+                "listen",
+            ),
+            (
+                "nginx version: openresty/1.25.3.1 (x)\n--with-http_v2_module",
+                "directive",
+            ),
+            ("nginx version: nginx/1.31.1\n", ""),
+        ] {
+            let requests = Requests {
+                nginx: Some(Nginx::parse(build)),
+                ..Requests::default()
+            };
+            let mut vars = json!({});
+            requests.set_vars(&mut vars, Path::new("/"));
+            assert_eq!(vars["http2"], expected, "{build}");
+        }
+    }
+
+    #[test]
+    fn name_servers_are_read_without_those_that_nginx_cannot_name() {
+        let text = "# a\nnameserver\t10.0.0.1 \r\nnameserver fe80::1%eth0\nnameserver ::1\n";
+        let found: Vec<String> = name_servers(text).iter().map(ToString::to_string).collect();
+        assert_eq!(found, ["10.0.0.1:53", "[::1]:53"]);
+    }
+}
