@@ -10,6 +10,7 @@ mod logging;
 mod manual;
 mod name;
 mod pause;
+mod policy;
 mod reference;
 mod up;
 
@@ -63,6 +64,8 @@ enum Command {
     Own(cli::Command),
     /// Explain step by step why an address, a container or a DNS name works or fails
     Explain(Box<explain::Args>),
+    /// Store, list, show or delete named policies for routes
+    Policy(Box<policy::Args>),
     /// Read, write and administer a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
@@ -170,6 +173,10 @@ fn run(
             logging.start("error");
             Ok(runtime()?.block_on(Box::pin(explain::run(*args))))
         }
+        Command::Policy(args) => {
+            let result = runtime()?.block_on(Box::pin(policy::run(*args)));
+            Ok(result.unwrap_or_else(|failure| failure.report()))
+        }
         Command::Ctl(ctl) => Ok(runtime()?.block_on(cli::ctl::run(ctl.words))),
         Command::Gateway(gateway) => {
             logging.start("info");
@@ -221,7 +228,7 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         .help_template(HELP_TEMPLATE)
         .after_help(after_help())
         .mut_subcommands(store_ctl::without_empty_variables)
-        .try_get_matches_from(cli::normalize(args)?)?;
+        .try_get_matches_from(cli::normalize(args, policy::command())?)?;
     Cli::from_arg_matches(&matches)
 }
 

@@ -176,23 +176,21 @@ impl Route {
             Ok(()) => route.owned_by.as_deref().map(table::conflict_reason),
         };
         let exposes = |other: &&Self| {
-            other.options.auth.is_some()
-                && other.options.auth != self.options.auth
+            !self.options.is_as_strict_as(&other.options)
                 && self.matches(&other.host, &other.path)
                 && own(other).is_some()
         };
         own(self).or_else(|| {
             let other = siblings.iter().find(exposes)?;
             Some(format!(
-                "it would bypass the password of the refused route {other}"
+                "it would bypass the protection of the refused route {other}"
             ))
         })
     }
 
-    /// Ranks the instances of one route; the highest decides on authentication. Valid users rank above a closed route.
+    /// Ranks the instances of one route; the highest decides on access. A working protection ranks above a closed route.
     pub(crate) fn protection(&self) -> u8 {
-        let auth = self.options.auth.as_ref();
-        auth.map_or(0, |auth| 2 - u8::from(auth.is_closed()))
+        2 * u8::from(self.options.is_protected()) - u8::from(self.options.is_closed())
     }
 
     /// Why the route rejects every request, if it does.
@@ -201,18 +199,22 @@ impl Route {
         self.options.auth.as_ref()?.closed_reason()
     }
 
-    /// Describes the authentication and priority, as a suffix for the route's name.
+    /// Describes the protection, redirect and priority, as a suffix for the route's name.
     #[must_use]
     pub fn notes(&self) -> String {
-        let auth = match &self.options.auth {
-            None => "",
-            Some(auth) if auth.is_closed() => " (closed)",
-            Some(_) => " (password)",
+        let options = &self.options;
+        let access = match options.is_closed() {
+            true => "closed".to_owned(),
+            false => options.protections().collect::<Vec<_>>().join(", "),
         };
-        match self.options.priority {
-            0 => auth.to_owned(),
-            priority => format!("{auth} (priority {priority})"),
-        }
+        let redirect = options.redirect.as_ref();
+        let notes = [
+            (!access.is_empty()).then_some(access),
+            redirect.map(|redirect| format!("redirect to {redirect}")),
+            (options.priority != 0).then(|| format!("priority {}", options.priority)),
+        ];
+        let notes = notes.into_iter().flatten();
+        notes.map(|note| format!(" ({note})")).collect()
     }
 
     /// The route's identity. A proxy can send its requests to only one service.

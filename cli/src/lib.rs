@@ -54,14 +54,19 @@ impl Command {
 }
 
 /// Rewrites the program's arguments for a command that takes the flags of `muster ctl`, so that it also takes their
-/// syntax: `--json=false`, repeated flags and empty values. Other command lines are returned unchanged.
-pub fn normalize(mut args: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
+/// syntax: `--json=false`, repeated flags and empty values. `other` is such a command from outside this crate. Other
+/// command lines are returned unchanged.
+pub fn normalize(
+    mut args: Vec<OsString>,
+    other: clap::Command,
+) -> Result<Vec<OsString>, clap::Error> {
     let name = args.get(1).and_then(|name| name.to_str());
-    let Some(name) = name.filter(|name| Command::has_subcommand(name)) else {
+    let Some(name) = name.filter(|name| Command::has_subcommand(name) || *name == other.get_name())
+    else {
         return Ok(args);
     };
     let commands = Command::augment_subcommands(clap::Command::new("muster"));
-    let command = commands.find_subcommand(name).cloned().unwrap_or_default();
+    let command = commands.find_subcommand(name).cloned().unwrap_or(other);
     let mut command = command.bin_name(format!("muster {name}"));
     let flags = syntax::flags::normalize(args.split_off(2), &command, &[]);
     args.extend(flags.map_err(|bad| command.error(ErrorKind::UnknownArgument, bad))?);

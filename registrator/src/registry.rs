@@ -131,6 +131,9 @@ impl Registry {
         let session = opened.session;
         self.last = Some(Arc::clone(&session));
         self.send(opened.overrides);
+        if let Some(policies) = opened.policies {
+            self.send(policies);
+        }
         self.announce.reset(&opened.leased);
         let started = self.send_leased(opened.leased);
         let (expiry, inputs) = (self.expiry.clone(), self.inputs.clone());

@@ -97,6 +97,10 @@ pub(crate) struct Args {
     #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) require_traefik_enable: bool,
 
+    /// Names of Traefik's entry points that stand for the proxy's ports, such as lan=http,tunnel=https; NAME=none keeps one private
+    #[arg(long, value_name = "LIST", env = "MUSTER_TRAEFIK_ENTRY_POINTS")]
+    pub(crate) traefik_entry_points: Option<String>,
+
     /// How long a service keeps its routes against waiting claims after its last instance has left [default: 5m]
     #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
     pub(crate) route_hold: Option<String>,
@@ -288,6 +292,7 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         routes: args.routes.clone(),
         route_hold: args.route_hold.clone(),
         require_traefik_enable: args.require_traefik_enable,
+        traefik_entry_points: args.traefik_entry_points.clone(),
         // A local proxy reaches containers at their own addresses, even without published ports.
         internal: args.internal || (args.proxy.is_some() && args.ip.is_none()),
         ..registrator::Args::default()

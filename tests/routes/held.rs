@@ -158,7 +158,9 @@ fn client_certificates_of_another_proxy_close_the_route_with_a_reason() {
     ] {
         let container = web::start_with(&Engine::of_machine(), &spec.label(label, value));
         becomes(scene.proxy, &host(name), "/", 403);
-        let reason = label.trim_start_matches("caddy.");
+        let reason = label
+            .trim_start_matches("caddy.")
+            .trim_start_matches("traefik.http.routers.a.");
         scene.prints(&["routes", &host(name)], 0, &["(closed)", reason]);
         scene.prints(&["explain", &host(name)], 1, &["FAILED auth", reason]);
         scene.prints(

@@ -7,6 +7,7 @@ mod fronts;
 mod held;
 mod hosts;
 mod options;
+mod policies;
 mod requests;
 mod service;
 mod spellings;

@@ -123,7 +123,46 @@ impl Options {
         !self.allow.is_empty() || self.forward_auth.is_some()
     }
 
-    pub(super) fn check(&self) -> Result<(), RouteError> {
+    /// Whether every client is refused.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.auth.as_ref().is_some_and(Auth::is_closed)
+    }
+
+    /// The names of its kinds of protection, in the order in which a proxy applies them.
+    pub fn protections(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let kinds = [
+            (!self.allow.is_empty()).then_some("address list"),
+            self.auth.as_ref().map(|_| "password"),
+            self.forward_auth.as_ref().map(|_| "login"),
+        ];
+        kinds.into_iter().flatten()
+    }
+
+    /// Whether it has every kind of protection that `other` has, with any users, networks or login service.
+    #[must_use]
+    pub fn has_protections_of(&self, other: &Self) -> bool {
+        let has = |kind| self.protections().any(|own| own == kind);
+        self.is_closed() || (!other.is_closed() && other.protections().all(has))
+    }
+
+    /// Whether it refuses every client that `other` refuses.
+    #[must_use]
+    pub fn is_as_strict_as(&self, other: &Self) -> bool {
+        let is_inside = |own: &String| {
+            other.allow.iter().any(|wide| {
+                matches!((wide.parse::<IpNet>(), own.parse::<IpNet>()), (Ok(wide), Ok(own)) if wide.contains(&own))
+            })
+        };
+        self.is_closed()
+            || (self.has_protections_of(other)
+                && (other.auth.is_none() || other.auth == self.auth)
+                && (other.forward_auth.is_none() || other.forward_auth == self.forward_auth)
+                && (other.allow.is_empty() || self.allow.iter().all(is_inside)))
+    }
+
+    /// Checks that every value is valid and canonical.
+    pub fn check(&self) -> Result<(), RouteError> {
         for headers in [&self.request_headers, &self.response_headers] {
             for (count, (name, value)) in headers.iter().enumerate() {
                 check_header(count, name, value)?;

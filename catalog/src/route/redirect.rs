@@ -34,6 +34,18 @@ pub enum Keep {
     Rest,
 }
 
+impl std::fmt::Display for Redirect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let kept = match self.keep {
+            Keep::Nothing => "",
+            Keep::All => "<path>",
+            Keep::Rest => "<rest>",
+        };
+        // An invalid record is shown too, and must not control the terminal.
+        write!(f, "{}{kept}", self.to.escape_debug())
+    }
+}
+
 impl Redirect {
     pub(super) fn check(&self) -> Result<(), &'static str> {
         check_url_text(&self.to)?;

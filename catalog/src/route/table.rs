@@ -25,7 +25,7 @@ pub struct Table<'a> {
 /// A route with the service that owns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServedRoute<'a> {
-    /// The route with the options of its newest instance; instances with authentication come first.
+    /// The route with the options of its newest instance; instances with more kinds of protection come first.
     pub route: &'a Route,
     /// Name of the service.
     pub service: &'a str,
@@ -80,11 +80,10 @@ impl<'a> Table<'a> {
             let latest = own
                 .iter()
                 .map(|(_, route)| *route)
-                .max_by_key(|route| route.protection());
-            // Another instance's password does not stand in for the protection that closed this one.
+                .max_by_key(|route| (route.protection(), route.options.protections().count()));
+            // One kind of protection does not stand in for another, or for the one that closed an instance.
             let is_served = |route: &Route| {
-                route.closed_reason().is_none()
-                    || latest.is_some_and(|latest| latest.closed_reason().is_some())
+                latest.is_some_and(|latest| latest.options.has_protections_of(&route.options))
             };
             let (own, closed): (Vec<_>, Vec<_>) =
                 own.iter().partition(|(_, route)| is_served(route));
@@ -92,10 +91,13 @@ impl<'a> Table<'a> {
                 |&(claim, route): &(Claim<'a>, &'a Route)| RejectedClaim {
                     route,
                     record: claim.record,
-                    reason: format!(
-                        "this instance is closed: {}",
-                        route.closed_reason().unwrap_or_default()
-                    ),
+                    reason: match route.closed_reason() {
+                        Some(reason) => format!("this instance is closed: {reason}"),
+                        None => format!(
+                            "a newer instance lacks a protection of this one{}",
+                            route.notes()
+                        ),
+                    },
                 },
             ));
             let mut instances: Vec<&Record> = own.iter().map(|(claim, _)| claim.record).collect();
@@ -244,6 +246,47 @@ mod tests {
         let found = table(&[(1, &one)]);
         assert_eq!(found[0], "b.test a i");
         assert!(found[2].starts_with("a.test not i: it would bypass"));
+    }
+
+    #[test]
+    fn no_instance_is_served_without_a_kind_of_protection_that_it_has() {
+        let with = |instance: &str, has_list: bool, has_password: bool| {
+            let mut record = record("a", instance, &["a.test"]);
+            let options = &mut record.routes[0].options;
+            options.allow.extend(has_list.then(|| "10.0.0.0/8".into()));
+            options.auth = Auth::parse(ANN).ok().filter(|_| has_password);
+            record
+        };
+        let (open, list) = (with("open", false, false), with("list", true, false));
+        let (password, both) = (with("password", false, true), with("both", true, true));
+        for (old, new, notes, instances) in [
+            (&list, &open, " (address list)", 2),
+            (&both, &list, " (address list, password)", 2),
+            (&list, &password, " (password)", 1),
+            (&password, &list, " (address list)", 1),
+        ] {
+            let claims = [(1, old), (2, new)].map(|(since, record)| Claim { since, record });
+            let served = &Table::new(claims).routes[0];
+            assert_eq!(
+                (served.route.notes().as_str(), served.instances.len()),
+                (notes, instances)
+            );
+        }
+    }
+
+    #[test]
+    fn a_refused_address_list_never_falls_back_to_a_wider_one() {
+        for (wider, served) in [("10.0.0.0/8", 0), ("10.1.2.0/24", 1)] {
+            let mut one = record("a", "i", &["a.test/admin", "a.test"]);
+            one.routes[0].options.allow = vec!["10.1.0.0/16".into()];
+            one.routes[0].owned_by = Some("b".into());
+            one.routes[1].options.allow = vec![wider.into()];
+            let claim = Claim {
+                since: 1,
+                record: &one,
+            };
+            assert_eq!(Table::new([claim]).routes.len(), served, "{wider}");
+        }
     }
 
     #[test]

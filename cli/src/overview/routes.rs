@@ -182,6 +182,12 @@ impl View for Routes {
                 "service": served.service, "counts": true, "auth": served.route.options.auth.is_some(),
                 "closed": served.route.closed_reason(), "priority": served.route.options.priority, "front_ends": front_ends_json(front_ends(rows))});
             value["instances"] = instances.collect();
+            let options = &served.route.options;
+            value["protected"] = json!(options.is_protected());
+            value["allow"] = json!(options.allow);
+            value["forward_auth"] = json!(options.forward_auth);
+            value["redirect"] = json!(options.redirect);
+            value["rate_limit"] = json!(options.rate_limit);
             (served.route.to_string(), served.service, value)
         });
         let refused = table.rejected.iter().map(|refused| {

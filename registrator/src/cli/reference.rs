@@ -90,6 +90,16 @@ fn labels() -> Vec<String> {
     let meta = [own("meta.key"), own("ports.web.meta.key")];
     let routes = [
         ("auth", "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="),
+        ("allow", "10.0.0.0/8"),
+        ("forward-auth", "http://login:9091/verify"),
+        ("forward-auth.headers", "Remote-User"),
+        ("rate-limit", "100/s"),
+        ("rate-limit.burst", "200"),
+        ("redirect", "https://example.com"),
+        ("redirect.permanent", "true"),
+        ("policy", "office"),
+        ("compress", "true"),
+        ("sticky", "true"),
         ("priority", "1"),
         ("strip", "true"),
         ("timeout", "90s"),
@@ -155,6 +165,7 @@ fn setting(key: &str) -> String {
         "family" => "ipv4",
         "deregister" => "always",
         "routes" => "shop.example.com,*.internal",
+        "traefik-entry-points" => "lan=http",
         "internal"
         | "explicit"
         | "opt-in"

@@ -8,6 +8,7 @@ mod front_ends;
 mod inspector;
 mod lint;
 mod migration;
+mod offline;
 mod running_agent;
 mod show;
 
@@ -43,6 +44,7 @@ fn flags_of(verb: Verb) -> &'static [&'static str] {
     match verb {
         Verb::Drain => &["wait", "then", "expires", "reason", "timeout"],
         Verb::Maintenance => &["wait", "expires", "reason", "timeout"],
+        Verb::Lint => &["policies", "traefik_entry_points"],
         Verb::Weight => &["expires", "reason"],
         _ => &[],
     }
@@ -101,7 +103,10 @@ fn run(args: &Args) -> Option<ExitCode> {
         return None;
     }
     if verb == Verb::Lint && std::path::Path::new(&operands[0]).is_file() {
-        return Some(exit_code(lint::file(&operands[0], args.json)));
+        let context = offline::context(&with_etcdctl_env(args));
+        return Some(exit_code(
+            context.and_then(|context| lint::file(&operands[0], context, args.json)),
+        ));
     }
     let args = &with_etcdctl_env(args);
     let config = match Config::resolve(args) {

@@ -343,6 +343,7 @@ pub(crate) fn backend(
 pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let mut rules = config.rules.clone();
     node.clone_into(&mut rules.node);
+    rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference);
     rules
 }

@@ -9,6 +9,7 @@ mod compact_container;
 mod compact_evaluation;
 mod damping;
 mod decision;
+mod definitions;
 mod effect;
 mod input;
 mod inspection;
@@ -87,6 +88,8 @@ pub struct Agent {
     denied: BTreeMap<Restricted, String>,
     /// Whether overrides were read once.
     overrides_loaded: bool,
+    /// The middlewares and snippets that containers have defined or withdrawn in this step.
+    changed_definitions: BTreeSet<String>,
     /// Everything on the lease, as last known.
     stored: BTreeMap<Arc<str>, CompactStoredKey>,
     /// Containers that share another container's network, with the name or id of that container.
@@ -123,7 +126,8 @@ pub struct Agent {
 
 impl Agent {
     #[must_use]
-    pub fn new(rules: Rules, settings: Settings) -> Self {
+    pub fn new(mut rules: Rules, settings: Settings) -> Self {
+        rules.context.definitions.lacks_containers = true;
         Self {
             rules,
             settings,
@@ -144,6 +148,7 @@ impl Agent {
             standby: false,
             denied: BTreeMap::new(),
             overrides_loaded: false,
+            changed_definitions: BTreeSet::new(),
             stored: BTreeMap::new(),
             network_dependents: BTreeMap::new(),
             owners: BTreeMap::new(),
@@ -197,6 +202,7 @@ impl Agent {
                     self.evaluate_all(now, effects);
                 }
             }
+            Input::Policies(policies) => self.policies_changed(now, policies, effects),
             Input::Owners(owners) => self.owners_changed(now, owners, effects),
             Input::Leased {
                 lease,
@@ -224,6 +230,7 @@ impl Agent {
             } => self.on_probed(now, token, &instance, result, effects),
             Input::Tick => self.tick(now, effects),
         }
+        self.follow_definitions(now, effects);
         self.start_inspections(now, effects);
         self.start_transactions(now, effects);
     }

@@ -22,14 +22,14 @@ mod load;
 mod world;
 
 /// Container addresses, upstream's short keys: `/s/<service>/n:<container>:<port>`.
-pub(super) fn rules(kind: Kind) -> Rules {
+pub(crate) fn rules(kind: Kind) -> Rules {
     Rules {
         internal: true,
         ..Rules::new("n", vec![Layout::new(kind, "s")])
     }
 }
 
-pub(super) const SETTINGS: Settings = Settings {
+pub(crate) const SETTINGS: Settings = Settings {
     resync_ms: 60_000,
     seed: 1,
 };

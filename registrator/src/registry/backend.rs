@@ -37,6 +37,8 @@ pub(crate) struct OpenedSession {
     pub(crate) session: Arc<dyn Session>,
     /// [`Input::Overrides`], or [`Input::ReadDenied`] when this user may not read them.
     pub(crate) overrides: Input,
+    /// [`Input::Policies`] or [`Input::ReadDenied`]; `None` for a registry that holds no policies.
+    pub(crate) policies: Option<Input>,
     /// [`Input::Leased`].
     pub(crate) leased: Input,
 }

@@ -1,4 +1,4 @@
-//! The backend for etcd and muster's store: keys on the agent's lease, guarded transactions, and a watch on overrides.
+//! The backend for etcd and muster's store: keys on the agent's lease, guarded transactions, and watches on overrides and policies.
 //! `etcd/presence.rs` ensures that a node has one active agent at a time.
 
 mod call;
@@ -6,35 +6,34 @@ mod leftovers;
 mod locks;
 mod override_store;
 mod presence;
+mod watched;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::layout::LayoutEntry;
-use catalog::overrides::{self, Overrides};
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use store_client::connect::Connector;
 use store_client::failure::{self, Class};
 use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};
-use store_client::mirror::{Event, Follow};
-use tokio::sync::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
-use super::override_store::{keys_denied, overrides_denied};
+use super::override_store::keys_denied;
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{OPS_MAX, StoredKey, Txn};
-use call::{call, follow};
+use call::call;
 use leftovers::Leftovers;
 use locks::LockKeeper;
 pub(crate) use locks::LockTable;
 use override_store::{EtcdOverrides, is_permission_denied};
 pub(crate) use presence::Presence;
+use watched::Watched;
 
 pub(crate) struct Etcd {
     connector: Connector,
@@ -116,7 +115,8 @@ impl Etcd {
             stored => stored?,
         };
         let stored = leased(&taken, stored);
-        let (overrides, changes) = follow_overrides(&client).await?;
+        let (overrides, override_changes) = Watched::overrides(&client).await?;
+        let (policies, policy_changes) = Watched::policies(&client).await?;
         // Load the locks before the first write, or a route that another service owns would be served briefly.
         if let Some(locks) = &self.locks {
             locks.begin(&client).await?;
@@ -131,11 +131,13 @@ impl Etcd {
             spec,
             presence: self.presence.clone(),
             presence_revision,
-            overrides: Mutex::new(changes),
+            overrides: override_changes,
+            policies: policy_changes,
         };
         Ok(OpenedSession {
             session: Arc::new(session),
             overrides,
+            policies: Some(policies),
             leased: stored,
         })
     }
@@ -237,8 +239,8 @@ struct EtcdSession {
     presence: Presence,
     /// Revision of the presence key; `None` if this user may not access it.
     presence_revision: Option<i64>,
-    /// Changes of the overrides; `None` when this user may not read them. Only `keep_alive` locks it.
-    overrides: Mutex<Option<Follow>>,
+    overrides: Watched,
+    policies: Watched,
 }
 
 impl Session for EtcdSession {
@@ -271,36 +273,19 @@ impl Session for EtcdSession {
         inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
         async {
-            let mut watching = self.overrides.lock().await;
             // Ends with the session.
             let mut tasks = tokio::task::JoinSet::new();
             if let Some(locks) = self.locks.clone() {
                 tasks.spawn(locks.run(self.client.clone()));
             }
-            let mut hold = std::pin::pin!(self.lease.keep_alive(&self.client, |remaining| expiry.renewed(remaining)));
-            loop {
-                let is_denied = watching.is_none();
-                tokio::select! {
-                    // Safe to cancel: `next` loses no event.
-                    Some(event) = async { Some(watching.as_mut()?.next().await) } => match event {
-                        Ok(event) if event.changes().is_empty() => {}
-                        // Fails only during shutdown.
-                        Ok(event) => drop(inputs.send(overrides_of(&event))),
-                        Err(error) => return RegistryError::Failed(format!("the watch on overrides failed: {error}")),
-                    },
-                    // Safe to cancel: it only waits.
-                    () = sleep(DENIED_RETRY), if is_denied => {
-                        if let Ok((input, Some(changes))) = follow_overrides(&self.client).await {
-                            drop(inputs.send(input));
-                            *watching = Some(changes);
-                        }
-                    }
-                    // Safe to cancel: it is polled to its end, or dropped with the session.
-                    ended = &mut hold => return match ended {
-                        KeepAliveEnd::Lost => RegistryError::LeaseExpired,
-                        KeepAliveEnd::Broken(reason) => RegistryError::Failed(reason),
-                    },
-                }
+            tokio::select! {
+                // All are safe to cancel: the session ends with the first.
+                error = self.overrides.run(&self.client, inputs) => error,
+                error = self.policies.run(&self.client, inputs) => error,
+                ended = self.lease.keep_alive(&self.client, |remaining| expiry.renewed(remaining)) => match ended {
+                    KeepAliveEnd::Lost => RegistryError::LeaseExpired,
+                    KeepAliveEnd::Broken(reason) => RegistryError::Failed(reason),
+                },
             }
         }
         .boxed()
@@ -339,23 +324,6 @@ fn leased(taken: &Acquired, stored: Vec<(String, StoredKey)>) -> Input {
         adopted: taken.adopted,
         stored,
     }
-}
-
-/// Reads and follows the overrides; [`Input::ReadDenied`] if access is denied. A successful response is complete: the
-/// store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
-async fn follow_overrides(client: &Client) -> Result<(Input, Option<Follow>), RegistryError> {
-    match follow(client, overrides::PREFIX).await {
-        Ok((listed, changes)) => Ok((overrides_of(&listed), Some(changes))),
-        Err(RegistryError::Denied(reason)) => Ok((overrides_denied(reason), None)),
-        Err(error) => Err(error),
-    }
-}
-
-fn overrides_of(event: &Event) -> Input {
-    let entries = event.snapshot().iter();
-    let entries =
-        entries.filter_map(|(key, state)| Some((str::from_utf8(key).ok()?, &state.value[..])));
-    Input::Overrides(Overrides::read(entries))
 }
 
 impl EtcdSession {

@@ -109,6 +109,7 @@ impl ZooKeeper {
         Ok(OpenedSession {
             session: Arc::new(session),
             overrides,
+            policies: None,
             leased,
         })
     }

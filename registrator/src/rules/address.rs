@@ -182,6 +182,13 @@ pub fn endpoints(
     Ok(vec![Endpoint::new(addresses, port.number, origin)])
 }
 
+pub(crate) fn is_on_network(container: &Container, name: &str) -> bool {
+    let mut networks = container.networks.iter();
+    networks.any(|network| {
+        matches_name(&network.name, name, container) && addresses(network).next().is_some()
+    })
+}
+
 /// Also matches the short name: Compose names network `back` of project `shop` `shop_back`.
 fn matches_name(network: &str, name: &str, container: &Container) -> bool {
     let project = container.labels.get("com.docker.compose.project");

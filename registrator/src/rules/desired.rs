@@ -14,16 +14,18 @@ use std::sync::Arc;
 use catalog::layout::Layout;
 use catalog::overrides::Overrides;
 use catalog::record::{Record, State};
+use catalog::route::Route;
 use catalog::route::lock::Owners;
 
-use crate::rules::address::{Endpoint, endpoints};
+use crate::rules::address::{Endpoint, endpoints, is_on_network};
 pub use crate::rules::address::{HostAddresses, Preference};
 use crate::rules::check::{Check, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Port, Run};
 use crate::rules::custom_layout::CustomLayout;
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
-use crate::rules::routes::{AllowedRoutes, Claims, RegisteredPort};
+use crate::rules::routes::policy::References;
+use crate::rules::routes::{AllowedRoutes, Claims, Context, RegisteredPort};
 use crate::rules::scheme::{Scheme, Source};
 use crate::rules::template::{Filter, TemplateContext};
 use draft::Draft;
@@ -64,6 +66,8 @@ pub struct Rules {
     pub scripts: bool,
     /// The routes that containers may claim; `None` allows all.
     pub routes: Option<AllowedRoutes>,
+    /// What the route labels of a container refer to.
+    pub context: Context,
     /// Owners of routes, as the store has them.
     pub owners: Owners,
     /// Manual overrides.
@@ -89,6 +93,7 @@ impl Rules {
             keep_failed_ms: None,
             scripts: false,
             routes: None,
+            context: Context::default(),
             owners: Owners::new(),
             overrides: Overrides::default(),
         }
@@ -100,8 +105,6 @@ impl Rules {
 pub struct Admission {
     /// Only containers with the label `muster.enable=true`.
     pub opt_in: bool,
-    /// Labels for Traefik count only beside `traefik.enable=true`.
-    pub needs_traefik_enable: bool,
     /// Only ports with an explicit service name.
     pub explicit: bool,
     /// Only containers that match this filter.
@@ -124,6 +127,7 @@ pub struct Evaluation {
     pub unsupported: Vec<String>,
     /// The health checks to run.
     pub checks: Vec<Check>,
+    pub references: References,
 }
 
 impl Evaluation {
@@ -204,6 +208,17 @@ pub fn evaluate(
 /// Evaluates every port of `container`.
 #[must_use]
 pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<'_>) -> Evaluation {
+    evaluate_with_routes(container, rules, conditions, None)
+}
+
+/// Like [`evaluate_at`]. The routes in `kept` replace those of the labels.
+#[must_use]
+pub fn evaluate_with_routes(
+    container: &Container,
+    rules: &Rules,
+    conditions: Conditions<'_>,
+    kept: Option<BTreeMap<Port, Vec<Route>>>,
+) -> Evaluation {
     let mut evaluation = Evaluation::default();
     if let Some(reason) = not_serving_reason(container) {
         evaluation.skipped = Some(reason.into());
@@ -223,10 +238,13 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
         return evaluation;
     }
     let labels = Labels::new(&container.labels, &container.env);
-    let mut claims = Claims::from_container(container, rules.admission.needs_traefik_enable);
+    let mut claims = Claims::from_container(container, &rules.context);
+    evaluation.references = claims.references.clone();
+    let source = default_source(container, rules, &mut claims);
     let ports = candidates(container, rules, &labels, &scheme);
     let handover = entries::handover(container, rules);
     let widest = handover.as_ref().map_or(&claims, |(_, claims)| claims);
+    evaluation.references.join(widest.references.clone());
     let claimed = claimed_ports(container, rules, &scheme, widest, &ports);
     let ports = ports
         .into_iter()
@@ -249,7 +267,7 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
         let decided = match (fault, port_exclusion_reason(&settings, &rules.admission)) {
             (Some(reason), _) => Err(SkipReason::Invalid(reason)),
             (None, Some(reason)) => Err(reason.into()),
-            (None, None) => endpoints_of(container, port, &settings, rules, &labels),
+            (None, None) => endpoints_of(container, port, &settings, rules, &labels, &source),
         };
         match decided {
             Ok(endpoints) => eligible.push(Candidate {
@@ -271,7 +289,16 @@ pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<
         port: candidate.port,
     });
     let registered: Vec<_> = registered.collect();
-    let mut routes = claims.assign(&registered, rules.routes.as_ref());
+    let routes = claims.assign(&registered, rules.routes.as_ref());
+    let mut routes = kept.unwrap_or(routes);
+    for own in routes.values_mut() {
+        own.retain(|route| {
+            rules
+                .routes
+                .as_ref()
+                .is_none_or(|allowed| allowed.covers(route))
+        });
+    }
     evaluation.warnings.append(&mut claims.faults);
     evaluation.unsupported = claims.unsupported;
     layouts.hand_over(handover, &registered, rules, &mut evaluation.unsupported);
@@ -471,6 +498,25 @@ pub fn labelled_ports(container: &Container) -> BTreeSet<Port> {
         .collect()
 }
 
+/// Where a port's address comes from, unless a `muster.*` label selects that.
+fn default_source(container: &Container, rules: &Rules, claims: &mut Claims) -> Source {
+    if !rules.internal {
+        return Source::Host;
+    }
+    let Some((name, label)) = claims.network.take() else {
+        return Source::Container;
+    };
+    if is_on_network(container, &name) {
+        return Source::Network(name);
+    }
+    // Traefik falls back to the first network too.
+    if container.networks.len() > 1 {
+        let text = format!("{label} is not applied: the container is not on that network");
+        claims.unsupported.push(text);
+    }
+    Source::Container
+}
+
 /// Returns the endpoints of a port, or the reason to skip it.
 fn endpoints_of(
     container: &Container,
@@ -478,12 +524,8 @@ fn endpoints_of(
     settings: &PortLabels,
     rules: &Rules,
     labels: &Labels,
+    default: &Source,
 ) -> Result<Vec<Endpoint>, SkipReason> {
-    let default = if rules.internal {
-        Source::Container
-    } else {
-        Source::Host
-    };
     if container.network_mode == NetworkMode::Host && settings.port_name.is_none() {
         let labelled = labels.ports().any(|own| own.number == port.number)
             || (container.exposed.len() == 1 && settings.name.is_some());
@@ -504,8 +546,8 @@ fn endpoints_of(
     }
     let configured = settings.source.as_ref();
     let source = configured
-        .filter(|configured| !matches!(configured, Source::HostAt(_)) || default == Source::Host)
-        .unwrap_or(&default);
+        .filter(|configured| !matches!(configured, Source::HostAt(_)) || *default == Source::Host)
+        .unwrap_or(default);
     let mut found = endpoints(container, port, source, &rules.host, &rules.preference)?;
     let label = rules.admission.address_label.as_ref();
     if let Some(text) = label.and_then(|label| container.labels.get(label)) {

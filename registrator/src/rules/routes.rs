@@ -3,12 +3,18 @@
 //! route.
 
 mod caddy;
+mod effects;
+mod entry_points;
 pub(crate) mod handover;
 mod middlewares;
 mod native;
 mod nginx_proxy;
+mod options;
 mod overlap;
 pub mod ownership;
+mod pattern;
+pub mod policy;
+mod redirect;
 mod rule;
 mod settings;
 pub(crate) mod trace;
@@ -17,16 +23,30 @@ mod traefik;
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::record::Proto;
-use catalog::route::{Auth, Route, RouteError, covers};
+use catalog::route::{Auth, Options, Route, RouteError, covers};
 
-use crate::rules::container::{Container, Port};
+use crate::rules::container::{Container, NetworkMode, Port};
+pub use entry_points::EntryPoints;
 pub(crate) use native::{HEADER_LABELS, ROUTE_LABELS};
+use policy::Definitions;
 
 /// The value that disables routes for a container or a whole agent.
 const NONE: &str = "none";
 
+/// The names at which a proxy in a container reaches a service on the host's network.
+const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker.internal"];
+
 /// Reported for a label that asks for TLS only.
 const PLAIN_HTTP: &str = "asks for TLS, but the route is served over plain HTTP until the proxy has a certificate for its host";
+
+/// What the meaning of a container's labels depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Context {
+    /// Labels for Traefik count only beside `traefik.enable=true`.
+    pub needs_traefik_enable: bool,
+    pub entry_points: EntryPoints,
+    pub definitions: Definitions,
+}
 
 /// The routes claimed by one container's labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +56,11 @@ pub struct Claims {
     restricted: Vec<Route>,
     /// Applies to every route that has no authentication of its own.
     default_auth: Option<Auth>,
+    /// The other protections of `muster.route.*`. Each applies to every route that has none of its kind.
+    defaults: Options,
+    /// The network that another proxy's label selects, with that label.
+    pub network: Option<(String, String)>,
+    pub references: policy::References,
     /// Invalid `muster.*` labels.
     pub faults: Vec<String>,
     /// Labels for other front ends, or parts of them, that are not supported.
@@ -67,6 +92,8 @@ enum PortSelector {
     OnlyOr80,
     /// The lowest port, as in Traefik.
     Lowest,
+    /// Any port: the route only redirects.
+    Any,
 }
 
 /// A port that is registered, with the name that labels give it.
@@ -94,7 +121,7 @@ impl AllowedRoutes {
         parts.collect::<Result<_, _>>().map(Self)
     }
 
-    fn covers(&self, route: &Route) -> bool {
+    pub(crate) fn covers(&self, route: &Route) -> bool {
         self.0
             .iter()
             .any(|one| covers(&one.host, &route.host) && route.path.starts_with(&one.path))
@@ -104,27 +131,35 @@ impl AllowedRoutes {
 impl Claims {
     /// Reads the labels and the environment of a container.
     #[must_use]
-    pub fn from_container(container: &Container, needs_traefik_enable: bool) -> Self {
-        Self::read(&container.labels, &container.env, needs_traefik_enable)
+    pub fn from_container(container: &Container, context: &Context) -> Self {
+        let mut names = vec![container.name.clone()];
+        names.extend(container.labels.get("com.docker.compose.service").cloned());
+        let addresses = container.networks.iter().filter_map(|network| network.v4);
+        names.extend(addresses.map(|address| address.to_string()));
+        if container.network_mode == NetworkMode::Host {
+            names.extend(HOST_NAMES.map(str::to_owned));
+        }
+        Self::read(&container.labels, &container.env, &names, context)
     }
 
     /// Reads labels and environment with the agent's default settings.
     #[must_use]
     pub fn new(labels: &BTreeMap<String, String>, env: &[String]) -> Self {
-        Self::read(labels, env, false)
+        Self::read(labels, env, &[], &Context::default())
     }
 
-    /// With `needs_traefik_enable`, labels for Traefik count only beside `traefik.enable=true`.
+    /// `names` are the names and addresses at which other containers reach this one.
     #[must_use]
     pub fn read(
         labels: &BTreeMap<String, String>,
         env: &[String],
-        needs_traefik_enable: bool,
+        names: &[String],
+        context: &Context,
     ) -> Self {
         let mut found = Self::default();
-        if native::read(labels, &mut found) {
-            traefik::read(labels, needs_traefik_enable, &mut found);
-            caddy::read(labels, &mut found);
+        if native::read(labels, &context.definitions, &mut found) {
+            traefik::read(labels, context, &mut found);
+            caddy::read(labels, names, &context.definitions, &mut found);
             nginx_proxy::read(labels, env, &mut found);
         }
         found.resolve_overlaps();
@@ -145,8 +180,9 @@ impl Claims {
         registered: &[RegisteredPort<'_>],
         allowed: Option<&AllowedRoutes>,
     ) -> BTreeMap<Port, Vec<Route>> {
+        self.place_redirects(registered);
         let lacks_port = |claim: &&Claim| {
-            claim.route.options.auth.is_some() && claim.port.select(registered).is_err()
+            claim.route.options.is_protected() && claim.port.select(registered).is_err()
         };
         let skipped = self.claims.iter().filter(lacks_port);
         self.restricted
@@ -176,17 +212,11 @@ impl Claims {
                     if let Some(first) = taken.find(|first| first.match_key() == route.match_key())
                     {
                         first.strip |= route.strip;
-                        if let Some(auth) = route.options.auth {
-                            self.require(&mut first.options.auth, auth, &label);
+                        let mut options = route.options;
+                        if options.priority < first.options.priority {
+                            options.redirect = None;
                         }
-                        first
-                            .options
-                            .request_headers
-                            .extend(route.options.request_headers);
-                        first
-                            .options
-                            .response_headers
-                            .extend(route.options.response_headers);
+                        self.merge(&mut first.options, options, &label);
                     }
                 }
                 (Ok(_), Some(other)) => {
@@ -196,18 +226,53 @@ impl Claims {
             }
         }
         for route in routes.values_mut().flatten() {
-            if route.options.auth.is_none() {
-                route.options.auth.clone_from(&self.default_auth);
-            }
+            self.complete(&mut route.options);
         }
         routes
     }
 
+    /// Gives each redirect the port of the route that it replaces, or else a port that has routes.
+    fn place_redirects(&mut self, registered: &[RegisteredPort<'_>]) {
+        let mut served = self.claims.clone();
+        served.retain(|one| one.port != PortSelector::Any && one.port.select(registered).is_ok());
+        for claim in &mut self.claims {
+            let is_same = |other: &&Claim| other.route.match_key() == claim.route.match_key();
+            if claim.port == PortSelector::Any
+                && let Some(other) = served.iter().find(is_same).or(served.first())
+            {
+                claim.port = other.port.clone();
+            }
+        }
+    }
+
+    /// Adds the protections of the whole container, and removes the options that contradict others.
+    fn complete(&self, options: &mut Options) {
+        if self.defaults.is_closed() && !options.is_closed() {
+            options.auth.clone_from(&self.defaults.auth);
+        }
+        options.auth = options.auth.take().or_else(|| self.default_auth.clone());
+        options::inherit(options, &self.defaults);
+        // A proxy redirects before it asks for a password.
+        if options.is_closed() {
+            options.redirect = None;
+        }
+        // A proxy removes the client's values of these headers anyway, and must not remove those of the login service.
+        if let Some(login) = &options.forward_auth {
+            let headers = &mut options.request_headers;
+            headers.retain(|name, value| !(value.is_empty() && login.headers.contains(name)));
+        }
+    }
+
     fn claim(&mut self, route: Route, port: PortSelector, label: &str) {
         self.wants_route = true;
+        let only_redirects = route.options.redirect.is_some();
         self.claims.push(Claim {
             route,
-            port,
+            port: if only_redirects {
+                PortSelector::Any
+            } else {
+                port
+            },
             label: label.to_owned(),
         });
     }
@@ -289,13 +354,13 @@ impl PortSelector {
             }
             (Self::Number(number), _) => ports.iter().find(|port| port.number == *number).copied(),
             (Self::OnlyOr80, _) => ports.iter().find(|port| port.number == 80).copied(),
-            (Self::Lowest, ports) => ports.first().copied(),
+            (Self::Lowest | Self::Any, ports) => ports.first().copied(),
         };
         found.ok_or_else(|| match self {
             Self::Named(name) => format!("port {name} is not registered, or does not speak TCP"),
             Self::Number(number) => format!("port {number} is not registered; {}", listed()),
             Self::OnlyOr80 => format!("a port must be specified; {}", listed()),
-            Self::Only | Self::Lowest => listed(),
+            Self::Only | Self::Lowest | Self::Any => listed(),
         })
     }
 }
@@ -304,18 +369,6 @@ fn tcp(number: u16) -> Port {
     Port {
         number,
         proto: Proto::Tcp,
-    }
-}
-
-/// Parses a scheme label; returns true for HTTPS.
-fn is_https(scheme: Option<&str>) -> Result<bool, String> {
-    match scheme
-        .map(|text| text.trim().to_ascii_lowercase())
-        .as_deref()
-    {
-        None | Some("http") => Ok(false),
-        Some("https") => Ok(true),
-        Some(other) => Err(format!("{other} is not supported, only http and https are")),
     }
 }
 
@@ -334,6 +387,8 @@ fn host(text: &str) -> Result<String, RouteError> {
     }
 }
 
+#[cfg(test)]
+mod options_tests;
 #[cfg(test)]
 #[path = "routes_tests.rs"]
 mod tests;

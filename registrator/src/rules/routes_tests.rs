@@ -231,7 +231,9 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PROTO=uwsgi"],
-            &["no route from VIRTUAL_PROTO: uwsgi is not supported, only http and https are"],
+            &[
+                "no route from VIRTUAL_PROTO: uwsgi is not supported, only http, https, h2c (grpc) and h2 (grpcs) are",
+            ],
         ),
         (
             &[
@@ -247,10 +249,7 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=a.test", "NETWORK_ACCESS=internal"],
-            &[
-                "80 a.test (closed)",
-                "label NETWORK_ACCESS closes the route: …",
-            ],
+            &["80 a.test (address list)"],
         ),
     ] {
         check(settings, want);
@@ -304,8 +303,10 @@ fn routers_of_traefik() {
             ],
         ),
         (
-            "HostRegexp(`^.+\\.a\\.test$`)",
-            &["no route from traefik.http.routers.web.rule: HostRegexp(…) is not supported"],
+            "HostRegexp(`^a.+\\.test$`)",
+            &[
+                "no route from traefik.http.routers.web.rule: HostRegexp(…) has a pattern that routes cannot express",
+            ],
         ),
         (
             "Host(`a.test`) && Header(`X-Key`, `1`)",
@@ -368,9 +369,8 @@ fn traefik_labels_beside_a_rule_are_applied_or_reported() {
                 closed,
                 "traefik.http.routers.web.tls asks for TLS…",
                 &*format!(
-                    "{closes}traefik.http.routers.web.tls.options is not supported and may restrict access"
+                    "{closes}its tls.options may ask for a client certificate: there is no policy mtls…"
                 ),
-                "traefik.http.routers.web.tls.options is not applied",
             ],
         ),
         (
@@ -426,15 +426,15 @@ fn traefik_labels_beside_a_rule_are_applied_or_reported() {
             &[
                 closed,
                 &*format!(
-                    "{closes}its middleware m is not defined on this container and may restrict access"
+                    "{closes}its middleware m may restrict access and is defined neither on a running container nor as the policy m@docker"
                 ),
             ],
         ),
         (
-            &[middleware, "traefik.http.middlewares.m.compress=true"],
+            &[middleware, "traefik.http.middlewares.m.retry.attempts=2"],
             &[
                 "80 a.test/api",
-                "traefik.http.middlewares.m.compress is not applied",
+                "traefik.http.middlewares.m.retry.attempts is not applied",
             ],
         ),
         (
@@ -447,7 +447,7 @@ fn traefik_labels_beside_a_rule_are_applied_or_reported() {
         (
             &["traefik.http.routers.web.entrypoints=admin"],
             &[&*format!(
-                "{refused}its entry point admin is not known; expected one of web, websecure, http, https"
+                "{refused}its entry point admin may be private; if it is public, set --traefik-entry-points admin=https (or =http)"
             )],
         ),
         // As people have it: one router for HTTP, which leads to HTTPS, and one for that.
@@ -514,16 +514,19 @@ fn sites_of_caddy() {
             ],
             &[
                 "80 a.test (closed)",
-                "label caddy closes the route: its directive basic_auth.bob is not supported",
+                "label caddy closes the route: its directive basic_auth: entry 1 has no supported hash…",
             ],
         ),
         (
             &["caddy=a.test", "caddy.reverse_proxy=app:80"],
-            &["no route from caddy: \"app:80\" is not supported; use the form {{upstreams 80}}"],
+            &[
+                "caddy refuses requests: its directive reverse_proxy leads to another container…",
+                "no route from caddy: it has no reverse_proxy to this container",
+            ],
         ),
         (
             &["caddy=a.test"],
-            &["no route from caddy: it has no reverse_proxy"],
+            &["no route from caddy: it has no reverse_proxy to this container"],
         ),
         (
             &["caddy.email=me@a.test", "caddy=", "caddy_1=(piece)"],
@@ -552,19 +555,19 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
     for (base, settings) in [
         (
             &traefik[..],
-            "traefik.http.services.a.loadbalancer.sticky.cookie traefik.http.services.a.loadBalancer.healthCheck.path
-             traefik.http.services.a.loadbalancer.passhostheader traefik.docker.network traefik.constraint-label
+            "traefik.http.services.a.loadbalancer.strategy traefik.http.services.a.loadBalancer.healthCheck.path
+             traefik.http.services.a.loadbalancer.passhostheader traefik.constraint-label
              traefik.http.routers.a.tls.certresolver traefik.http.routers.a.tls.domains[0].main traefik.port
-             traefik.http.middlewares.unused.basicauth.users traefik.tcp.services.a.loadbalancer.server.port
+             traefik.tcp.services.a.loadbalancer.server.port
              traefik.http.routers.b.middlewares traefik.http.routers.a.tls traefik.invented
-             !traefik.http.routers.a.tls.options !traefik.http.routers.a.middleware !traefik.http.routers.a.parentrefs
+             !traefik.http.routers.a.middleware !traefik.http.routers.a.parentrefs
              !traefik.tls.options.default.clientauth.cafiles",
         ),
         (
             &caddy,
-            "caddy_ingress_network caddy_3.reverse_proxy caddy.encode caddy.tls.dns caddy.reverse_proxy.lb_policy
-             !caddy.tls.client_auth !caddy.tls.0_client_auth.mode !caddy.tls.import !caddy.import !caddy.forward_auth
-             !caddy.@blocked.remote_ip !caddy.handle !caddy.handle_1.respond !caddy.reverse_proxy.rewrite",
+            "caddy_3.reverse_proxy caddy.log caddy.tls.dns caddy.reverse_proxy.lb_policy
+             !caddy.tls.client_auth !caddy.tls.0_client_auth.mode !caddy.forward_auth
+             !caddy.handle !caddy.handle_1.respond !caddy.reverse_proxy.rewrite",
         ),
         (
             &nginx_proxy,
@@ -676,7 +679,7 @@ fn tls_and_headers_from_labels_of_each_kind() {
         (
             "caddy=a.test|caddy.reverse_proxy={{upstreams}}|caddy.reverse_proxy.header_up=-X-A|caddy.request_header=X-B 1\
              |caddy.reverse_proxy.header_up_1=X-Real-IP {remote_host}|caddy.request_header_1=+X-C 1".to_owned(),
-            r#"{"request_headers":{"x-a":"","x-b":""}}"#,
+            r#"{"request_headers":{"x-a":"","x-b":"1"}}"#,
         ),
         (
             "VIRTUAL_HOST=a.test|VIRTUAL_PROTO=https|HTTPS_METHOD=noredirect".to_owned(),

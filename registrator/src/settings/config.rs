@@ -27,7 +27,7 @@ use crate::rules::custom_layout::CustomLayout;
 use crate::rules::desired::{Admission, Rules};
 use crate::rules::go_tags::GoTags;
 use crate::rules::labels::split_tags;
-use crate::rules::routes::AllowedRoutes;
+use crate::rules::routes::{AllowedRoutes, Context, EntryPoints};
 use crate::rules::template::{self, Filter};
 pub use args::Args;
 pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls};
@@ -306,9 +306,12 @@ impl Config {
         }
         config.rules.internal = args.internal;
         config.publish_status = args.publish_status.unwrap_or(true);
+        config.rules.context = label_context(
+            args.require_traefik_enable,
+            args.traefik_entry_points.as_deref(),
+        )?;
         config.rules.admission = Admission {
             opt_in: args.opt_in,
-            needs_traefik_enable: args.require_traefik_enable,
             explicit: args.explicit,
             filter: match args.filter {
                 None => None,
@@ -479,6 +482,21 @@ fn preference(
         };
     }
     Ok(preference)
+}
+
+/// The settings for the labels of other proxies.
+pub(crate) fn label_context(
+    needs_traefik_enable: bool,
+    entry_points: Option<&str>,
+) -> Result<Context, ConfigError> {
+    let text = entry_points.unwrap_or_default();
+    let expected = "a list of NAME=http, NAME=https or NAME=none";
+    Ok(Context {
+        needs_traefik_enable,
+        entry_points: EntryPoints::parse(text)
+            .ok_or_else(|| invalid("traefik-entry-points", text, expected))?,
+        ..Context::default()
+    })
 }
 
 fn invalid(name: &'static str, text: &str, expected: &'static str) -> ConfigError {

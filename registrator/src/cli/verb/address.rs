@@ -10,7 +10,6 @@ use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
 use etcd_client::GetOptions;
-use hyper::StatusCode;
 use store_client::failure::describe;
 use tokio::time::timeout;
 use transport::tls::certificate::Certificate;
@@ -20,8 +19,8 @@ use super::{EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, runni
 use crate::observe::probe;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome};
-use crate::rules::routes::Claims;
 use crate::rules::routes::trace::{Trace, request};
+use crate::rules::routes::{Claims, Context};
 use crate::settings::config::{Args, Config};
 use crate::system::clock::wall_nanos;
 
@@ -35,12 +34,12 @@ pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
         Err(error) => return Some(fail(2, &error.to_string(), error.hint())),
     };
     if !name.contains(['/', ':'])
-        && let Ok((inspector, container)) = Inspector::find_container(&config, name).await
+        && let Ok((mut inspector, container)) = Inspector::find_container(&config, name).await
         // The engine would also match a short name such as `db` as an id prefix.
         && (container.name == name || name.len() >= 12)
     {
         return Some(exit_code(
-            Box::pin(explain_container(&config, &inspector, &container)).await,
+            Box::pin(explain_container(&config, &mut inspector, &container)).await,
         ));
     }
     if !name.contains(['.', '/', ':']) && name != "localhost" {
@@ -64,13 +63,16 @@ fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
 
 async fn explain_container(
     config: &Config,
-    inspector: &Inspector,
+    inspector: &mut Inspector,
     container: &Container,
 ) -> VerbResult {
     show::explain(config, &container.id, false).await?;
+    inspector.read_definitions(config).await;
+    inspector.read_neighbours(container).await?;
     let evaluation = inspector.evaluate_healthy(container);
     let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
-    let lacks_route = !has_route && Claims::from_container(container, false).wants_route;
+    let lacks_route =
+        !has_route && Claims::from_container(container, &Context::default()).wants_route;
     let mut status = if evaluation.wanted.is_empty() || lacks_route {
         FAILED
     } else {
@@ -118,7 +120,15 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
     table.hold(&locks);
     let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
     let mut trace = Trace::default();
-    trace_route(&mut trace, config, (requested, service), &table, front_ends).await;
+    let records: Vec<&Record> = stored.iter().map(|(_, record)| record).collect();
+    trace_route(
+        &mut trace,
+        config,
+        (requested, service),
+        (&table, &records),
+        front_ends,
+    )
+    .await;
     print!("{requested}\n{}", trace.text);
     Ok(if trace.has_failed {
         FAILED
@@ -131,7 +141,7 @@ async fn trace_route(
     trace: &mut Trace,
     config: &Config,
     (requested, service): (&Route, Option<&str>),
-    table: &Table<'_>,
+    (table, records): (&Table<'_>, &[&Record]),
     front_ends: Result<Vec<FrontEnd>, String>,
 ) -> Option<()> {
     let is_served = table.routes.iter().any(|served| {
@@ -147,6 +157,7 @@ async fn trace_route(
         .map(lock::prefix)
         .unwrap_or_default();
     let served = trace.route(table, requested, service, &locks)?;
+    trace.login(served, table, records)?;
     let front_ends = match front_ends {
         Ok(all) if all.is_empty() => trace.fail(
             "front end",
@@ -161,7 +172,9 @@ async fn trace_route(
         )?,
     };
     for front_end in &front_ends {
-        if trace.configuration(front_end).is_some() {
+        if trace.configuration(front_end).is_some()
+            && trace.enforces(front_end, served.route).is_some()
+        {
             let response = response(
                 trace,
                 config,
@@ -187,10 +200,12 @@ async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<St
         let inspector = Inspector::new(config).await?;
         Ok::<_, String>((inspector.containers().await?, inspector))
     };
-    let Ok((containers, inspector)) = result.await else {
+    let Ok((containers, mut inspector)) = result.await else {
         trace.note("label", "not checked: this host's engine is unreachable");
         return Vec::new();
     };
+    inspector.read_definitions(config).await;
+    inspector.share(&containers);
     let mut faults = Vec::new();
     for container in containers {
         let evaluation = inspector.evaluate_healthy(&container);
@@ -213,7 +228,7 @@ async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<St
             let skipped = evaluation
                 .skipped
                 .iter()
-                .filter(|_| Claims::from_container(&container, false).wants_route);
+                .filter(|_| Claims::from_container(&container, &Context::default()).wants_route);
             let reasons = skipped
                 .map(ToString::to_string)
                 .chain(evaluation.warnings)
@@ -283,21 +298,9 @@ async fn response(
             reason,
             "check --proxy-listen and the firewall of the front end",
         )?,
-        Ok(status) if status.is_server_error() => {
-            let hint = match status {
-                StatusCode::INTERNAL_SERVER_ERROR => "the service returned this error; see its log",
-                _ => {
-                    "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
-                }
-            };
-            trace.fail::<()>("response", format!("{status} through {url}"), hint)?;
+        Ok(status) => {
+            trace.response(status.as_u16(), &format!("{status} through {url}"), options)?;
         }
-        Ok(status) if options.auth.is_some() && status != StatusCode::UNAUTHORIZED => trace.fail(
-            "response",
-            format!("{status} through {url}, instead of a request for the password"),
-            "use a hash that this proxy checks, such as `htpasswd -nB USER`; the log of its confd names the users",
-        )?,
-        Ok(status) => trace.pass("response", format!("{status} through {url}")),
     }
     Some(())
 }

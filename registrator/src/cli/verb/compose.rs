@@ -46,6 +46,8 @@ pub(super) struct Surroundings<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Service {
     pub(super) name: String,
+    /// The service's name, unless the file sets one.
+    pub(super) container_name: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) env: BTreeMap<String, String>,
     pub(super) ports: Vec<Port>,
@@ -97,6 +99,11 @@ pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Se
             .filter_map(|text| Port::parse(&Expander::new(&variable).expand(text).ok()?));
         let mut service = Service {
             name: name.as_str().unwrap_or_default().to_owned(),
+            container_name: settings["container_name"]
+                .as_str()
+                .or(name.as_str())
+                .unwrap_or_default()
+                .to_owned(),
             ports: exposed.collect(),
             ..Service::default()
         };

@@ -7,7 +7,7 @@ use catalog::layout::Layout;
 use catalog::record::{Record, State};
 use catalog::route::lock;
 use catalog::timestamp;
-use etcd_client::Client;
+use etcd_client::{Client, GetOptions};
 use store_client::connect::Connector;
 
 use crate::daemon::run::{backend, rules};
@@ -17,6 +17,8 @@ use crate::registry::{Backend, LockTable, OverrideStore};
 use crate::rules::check::{Check, CheckResult, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Run};
 use crate::rules::desired::{Conditions, Evaluation, Rules, evaluate_at, labelled_ports};
+use crate::rules::routes::Claims;
+use crate::rules::routes::policy::{self, Policies};
 use crate::settings::config::{Config, Registry};
 use crate::system::clock::wall_nanos;
 
@@ -162,17 +164,46 @@ impl Inspector {
         evaluation
     }
 
-    /// Loads the overrides and route owners from the registry.
+    /// Notes the middlewares and snippets that these containers define.
+    pub(super) fn share(&mut self, containers: &[Container]) {
+        for container in containers.iter().filter(|one| one.run == Run::Running) {
+            self.rules
+                .context
+                .share(&container.id, Some(&container.labels));
+        }
+    }
+
+    /// Reads the engine's other containers, if the labels of this one refer to anything.
+    pub(super) async fn read_neighbours(&mut self, container: &Container) -> Result<(), String> {
+        let claims = Claims::from_container(container, &self.rules.context);
+        if !claims.references.names.is_empty() {
+            let all = self.containers().await?;
+            self.share(&all);
+        }
+        Ok(())
+    }
+
+    /// Loads the overrides, policies and route owners from the registry.
     pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
         self.rules.overrides = read_active(&override_store(config).await?.read().await?).0;
         Box::pin(self.read_owners(config)).await;
         Ok(())
     }
 
-    /// Takes the owners of routes from the store, if it answers and this user may read them.
+    /// Takes the policies from the store, if it answers and this user may read them. Returns the connection.
+    pub(super) async fn read_definitions(&mut self, config: &Config) -> Option<Client> {
+        let client = Box::pin(store(config)).await.ok()?;
+        if let Some(policies) = policies(&client).await {
+            let definitions = &mut self.rules.context.definitions;
+            (definitions.policies, definitions.lacks_policies) = (policies, false);
+        }
+        Some(client)
+    }
+
+    /// Takes the policies and the owners of routes from the store, if it answers and this user may read them.
     pub(super) async fn read_owners(&mut self, config: &Config) {
-        if let Some(layout) = lock::layout(&config.rules.layouts)
-            && let Ok(client) = store(config).await
+        if let Some(client) = self.read_definitions(config).await
+            && let Some(layout) = lock::layout(&config.rules.layouts)
             && let Ok(table) = LockTable::read(&client, layout).await
         {
             self.rules.owners = table.owners();
@@ -245,6 +276,18 @@ pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideSt
     // Overrides do not depend on the node.
     let mut registry: Box<dyn Backend> = backend(config, "", "", None);
     Ok(registry.override_store().await?)
+}
+
+pub(super) async fn policies(client: &Client) -> Option<Policies> {
+    let all = GetOptions::new().with_prefix();
+    let found = client
+        .kv_client()
+        .get(policy::PREFIX, Some(all))
+        .await
+        .ok()?;
+    Some(policy::read(
+        found.kvs().iter().map(|pair| (pair.key(), pair.value())),
+    ))
 }
 
 /// A connection to the store.

@@ -15,7 +15,7 @@ use super::{EXIT_SUCCESS, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
 use crate::rules::projects;
-use crate::rules::routes::Claims;
+use crate::rules::routes::{Claims, Context};
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
 
@@ -30,6 +30,7 @@ fn faults(
     labels: &BTreeMap<String, String>,
     env: &[String],
     ports: &[Port],
+    claims: Claims,
     warnings: &mut Warnings,
 ) -> Vec<String> {
     let scheme = Scheme::new(labels);
@@ -41,7 +42,6 @@ fn faults(
             "label {label}: only the upper-case prefix SERVICE_ is read"
         ));
     }
-    let claims = Claims::new(labels, env);
     warnings.extend(claims.notes.iter().map(ToString::to_string));
     warnings.extend(labels.iter().filter_map(|(label, value)| {
         let reason = Auth::parse(value).ok()?.locked_out(&HAPROXY_HASH_KINDS)?;
@@ -101,6 +101,8 @@ fn report(found: &BTreeMap<String, Vec<String>>, warnings: &Warnings, json: bool
 pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbResult {
     let (mut inspector, container) = Inspector::find_container(config, name).await?;
     inspector.read_owners(config).await;
+    inspector.read_neighbours(&container).await?;
+    let claims = Claims::from_container(&container, &inspector.rules.context);
     let ports: Vec<Port> = container
         .exposed
         .iter()
@@ -108,7 +110,13 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
         .copied()
         .collect();
     let mut warnings = Warnings::new();
-    let mut faults = faults(&container.labels, &container.env, &ports, &mut warnings);
+    let mut faults = faults(
+        &container.labels,
+        &container.env,
+        &ports,
+        claims,
+        &mut warnings,
+    );
     let decided = inspector.evaluate_healthy(&container);
     for fault in decided.warnings.iter().chain(&decided.unsupported) {
         if !faults.contains(fault) {
@@ -152,7 +160,7 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
 }
 
 /// Lints a Compose file.
-pub(super) fn file(path: &str, json: bool) -> VerbResult {
+pub(super) fn file(path: &str, context: Context, json: bool) -> VerbResult {
     let read =
         |path: &Path| std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
     let text = read(Path::new(path)).map_err(|error| format!("read {path}: {error}"))?;
@@ -164,19 +172,25 @@ pub(super) fn file(path: &str, json: bool) -> VerbResult {
     let services =
         compose::read(&text, &surroundings).map_err(|reason| format!("{path}: {reason}"))?;
     let mut warnings = Warnings::new();
-    let found = check_services(services, &mut warnings);
+    let found = check_services(services, context, &mut warnings);
     Ok(report(&found, &warnings, json))
 }
 
 /// Faults by service of a Compose file.
 fn check_services(
     services: Vec<Service>,
+    mut context: Context,
     warnings: &mut Warnings,
 ) -> BTreeMap<String, Vec<String>> {
+    for service in &services {
+        context.share(&service.name, Some(&service.labels));
+    }
     let check = |service: &Service, warnings: &mut Warnings| {
         let env = service.env.iter();
         let env: Vec<String> = env.map(|(name, value)| format!("{name}={value}")).collect();
-        faults(&service.labels, &env, &service.ports, warnings)
+        let names = [service.name.clone(), service.container_name.clone()];
+        let claims = Claims::read(&service.labels, &env, &names, &context);
+        faults(&service.labels, &env, &service.ports, claims, warnings)
     };
     let mut found = BTreeMap::new();
     for mut service in services {
@@ -204,6 +218,7 @@ mod tests {
         };
         Ok(check_services(
             compose::read(text, &surroundings)?,
+            Context::default(),
             warnings,
         ))
     }

@@ -30,9 +30,9 @@ pub(super) async fn run(config: &Config, json: bool) -> VerbResult {
     for config in config.per_engine() {
         let mut inspector = Inspector::new(&config).await?;
         inspector.read_overrides(&config).await?;
-        let (decided, on_node) = inspector
-            .decisions(&config, &inspector.containers().await?)
-            .await;
+        let containers = inspector.containers().await?;
+        inspector.share(&containers);
+        let (decided, on_node) = inspector.decisions(&config, &containers).await;
         stored.extend(on_node?);
         leftovers.extend(read_node_keys(&config, &inspector.rules.node).await?);
         wanted.extend(decided.into_iter().flat_map(|evaluation| evaluation.wanted));

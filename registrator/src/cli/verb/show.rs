@@ -20,6 +20,7 @@ use crate::settings::config::{Config, Registry};
 pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResult {
     let (mut inspector, container) = Inspector::find_container(config, name).await?;
     let ready = inspector.read_overrides(config).await;
+    inspector.read_neighbours(&container).await?;
     let (evaluations, stored) = inspector
         .decisions(config, std::slice::from_ref(&container))
         .await;
@@ -40,6 +41,7 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
         let mut inspector = Inspector::new(&config).await?;
         inspector.read_overrides(&config).await?;
         let containers = inspector.containers().await?;
+        inspector.share(&containers);
         // A running agent keeps the last good entries, which the file no longer shows.
         inspector.engine.check_services()?;
         let (decided, on_node) = inspector.decisions(&config, &containers).await;

@@ -13,6 +13,7 @@ use crate::rules::check::Check;
 use crate::rules::container::Port;
 use crate::rules::desired::{Evaluation, Outcome, SkipReason, Verdict};
 use crate::rules::projects;
+use crate::rules::routes::policy::References;
 
 /// Compact form of [`Evaluation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +28,8 @@ pub(super) struct CompactEvaluation {
     /// Unsupported labels of other proxies.
     unsupported: Box<[String]>,
     pub(super) checks: Box<[Check]>,
+    /// The definitions that its labels refer to; `None` if there are none.
+    pub(super) references: Option<Box<References>>,
 }
 
 /// Compact form of [`Verdict`].
@@ -75,6 +78,8 @@ impl From<Evaluation> for CompactEvaluation {
             warnings: evaluation.warnings.into(),
             unsupported: evaluation.unsupported.into(),
             checks: evaluation.checks.into(),
+            references: (!evaluation.references.names.is_empty())
+                .then(|| Box::new(evaluation.references)),
             wanted,
         }
     }
@@ -202,6 +207,7 @@ impl CompactEvaluation {
             warnings: self.warnings.to_vec(),
             unsupported: self.unsupported.to_vec(),
             checks: self.checks.to_vec(),
+            references: self.references.as_deref().cloned().unwrap_or_default(),
         }
     }
 

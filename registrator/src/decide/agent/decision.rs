@@ -9,13 +9,14 @@ use catalog::route::lock::Owners;
 use super::Agent;
 use super::compact_evaluation::CompactEvaluation;
 use super::damping::{Damping, DampingState};
+use super::definitions::evaluate_in_doubt;
 use super::effect::{Effect, Level};
 use super::input::Now;
 use super::notes::{log_changes, note};
 use super::timers::Timer;
 use super::tracked::Halted;
 use crate::rules::container::{Container, NetworkMode, Run};
-use crate::rules::desired::{Conditions, SkipReason, evaluate_at, labelled_ports};
+use crate::rules::desired::{Conditions, SkipReason, labelled_ports};
 
 /// 1 s, during the first minute: most servers listen within a second of their start.
 const LISTENER_POLL_MS: u64 = 1_000;
@@ -84,6 +85,7 @@ impl Agent {
     fn evaluate_one(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         let inspected = self.containers.get(id);
         let mut inspected = inspected.and_then(|tracked| tracked.inspected.as_ref()?.container());
+        self.share_definitions(id, inspected.as_ref());
         match inspected
             .as_ref()
             .map(|inspected| (inspected, &inspected.network_mode))
@@ -129,7 +131,14 @@ impl Agent {
                     check_results: &check_results,
                     updated_at: &stamp,
                 };
-                let evaluation = evaluate_at(inspected, &self.rules, conditions);
+                let evaluation =
+                    match evaluate_in_doubt(inspected, &self.rules, conditions, &self.stored) {
+                        Ok(evaluation) => evaluation,
+                        Err(references) => {
+                            tracked.evaluation.references = Some(references);
+                            return;
+                        }
+                    };
                 let damping_state = match inspected.run {
                     Run::Running => tracked.damping.update(inspected, now.wall_nanos),
                     _ => DampingState::Stable,

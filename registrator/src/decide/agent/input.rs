@@ -8,6 +8,7 @@ use catalog::route::lock::Owners;
 
 use crate::decide::plan::StoredKey;
 use crate::rules::container::Container;
+use crate::rules::routes::policy::Policies;
 
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub enum Input {
     Event(Event),
     /// All manual overrides in the store. Replaces the previous set.
     Overrides(Overrides),
+    /// All policies in the store. Replaces the previous set.
+    Policies(Policies),
     /// The owners of all routes, as the store has them.
     Owners(Owners),
     /// The registry denies read access, or may be filtering its response. The last known data stays valid.
@@ -107,6 +110,8 @@ pub enum Input {
 pub enum Restricted {
     /// Manual overrides.
     Overrides,
+    /// The policies of routes.
+    Policies,
     /// This node's registrations.
     Keys,
 }
@@ -115,6 +120,7 @@ impl std::fmt::Display for Restricted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Overrides => "overrides (drain, maintenance, weight)",
+            Self::Policies => "policies",
             Self::Keys => "the registrations of this node",
         })
     }

@@ -75,6 +75,7 @@ impl Agent {
             self.claim_leftovers();
         }
         self.adopt_check_results(now, effects);
+        self.keep_stored_routes(now, effects);
         let ids: Vec<Arc<str>> = self.containers.keys().cloned().collect();
         for id in ids {
             self.queue_write(&id);
@@ -98,7 +99,7 @@ impl Agent {
         }
         if self.denied.get(&data) != Some(&reason) {
             // If the user never had access, that may be intended.
-            let level = match data == Restricted::Keys || self.overrides_loaded {
+            let level = match self.had_access(data) {
                 true => Level::Warn,
                 false => Level::Info,
             };

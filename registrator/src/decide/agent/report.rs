@@ -15,6 +15,15 @@ use crate::rules::projects;
 use crate::rules::routes::ownership::Claimant;
 
 impl Agent {
+    /// Whether the data was readable before, so that a denial is a fault.
+    pub(super) fn had_access(&self, data: Restricted) -> bool {
+        match data {
+            Restricted::Keys => true,
+            Restricted::Overrides => self.overrides_loaded,
+            Restricted::Policies => !self.rules.context.definitions.lacks_policies,
+        }
+    }
+
     /// Returns a snapshot of the agent. Linear in the number of containers.
     #[must_use]
     pub fn status(&self) -> Status {
@@ -72,7 +81,7 @@ impl Agent {
             }
         }
         for (data, reason) in &self.denied {
-            if *data == Restricted::Overrides && !self.overrides_loaded {
+            if !self.had_access(*data) {
                 continue;
             }
             status.faults.push(Fault {

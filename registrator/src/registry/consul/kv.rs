@@ -121,6 +121,7 @@ impl ConsulKv {
         Ok(OpenedSession {
             session: Arc::new(session),
             overrides,
+            policies: None,
             leased,
         })
     }

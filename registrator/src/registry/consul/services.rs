@@ -95,6 +95,7 @@ impl Backend for ConsulServices {
             Ok(OpenedSession {
                 session: Arc::new(session),
                 overrides,
+                policies: None,
                 leased,
             })
         }

@@ -39,7 +39,7 @@ pub(super) fn handover(container: &Container, rules: &Rules) -> Option<(Handover
         labels: handover.labels.clone(),
         ..container.clone()
     };
-    let claims = Claims::from_container(&container, rules.admission.needs_traefik_enable);
+    let claims = Claims::from_container(&container, &rules.context);
     Some((handover, claims))
 }
 

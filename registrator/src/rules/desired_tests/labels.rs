@@ -370,3 +370,39 @@ fn another_address_of_the_host() {
         assert!(decided.ends_with(at), "{decided}");
     }
 }
+
+#[test]
+fn the_network_label_of_another_proxy_selects_the_address() {
+    let traefik = ("traefik.http.routers.a.rule", "Host(`a.test`)");
+    for (labels, expected) in [
+        (
+            [traefik, ("traefik.docker.network", "proxy")],
+            "10.0.1.2:80",
+        ),
+        (
+            [traefik, ("traefik.docker.network", "absent")],
+            "10.0.0.97:80",
+        ),
+        (
+            [("caddy", "a.test"), ("caddy_ingress_network", "proxy")],
+            "10.0.1.2:80",
+        ),
+    ] {
+        let mut container = crate::decide::agent::tests::web("a", 0);
+        container.networks.push(Network {
+            name: "proxy".into(),
+            v4: Some([10, 0, 1, 2].into()),
+            v6: None,
+        });
+        container.labels = labels
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
+        let rules = crate::decide::agent::tests::rules(Kind::Registrator);
+        let wanted = evaluate(&container, &rules, State::Up, "now").wanted;
+        assert_eq!(
+            wanted.into_values().collect::<Vec<_>>(),
+            [expected],
+            "{labels:?}"
+        );
+    }
+}

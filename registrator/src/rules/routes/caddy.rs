@@ -1,144 +1,292 @@
-//! Labels of caddy-docker-proxy: `caddy` with a site's addresses, and `reverse_proxy` below it, alone or inside
-//! `handle`, `handle_path` or `route`. An unknown directive may restrict access, so it closes the routes of its site.
+//! Labels of caddy-docker-proxy: `caddy` with a site's addresses, and its directives below it. An unknown directive may
+//! restrict access, so it closes the routes of its site. `caddy/directive.rs` builds the tree of directives,
+//! `caddy/block.rs` turns it into routes, and `caddy/options.rs` reads single directives.
+
+mod block;
+pub(super) mod directive;
+mod matcher;
+mod options;
 
 use std::collections::BTreeMap;
 
-use catalog::route::{Route, add_header};
+use catalog::route::{Options, Route};
 
+use super::overlap::contains;
+use super::policy::{CHAINS_MAX, Definitions, Policy};
 use super::settings::Settings;
-use super::{Claims, PLAIN_HTTP, PortSelector, host, number};
+use super::{Claims, PLAIN_HTTP, PortSelector, host};
+use block::Site;
+use directive::Directive;
 
-/// Directives that are safe to ignore with everything below them: they affect neither access nor content.
-const IGNORABLE: [&str; 6] = [
-    "encode",
-    "handle_errors",
-    "header",
-    "log",
-    "request_body",
-    "request_header",
+const NETWORK: &str = "caddy_ingress_network";
+/// The directives that may protect a site.
+const GUARDS: [&str; 7] = [
+    "abort",
+    "basic_auth",
+    "basicauth",
+    "error",
+    "forward_auth",
+    "import",
+    "respond",
 ];
-/// Beginnings of the settings of `tls` that are safe to ignore: they obtain the certificate or tune the handshake.
-const IGNORABLE_TLS: [&str; 14] = [
-    "alpn",
-    "ca",
-    "ciphers",
-    "curves",
-    "dns",
-    "eab",
-    "force_automate",
-    "get_certificate",
-    "issuer",
-    "key_type",
-    "on_demand",
-    "propagation_",
-    "protocols",
-    "resolvers",
-];
-/// Beginnings of the settings of `reverse_proxy` that are safe to ignore: balancing, checks, buffers and headers.
-const IGNORABLE_PROXY: [&str; 12] = [
-    "buffer_",
-    "fail_duration",
-    "flush_interval",
-    "header_",
-    "health_",
-    "lb_",
-    "max_",
-    "request_buffers",
-    "response_buffers",
-    "stream_",
-    "trusted_proxies",
-    "unhealthy_",
-];
-/// Directives that take a path and contain other directives.
-const GROUPS: [&str; 3] = ["handle", "handle_path", "route"];
 const NOTE: &str = "Caddy's base Caddyfile and global options are not read, and a site is served over plain HTTP until the \
     proxy has a certificate for its host";
 
-pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
+/// A label `caddy` or `caddy_N`, with its value and the directives below it.
+type Section<'a> = (&'a str, &'a str, Vec<Directive>);
+
+fn settings(labels: &BTreeMap<String, String>) -> Settings<'_> {
     let own = labels.iter().filter(|(label, _)| {
         let rest = label.strip_prefix("caddy");
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '_']))
     });
-    let settings =
-        Settings::new(own.map(|(label, value)| (label.clone(), label.as_str(), value.as_str())));
+    Settings::new(own.map(|(label, value)| (label.clone(), label.as_str(), value.as_str())))
+}
+
+/// Reads the sites and snippets. An empty address marks global options, which stay unread.
+fn sections<'a>(settings: &Settings<'a>) -> Vec<Section<'a>> {
+    let mut all = Vec::new();
     for (rest, site) in settings.below("caddy") {
-        // An empty address marks global options; parentheses mark a snippet.
-        let is_site = rest.is_empty() || rest.strip_prefix('_').is_some_and(is_number);
-        if is_site
+        let is_section =
+            rest.is_empty() || rest.strip_prefix('_').is_some_and(directive::is_number);
+        if is_section
             && settings
                 .take(site.name)
-                .is_some_and(|addresses| !addresses.is_empty() && !addresses.starts_with('('))
+                .is_some_and(|text| !text.is_empty())
         {
-            let directives = settings.take_below(&format!("{}.", site.name));
-            let directives = directives
-                .into_iter()
-                .map(|(key, setting)| (key, setting.value));
-            claim(site.name, site.value, &directives.collect(), found);
+            let below = settings.take_below(&format!("{}.", site.name));
+            let below = below.into_iter().map(|(key, setting)| (key, setting.value));
+            all.push((site.name, site.value, directive::from_labels(below)));
+        }
+    }
+    all
+}
+
+/// The snippets among the sections, by `(name)`.
+fn snippets(sections: &[Section<'_>]) -> BTreeMap<String, Policy> {
+    let all = sections
+        .iter()
+        .filter(|(_, value, _)| value.starts_with('('));
+    all.map(|(_, value, directives)| {
+        let policy = Policy {
+            snippet: Some(directives.clone()),
+            ..Policy::default()
+        };
+        (value.to_ascii_lowercase(), policy)
+    })
+    .collect()
+}
+
+/// The snippets that the labels define for all containers of the engine, and the protections of their sites by
+/// [`site_key`].
+pub(super) fn shared(labels: &BTreeMap<String, String>) -> BTreeMap<String, Policy> {
+    let sections = sections(&settings(labels));
+    let mut all = snippets(&sections);
+    for (_, addresses, mut directives) in sections {
+        let is_guard = |one: &Directive| GUARDS.contains(&one.name.as_str());
+        if !addresses.starts_with('(') && directives.iter().any(is_guard) {
+            directives.retain(|one| is_guard(one) || one.name.starts_with('@'));
+            let site = all.entry(site_key(addresses)).or_default();
+            site.snippet.get_or_insert_default().extend(directives);
+        }
+    }
+    all
+}
+
+fn site_key(addresses: &str) -> String {
+    format!("site {addresses}")
+}
+
+/// caddy-docker-proxy joins the labels of all containers for one site. Another container's directives are not applied
+/// here, because they could send the requests to its login service. Closes the routes that would bypass them.
+fn guard_joint_site(
+    root: &Route,
+    addresses: &str,
+    routes: &mut [(Route, PortSelector)],
+    site: &mut Site<'_>,
+) {
+    // A claim of the whole site competes with the others, and its owner decides alone.
+    if routes.iter().any(|(route, _)| contains(route, root)) {
+        return;
+    }
+    let mut scratch = Claims::default();
+    let mut other = Site::new(site.label, &[], site.definitions, &mut scratch);
+    let mut places = Vec::new();
+    for policy in site
+        .definitions
+        .of_containers(&site_key(addresses), site.found)
+    {
+        let directives = policy.snippet.clone().unwrap_or_default();
+        let directives = imported(directives, &BTreeMap::new(), &mut other, 0);
+        places.extend(other.protected(root, &directives));
+    }
+    site.found.references.join(scratch.references);
+    for place in places {
+        // The nearest wider route gets the requests of the place, and each narrower one its own.
+        let wider = routes
+            .iter()
+            .map(|(route, _)| route)
+            .filter(|route| contains(route, &place));
+        let nearest = wider.max_by_key(|route| route.path.len()).cloned();
+        for (route, _) in &mut *routes {
+            let is_inside = contains(&place, route);
+            if (is_inside || nearest.as_ref() == Some(route))
+                && !route.options.is_as_strict_as(&place.options)
+            {
+                let reason = format!(
+                    "another container protects {place}; repeat its directives on this one"
+                );
+                let closed = site.found.closed(site.label, reason);
+                match is_inside {
+                    true => route.options.auth = Some(closed),
+                    false => site.found.restricted.push(place.clone()),
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn read(
+    labels: &BTreeMap<String, String>,
+    names: &[String],
+    definitions: &Definitions,
+    found: &mut Claims,
+) {
+    let settings = settings(labels);
+    let sections = sections(&settings);
+    let own = snippets(&sections);
+    for (label, addresses, directives) in sections {
+        if addresses.starts_with('(') {
+            continue;
+        }
+        found.notes.insert(NOTE);
+        if let Some(name) = settings.take(NETWORK) {
+            found.network = Some((name.to_owned(), NETWORK.to_owned()));
+        }
+        let mut site = Site::new(label, names, definitions, found);
+        let directives = imported(directives, &own, &mut site, 0);
+        for address in addresses.split([',', ' ']).filter(|text| !text.is_empty()) {
+            claim(address, addresses, &directives, &mut site);
         }
     }
     settings.report_unread(found);
 }
 
-fn claim(label: &str, addresses: &str, directives: &BTreeMap<&str, &str>, found: &mut Claims) {
-    found.notes.insert(NOTE);
-    let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
-    let (proxies, unknown) = proxies(directives, found, label);
-    if unknown.iter().any(|key| strip_order(key) != "redir") {
-        // An address without a route must not fall to a wider site of the container.
-        let unserved = texts
-            .clone()
-            .filter(|text| proxies.is_err() || host(without_scheme(text)).is_err());
-        found.restricted.extend(unserved.filter_map(covering_route));
+/// The options that a snippet gives to a route of another kind of label.
+pub(super) fn options_of(
+    name: &str,
+    snippet: &[Directive],
+    definitions: &Definitions,
+    found: &mut Claims,
+    depth: usize,
+) -> Result<Options, String> {
+    let mut site = Site::new(name, &[], definitions, found);
+    site.depth = depth;
+    let directives = imported(snippet.to_vec(), &BTreeMap::new(), &mut site, depth);
+    site.options(&directives)
+}
+
+/// Reports what a site that imports the snippet would report.
+pub(super) fn review(
+    name: &str,
+    snippet: &[Directive],
+    definitions: &Definitions,
+    found: &mut Claims,
+) {
+    let mut site = Site::new(name, &[], definitions, found);
+    let directives = imported(snippet.to_vec(), &BTreeMap::new(), &mut site, 0);
+    if let Ok(root) = Route::new("example.com", "/") {
+        site.routes(&root, &directives);
     }
-    let reason = match unknown.as_slice() {
-        [] => None,
-        [key] => Some(format!("its directive {key} is not supported")),
-        keys => Some(format!(
-            "its directives {} are not supported",
-            keys.join(", ")
-        )),
-    };
-    let proxies = match proxies {
-        Ok(proxies) => proxies,
-        Err(cause) => {
-            return found.reject(
-                label,
-                [reason, Some(cause)]
-                    .into_iter()
-                    .flatten()
-                    .collect::<Vec<_>>()
-                    .join("; "),
-            );
-        }
-    };
-    let auth = reason.map(|reason| found.closed(label, reason));
-    for text in texts {
-        if text.starts_with("https://") {
-            found.ignore(label, PLAIN_HTTP);
-        }
-        let name = match host(without_scheme(text)) {
-            Ok(name) => name,
-            Err(reason) => {
-                found.reject(label, format!("{text:?} {reason}"));
-                continue;
-            }
+    for reason in site.faults {
+        found.closed(name, reason);
+    }
+}
+
+/// Replaces each `import` of a snippet with its directives. An `import` of another kind of policy stays.
+fn imported(
+    directives: Vec<Directive>,
+    own: &BTreeMap<String, Policy>,
+    site: &mut Site<'_>,
+    depth: usize,
+) -> Vec<Directive> {
+    let mut all = Vec::new();
+    for mut one in directives {
+        one.block = imported(one.block, own, site, depth);
+        let Some((name, arguments)) = one.arguments.split_first().filter(|_| one.name == "import")
+        else {
+            all.push(one);
+            continue;
         };
-        for proxy in &proxies {
-            match proxy.route(&name) {
-                Ok(mut route) => {
-                    route.options.auth.clone_from(&auth);
-                    for name in directives
-                        .iter()
-                        .filter_map(|(key, value)| replaced_header(key, value))
-                    {
-                        // An invalid name is reported with its directive.
-                        let _ = add_header(&mut route.options.request_headers, name, "");
-                    }
-                    found.claim(route, proxy.port.clone(), label);
-                }
-                Err(reason) => found.reject(label, reason),
+        let key = format!("({})", name.to_ascii_lowercase());
+        let policy = match own.get(&key) {
+            _ if depth > CHAINS_MAX || !site.found.references.count_use() => {
+                Err("imports itself, or too many others".to_owned())
             }
+            Some(policy) => Ok(policy),
+            None => site.definitions.shared(&key, name, site.found),
+        };
+        match policy.map(|policy| &policy.snippet) {
+            Ok(Some(snippet)) => {
+                let snippet = snippet.iter().map(|one| one.with_arguments(arguments));
+                all.extend(imported(snippet.collect(), own, site, depth + 1));
+            }
+            Ok(None) => all.push(one),
+            Err(reason) => site.fault(format!(
+                "its import {name} may restrict access and {reason}"
+            )),
         }
+    }
+    all
+}
+
+fn claim(address: &str, addresses: &str, directives: &[Directive], site: &mut Site<'_>) {
+    let label = site.label;
+    if address.starts_with("https://") {
+        site.found.ignore(label, PLAIN_HTTP);
+    }
+    let name = without_scheme(address);
+    let name = name
+        .strip_suffix(":80")
+        .or(name.strip_suffix(":443"))
+        .unwrap_or(name);
+    let whole =
+        host(if name.is_empty() { "*" } else { name }).and_then(|name| Route::new(&name, "/"));
+    let covering = covering_route(address);
+    let Some(root) = whole.clone().ok().or(covering.clone()) else {
+        return site
+            .found
+            .reject(label, format!("{address:?} must not have a port"));
+    };
+    let mut outcome = site.routes(&root, directives);
+    let mut faults = site.faults.join("; ");
+    if whole.is_ok() && !outcome.routes.is_empty() {
+        guard_joint_site(&root, addresses, &mut outcome.routes, site);
+        let closed = (!faults.is_empty()).then(|| site.found.closed(label, &faults));
+        for (mut route, port) in outcome.routes {
+            route.options.auth = closed.clone().or(route.options.auth);
+            site.found.claim(route, port, label);
+        }
+        return site.found.restricted.extend(outcome.unserved);
+    }
+    // An address without a route must not fall to a wider site of the container.
+    let is_protected = outcome
+        .routes
+        .iter()
+        .any(|(route, _)| route.options.is_protected());
+    if is_protected || !faults.is_empty() || !outcome.unserved.is_empty() {
+        site.found.restricted.extend(covering);
+    }
+    if !faults.is_empty() {
+        faults.push_str("; ");
+    }
+    match whole {
+        Err(reason) => site.found.reject(label, format!("{address:?} {reason}")),
+        Ok(_) if outcome.upgrades && faults.is_empty() => {}
+        Ok(_) => site.found.reject(
+            label,
+            format!("{faults}it has no reverse_proxy to this container"),
+        ),
     }
 }
 
@@ -159,153 +307,4 @@ fn covering_route(address: &str) -> Option<Route> {
     let path = path.split('*').next().unwrap_or_default();
     let mut candidates = [(name, path), (name, "/"), ("", "/")].into_iter();
     candidates.find_map(|(name, path)| Route::new(name, path).ok())
-}
-
-/// The request header that a directive removes or overwrites. The service trusts it, so the client's value is dropped.
-/// The proxies set the forwarding headers themselves.
-fn replaced_header<'a>(key: &str, value: &'a str) -> Option<&'a str> {
-    let directive = strip_order(key.rsplit('.').next()?);
-    let (name, rest) = value.split_once(' ').unwrap_or((value, ""));
-    let (lower, rest) = (name.to_ascii_lowercase(), rest.trim().to_ascii_lowercase());
-    let is_one_value =
-        !rest.contains(' ') || (rest.starts_with('"') && rest.matches('"').count() == 2);
-    let is_forwarding = lower.contains("x-forwarded-") || lower.ends_with("x-real-ip");
-    (["header_up", "request_header"].contains(&directive)
-        && is_one_value
-        && !is_forwarding
-        && !rest.contains(&lower))
-    .then(|| name.trim_start_matches('-'))
-}
-
-fn is_number(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
-}
-
-/// A `reverse_proxy` and the paths that it is for.
-struct ReverseProxy {
-    path: String,
-    exact: bool,
-    strip: bool,
-    port: PortSelector,
-}
-
-impl ReverseProxy {
-    /// `group` is the name and the path of the directive that contains it.
-    fn parse(key: &str, value: &str, group: Option<(&str, Option<&str>)>) -> Result<Self, String> {
-        let (proxy_path, port) = upstream(value)?;
-        let matcher = match (
-            group.and_then(|(_, path)| path).unwrap_or_default(),
-            proxy_path,
-        ) {
-            (matcher, "") | ("", matcher) => matcher,
-            _ => {
-                return Err(format!(
-                    "{key} has a path inside of a path, which is not supported"
-                ));
-            }
-        };
-        let (path, exact) = match matcher {
-            "" | "*" => ("/", false),
-            path if !path.starts_with('/') => {
-                return Err(format!("{path:?} is not supported, only paths are"));
-            }
-            path => path
-                .strip_suffix('*')
-                .map_or((path, true), |path| (path, false)),
-        };
-        Ok(Self {
-            path: path.to_owned(),
-            exact,
-            strip: group.is_some_and(|(name, _)| strip_order(name) == "handle_path"),
-            port,
-        })
-    }
-
-    fn route(&self, host: &str) -> Result<Route, String> {
-        let route = Route::new(host, &self.path).map_err(|reason| format!("it {reason}"))?;
-        match (self.exact, self.strip) {
-            (true, true) => Err(format!("handle_path needs a * after {}", self.path)),
-            (false, true) => Ok(route.with_strip()),
-            (exact, false) => Ok(Route { exact, ..route }),
-        }
-    }
-}
-
-/// Strips the ordering prefix or suffix from a directive: `0_handle`, `handle_1`.
-fn strip_order(name: &str) -> &str {
-    let name = match name.split_once('_') {
-        Some((order, rest)) if is_number(order) => rest,
-        _ => name,
-    };
-    match name.rsplit_once('_') {
-        Some((rest, order)) if is_number(order) => rest,
-        _ => name,
-    }
-}
-
-/// Returns the site's `reverse_proxy` directives, and the keys of those that may restrict access. Reports the rest.
-fn proxies<'a>(
-    directives: &BTreeMap<&'a str, &str>,
-    found: &mut Claims,
-    label: &str,
-) -> (Result<Vec<ReverseProxy>, String>, Vec<&'a str>) {
-    let (mut proxies, mut unknown) = (Vec::new(), Vec::new());
-    let is_among = |name: &str, starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
-    for (key, value) in directives {
-        let (group, rest) = match key.split_once('.').unwrap_or((key, "")) {
-            (first, rest) if GROUPS.contains(&strip_order(first)) => (Some(first), rest),
-            _ => (None, *key),
-        };
-        let has_proxy = |group: &str| {
-            let mut nested = directives
-                .keys()
-                .filter_map(|key| key.strip_prefix(group)?.strip_prefix('.'));
-            nested.any(|name| strip_order(name) == "reverse_proxy")
-        };
-        let is_ignorable = match rest.split('.').map(strip_order).collect::<Vec<_>>()[..] {
-            // A group without a proxy takes its requests from the service.
-            _ if group.is_some_and(|group| !has_proxy(group)) => false,
-            // The group's path is read together with its proxy.
-            [""] => continue,
-            ["reverse_proxy"] => {
-                proxies.push(ReverseProxy::parse(
-                    key,
-                    value,
-                    group.map(|group| (group, directives.get(group).copied())),
-                ));
-                continue;
-            }
-            ["reverse_proxy", setting, ..] => is_among(setting, &IGNORABLE_PROXY),
-            ["tls", setting, ..] => is_among(setting, &IGNORABLE_TLS),
-            [name, ..] => name == "tls" || IGNORABLE.contains(&name),
-            [] => false,
-        };
-        match is_ignorable {
-            true => found.ignore(&format!("{label}.{key}"), "is not applied"),
-            false => unknown.push(*key),
-        }
-    }
-    let proxies = match proxies.is_empty() {
-        true => Err("it has no reverse_proxy".to_owned()),
-        false => proxies.into_iter().collect(),
-    };
-    (proxies, unknown)
-}
-
-/// Parses `[/path] {{upstreams [http] [port]}}` into path and port.
-fn upstream(text: &str) -> Result<(&str, PortSelector), String> {
-    let unknown = || format!("{text:?} is not supported; use the form {{{{upstreams 80}}}}");
-    let (matcher, rest) = text.split_once("{{").ok_or_else(unknown)?;
-    let inner = rest.strip_suffix("}}").ok_or_else(unknown)?;
-    let mut words = inner.split_whitespace();
-    if words.next() != Some("upstreams") {
-        return Err(unknown());
-    }
-    let words: Vec<&str> = words.filter(|word| *word != "http").collect();
-    let port = match words.as_slice() {
-        [] => PortSelector::OnlyOr80,
-        [port] => PortSelector::Number(number(port)?),
-        _ => return Err(unknown()),
-    };
-    Ok((matcher.trim(), port))
 }

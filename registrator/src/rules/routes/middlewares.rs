@@ -1,148 +1,351 @@
 //! Traefik's middlewares, as far as routes can express them. A middleware that is neither supported nor known to be
-//! harmless may restrict access, so it fails its router.
+//! harmless may restrict access, so it fails its router. Names and defaults: Traefik documentation, "HTTP Middlewares".
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use catalog::route::{Auth, Options, add_header};
 
+use super::effects::Effects;
+use super::policy::{CHAINS_MAX, Definitions, Fields};
 use super::settings::Settings;
-use super::{Claims, PLAIN_HTTP};
+use super::{Claims, PLAIN_HTTP, options, pattern, redirect};
 use crate::rules::labels::boolean;
 
 /// Middlewares that are safe to ignore: they affect neither access nor content.
-const IGNORABLE: [&str; 12] = [
+const IGNORABLE: [&str; 10] = [
     "buffering",
     "circuitbreaker",
-    "compress",
     "contenttype",
     "errors",
     "grpcweb",
     "inflightreq",
     "passtlsclientcert",
-    "ratelimit",
     "redirectscheme",
     "retry",
     "stripprefix",
 ];
-/// 8: deeper nesting of middleware chains is treated as a cycle.
-const CHAINS_MAX: usize = 8;
+/// Beginnings of the fields of `forwardauth` that are safe to ignore: the login service still decides.
+const IGNORABLE_LOGIN: [&str; 9] = [
+    "addauthcookiestoresponse",
+    "authrequestheaders",
+    "authsigninurl",
+    "headerfield",
+    "maxbodysize",
+    "maxresponsebodysize",
+    "preservelocationheader",
+    "tls.ca",
+    "tls.insecureskipverify",
+];
+const NOT_APPLIED: &str = "is not applied";
 
-/// The effect of a router's middlewares on its routes.
-#[derive(Default)]
-pub(super) struct Effects {
-    /// Path prefixes to strip.
-    pub(super) prefixes: BTreeSet<String>,
-    pub(super) options: Options,
-    /// Whether the router redirects to HTTPS.
-    pub(super) redirects: bool,
+/// Where a name without a provider is looked up.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    /// In these labels of the container, then in those of the others.
+    Containers(Option<&'a Settings<'a>>),
+    /// In the policies.
+    File,
 }
 
 /// The name of a middleware or service as the labels of the same container define it.
 pub(super) fn local_name(name: &str) -> String {
     let name = name.to_ascii_lowercase();
-    name.strip_suffix("@docker").unwrap_or(&name).to_owned()
+    let local = name.strip_suffix("@docker").or(name.strip_suffix("@swarm"));
+    local.unwrap_or(&name).to_owned()
 }
 
-/// Applies the named middlewares. Fails on one that may restrict access.
-pub(super) fn apply(
-    names: &str,
-    settings: &Settings<'_>,
-    effects: &mut Effects,
-    found: &mut Claims,
-    depth: usize,
-) -> Result<(), String> {
-    if depth > CHAINS_MAX {
-        return Err("its middleware chains form a cycle".to_owned());
+/// Applies middlewares to the routes of one router.
+pub(super) struct Chain<'a> {
+    pub(super) definitions: &'a Definitions,
+    pub(super) effects: &'a mut Effects,
+    pub(super) found: &'a mut Claims,
+}
+
+/// One middleware.
+struct Middleware<'a> {
+    name: &'a str,
+    /// By lower-case key, such as `basicauth.users`.
+    fields: &'a Fields,
+    /// The name of a field or kind in messages.
+    label: &'a dyn Fn(&str) -> String,
+}
+
+impl Middleware<'_> {
+    fn get(&self, kind: &str, field: &str) -> Option<&str> {
+        self.fields
+            .get(&format!("{kind}.{field}"))
+            .map(|text| text.trim())
     }
-    for name in names
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-    {
-        let own = local_name(name);
-        let defined = settings.take_below(&format!("http.middlewares.{own}."));
-        if defined.is_empty() {
-            return Err(format!(
-                "its middleware {name} is not defined on this container and may restrict access"
-            ));
+
+    /// The fields of one kind, without the kind.
+    fn below<'s>(&'s self, kind: &'s str) -> impl Iterator<Item = (&'s str, &'s str)> {
+        self.fields.iter().filter_map(move |(key, value)| {
+            Some((key.strip_prefix(kind)?.strip_prefix('.')?, value.trim()))
+        })
+    }
+
+    fn ignore(&self, kind: &str, field: &str, reason: &str, found: &mut Claims) {
+        found.ignore(&(self.label)(&format!("{kind}.{field}")), reason);
+    }
+}
+
+impl Chain<'_> {
+    /// Applies the named middlewares. Fails on one that may restrict access.
+    pub(super) fn apply(
+        &mut self,
+        names: &str,
+        scope: Scope<'_>,
+        depth: usize,
+    ) -> Result<(), String> {
+        if depth > CHAINS_MAX {
+            return Err("its middleware chains form a cycle".to_owned());
         }
-        let options: BTreeMap<&str, &str> = defined
-            .iter()
-            .map(|(key, setting)| (*key, setting.value))
-            .collect();
-        for (option, setting) in defined {
-            let value = setting.value;
-            match option.split_once('.').unwrap_or((option, "")) {
-                ("stripprefix", "prefixes") => {
-                    let paths = value
-                        .split(',')
-                        .map(|path| path.trim().trim_end_matches('/'));
-                    effects.prefixes.extend(paths.map(str::to_owned));
+        let definitions = self.definitions;
+        for name in options::items(names) {
+            let local = local_name(name);
+            let is_bare = !name.contains('@');
+            if local.ends_with("@file") || (is_bare && matches!(scope, Scope::File)) {
+                let policy = definitions.policy(name, self.found)?;
+                policy.apply(name, definitions, self.effects, self.found, depth)?;
+                continue;
+            }
+            let prefix = format!("http.middlewares.{local}.");
+            let own = match scope {
+                Scope::Containers(Some(settings)) => settings.take_below(&prefix),
+                _ => Vec::new(),
+            };
+            if own.is_empty() {
+                let shared = format!("{local}@docker");
+                let policy =
+                    definitions
+                        .shared(&shared, &shared, self.found)
+                        .map_err(|reason| {
+                            format!("its middleware {name} may restrict access and {reason}")
+                        })?;
+                policy.apply(&shared, definitions, self.effects, self.found, depth)?;
+                continue;
+            }
+            let fields = own.iter();
+            let fields = fields.map(|(key, setting)| ((*key).to_owned(), setting.value.to_owned()));
+            let label = |key: &str| match own.iter().find(|(known, _)| *known == key) {
+                Some((_, setting)) => setting.name.to_owned(),
+                None => format!("traefik.{prefix}{key}"),
+            };
+            let middleware = Middleware {
+                name,
+                fields: &fields.collect(),
+                label: &label,
+            };
+            self.middleware(&middleware, scope, depth)?;
+        }
+        Ok(())
+    }
+
+    /// Applies a middleware from a policy or from another container.
+    pub(super) fn apply_defined(
+        &mut self,
+        name: &str,
+        fields: &Fields,
+        depth: usize,
+    ) -> Result<(), String> {
+        let scope = match name.ends_with("@docker") {
+            true => Scope::Containers(None),
+            false => Scope::File,
+        };
+        let middleware = Middleware {
+            name,
+            fields,
+            label: &|key| format!("{key} of {name}"),
+        };
+        self.middleware(&middleware, scope, depth)
+    }
+
+    fn middleware(
+        &mut self,
+        one: &Middleware<'_>,
+        scope: Scope<'_>,
+        depth: usize,
+    ) -> Result<(), String> {
+        let keys = one.fields.keys();
+        let kinds: BTreeSet<&str> = keys.filter_map(|key| key.split('.').next()).collect();
+        for kind in kinds {
+            let more = match kind {
+                "chain" => {
+                    let names = one.get(kind, "middlewares");
+                    let empty =
+                        || format!("its middleware {} (chain) lists no middlewares", one.name);
+                    self.apply(names.ok_or_else(empty)?, scope, depth + 1)?;
+                    continue;
                 }
-                ("basicauth", _) => basic_auth(&own, &options, &mut effects.options, found),
+                "basicauth" => basic_auth(one, self.found),
+                "ipallowlist" | "ipwhitelist" => allow_list(one, kind, self.found),
+                "forwardauth" => forward_auth(one, self.found),
+                "ratelimit" => rate_limit(one, self.found),
+                "redirectregex" => redirect_regex(one).map(|rule| {
+                    self.effects.redirects.push(rule);
+                    Options::default()
+                }),
+                "compress" => Ok(Options {
+                    compress: one.fields.get(kind).and_then(|text| boolean(text)) != Some(false),
+                    ..Options::default()
+                }),
+                _ => {
+                    self.plain(one, kind)?;
+                    continue;
+                }
+            };
+            self.effects.add(more, &(one.label)(kind), self.found);
+        }
+        Ok(())
+    }
+
+    /// Applies a middleware whose fields are independent of each other.
+    fn plain(&mut self, one: &Middleware<'_>, kind: &str) -> Result<(), String> {
+        let name = one.name;
+        if kind != "headers" && !IGNORABLE.contains(&kind) {
+            return Err(format!("its middleware {name} ({kind}) is not supported"));
+        }
+        if one.fields.contains_key(kind) {
+            self.found.ignore(&(one.label)(kind), NOT_APPLIED);
+        }
+        for (field, value) in one.below(kind) {
+            let effects = &mut *self.effects;
+            let ignored = match (kind, field) {
+                ("stripprefix", "prefixes") => {
+                    let paths = options::items(value).map(|path| path.trim_end_matches('/'));
+                    effects.prefixes.extend(paths.map(str::to_owned));
+                    continue;
+                }
+                ("buffering", "maxrequestbodybytes") if value.parse::<u64>().is_ok() => {
+                    effects.body_bytes_max = value.parse().ok();
+                    continue;
+                }
                 ("headers", "allowedhosts") => {
                     return Err(format!(
                         "its middleware {name} (headers.allowedhosts) is not supported"
                     ));
                 }
-                ("headers", field) => {
-                    if let Err(reason) = header(field, value, &options, &mut effects.options) {
-                        found.ignore(setting.name, reason);
-                    }
-                }
                 // Every host with a certificate is redirected, with a 301.
-                ("redirectscheme", "scheme") if value == "https" => {
-                    effects.redirects = true;
-                    found.ignore(setting.name, PLAIN_HTTP);
+                ("redirectscheme", "scheme") | ("headers", "sslredirect")
+                    if value == "https" || boolean(value) == Some(true) =>
+                {
+                    effects.upgrades = true;
+                    PLAIN_HTTP.to_owned()
                 }
-                ("redirectscheme", "permanent") if boolean(value) == Some(true) => {}
-                ("chain", "middlewares") => apply(value, settings, effects, found, depth + 1)?,
-                (kind, _) if IGNORABLE.contains(&kind) => {
-                    found.ignore(setting.name, "is not applied");
-                }
-                (kind, _) => {
-                    return Err(format!("its middleware {name} ({kind}) is not supported"));
-                }
-            }
+                ("redirectscheme", "permanent") if boolean(value) == Some(true) => continue,
+                ("headers", _) => match header(field, value, one.fields, &mut effects.options) {
+                    Ok(()) => continue,
+                    Err(reason) => reason,
+                },
+                _ => NOT_APPLIED.to_owned(),
+            };
+            one.ignore(kind, field, &ignored, self.found);
         }
+        Ok(())
     }
-    Ok(())
 }
 
-/// Applies the middleware `basicauth` with this name and these fields (Traefik documentation, "BasicAuth").
-fn basic_auth(
-    name: &str,
-    fields: &BTreeMap<&str, &str>,
-    options: &mut Options,
-    found: &mut Claims,
-) {
-    let label = format!("traefik.http.middlewares.{name}.basicauth");
-    let mut auth = Auth::parse(fields.get("basicauth.users").copied().unwrap_or_default());
-    for (field, value) in fields {
-        match (field.trim_start_matches("basicauth."), boolean(value)) {
+fn basic_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, String> {
+    let mut options = Options::default();
+    for (field, value) in one.below("basicauth") {
+        match (field, boolean(value)) {
             ("users", _) | ("removeheader", Some(false)) => {}
             ("removeheader", Some(true)) => {
-                options
-                    .request_headers
-                    .insert("authorization".to_owned(), String::new());
+                let headers = &mut options.request_headers;
+                headers.insert("authorization".to_owned(), String::new());
             }
-            ("realm", _) => found.ignore(&format!("{label}.realm"), "is not applied"),
-            (field, _) => auth = Err(format!("{field} is not supported")),
+            ("realm", _) => one.ignore("basicauth", field, NOT_APPLIED, found),
+            ("usersfile", _) => {
+                return Err("usersfile is read only by `muster policy apply`".to_owned());
+            }
+            _ => return Err(format!("{field} is not supported")),
         }
     }
-    let auth = auth.unwrap_or_else(|reason| found.closed(&label, reason));
-    found.require(&mut options.auth, auth, &label);
+    options.auth = Some(Auth::parse(
+        one.get("basicauth", "users").unwrap_or_default(),
+    )?);
+    Ok(options)
+}
+
+fn allow_list(one: &Middleware<'_>, kind: &str, found: &mut Claims) -> Result<Options, String> {
+    let list = options::allow(one.get(kind, "sourcerange").unwrap_or_default())?;
+    for (field, value) in one.below(kind) {
+        match (field, value) {
+            ("sourcerange", _) | ("ipstrategy.depth", "0") => {}
+            ("rejectstatuscode", _) => one.ignore(kind, field, NOT_APPLIED, found),
+            // Another proxy is in front. Unless the front end trusts it, all clients have that proxy's address.
+            ("ipstrategy.depth" | "ipstrategy.excludedips", _) => {
+                if !options::intersection(&list.allow, &options::private_networks()).is_empty() {
+                    return Err(format!(
+                        "{field} is not supported, and the list may contain the proxy in front; name that proxy in --trusted-proxies, then remove {field}"
+                    ));
+                }
+                let reason = "is not applied; name the proxy in front in --trusted-proxies";
+                one.ignore(kind, field, reason, found);
+            }
+            _ => return Err(format!("{field} is not supported")),
+        }
+    }
+    Ok(list)
+}
+
+fn forward_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, String> {
+    let kind = "forwardauth";
+    let mut headers = String::new();
+    for (field, value) in one.below(kind) {
+        match field {
+            // `--trusted-proxies` decides whose forwarding headers count.
+            "address" | "trustforwardheader" => {}
+            "authresponseheaders" => headers = format!("{headers},{value}"),
+            // Traefik removes the client's headers that match, so all names must be known.
+            "authresponseheadersregex" => {
+                let unsupported =
+                    || format!("{field} is not supported; list the names in authresponseheaders");
+                for text in pattern::expand(value).map_err(|_| unsupported())? {
+                    let name = text.strip_prefix(pattern::START);
+                    let name = name.and_then(|name| name.strip_suffix(pattern::END));
+                    headers = format!("{headers},{}", name.ok_or_else(unsupported)?);
+                }
+            }
+            "forwardbody" | "preserverequestmethod" if boolean(value) == Some(false) => {}
+            _ if IGNORABLE_LOGIN.iter().any(|start| field.starts_with(start)) => {
+                one.ignore(kind, field, NOT_APPLIED, found);
+            }
+            _ => return Err(format!("{field} is not supported")),
+        }
+    }
+    options::forward_auth(one.get(kind, "address").unwrap_or_default(), &headers)
+}
+
+fn rate_limit(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, String> {
+    let kind = "ratelimit";
+    for (field, _) in one.below(kind) {
+        if !["average", "period", "burst"].contains(&field) {
+            let reason = "is not applied: each front end counts by client address";
+            one.ignore(kind, field, reason, found);
+        }
+    }
+    // Traefik replaces a zero with the default, and the default average means no limit.
+    let get = |field| one.get(kind, field).filter(|text| *text != "0");
+    get("average").map_or(Ok(Options::default()), |average| {
+        options::rate_limit(
+            average,
+            get("period").unwrap_or("1s"),
+            get("burst").unwrap_or("1"),
+        )
+    })
+}
+
+fn redirect_regex(one: &Middleware<'_>) -> Result<redirect::Rule, String> {
+    let get = |field| one.get("redirectregex", field).unwrap_or_default();
+    let permanent = boolean(get("permanent")) == Some(true);
+    redirect::Rule::rewrite(get("regex"), get("replacement"), permanent)
 }
 
 /// Applies one field of the middleware `headers`; `all` are its fields (Traefik documentation, "Headers").
-fn header(
-    field: &str,
-    value: &str,
-    all: &BTreeMap<&str, &str>,
-    options: &mut Options,
-) -> Result<(), String> {
+fn header(field: &str, value: &str, all: &Fields, options: &mut Options) -> Result<(), String> {
     let is_on = |field: &str| {
-        all.get(format!("headers.{field}").as_str())
+        all.get(&format!("headers.{field}"))
             .and_then(|text| boolean(text))
             == Some(true)
     };
@@ -164,12 +367,18 @@ fn header(
         ("framedeny", _) => ("x-frame-options", "DENY"),
         ("customframeoptionsvalue", _) => ("x-frame-options", value),
         ("contenttypenosniff", _) => ("x-content-type-options", "nosniff"),
+        ("browserxssfilter", _) if all.contains_key("headers.custombrowserxssvalue") => {
+            return Ok(());
+        }
+        ("custombrowserxssvalue", _) => ("x-xss-protection", value),
         ("browserxssfilter", _) => ("x-xss-protection", "1; mode=block"),
         ("contentsecuritypolicy", _) => ("content-security-policy", value),
+        ("contentsecuritypolicyreportonly", _) => ("content-security-policy-report-only", value),
+        ("featurepolicy", _) => ("feature-policy", value),
         ("referrerpolicy", _) => ("referrer-policy", value),
         ("permissionspolicy", _) => ("permissions-policy", value),
         // Traefik sends no header then; an age of 0 would make browsers forget the host.
-        ("stsseconds", _) if value == "0" => return Ok(()),
+        ("stsseconds", _) if value.parse::<i64>().is_ok_and(|age| age <= 0) => return Ok(()),
         ("stsincludesubdomains" | "stspreload" | "forcestsheader", _) => return Ok(()),
         ("stsseconds", _) => {
             let part = |field, text| if is_on(field) { text } else { "" };

@@ -1,24 +1,44 @@
-//! Reads `muster.route` and its options,
-//! for the whole container or for one named port.
+//! Reads `muster.route` and its options, for the whole container or for one named port.
+//! A policy in muster's own form has the same options.
 
 use std::collections::BTreeMap;
 
-use catalog::route::{Auth, Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
+use catalog::route::{Auth, Keep, Options, Redirect, Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
 
-use super::{Claims, NONE, PortSelector, is_https};
+use super::effects::{BOTH_SCHEMES, Effects};
+use super::policy::{Definitions, Fields};
+use super::{Claims, NONE, PortSelector, options, redirect};
 use crate::rules::labels::boolean;
 use crate::rules::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
-pub(crate) const ROUTE_LABELS: [&str; 7] = [
-    "auth", "priority", "strip", "timeout", "body-max", "tls", "scheme",
+pub(crate) const ROUTE_LABELS: [&str; 17] = [
+    "auth",
+    "allow",
+    "forward-auth",
+    "forward-auth.headers",
+    "rate-limit",
+    "rate-limit.burst",
+    "redirect",
+    "redirect.permanent",
+    "policy",
+    "priority",
+    "strip",
+    "timeout",
+    "body-max",
+    "tls",
+    "scheme",
+    "compress",
+    "sticky",
 ];
 /// Route labels that are followed by a header name.
 pub(crate) const HEADER_LABELS: [&str; 2] = ["request-header.", "response-header."];
+/// The route labels that may protect a route.
+const PROTECTIONS: [&str; 4] = ["auth", "allow", "forward-auth", "policy"];
 
 /// Returns false if the labels disable all routes of the container.
-pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> bool {
-    found.default_auth = auth(&format!("{PREFIX}route"), labels, found);
+pub(super) fn read(labels: &Fields, definitions: &Definitions, found: &mut Claims) -> bool {
+    read_defaults(labels, definitions, found);
     for (label, value) in labels {
         let Some(key) = label.strip_prefix(PREFIX) else {
             continue;
@@ -30,11 +50,13 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
             Some((name, key)) => (PortSelector::Named(name.to_owned()), key),
             None => (PortSelector::Only, key),
         };
-        if key == "route.auth"
-            && port_label.is_some()
-            && !labels.contains_key(label.trim_end_matches(".auth"))
+        if let Some((name, _)) = port_label
+            && key
+                .strip_prefix("route.")
+                .is_some_and(|key| PROTECTIONS.contains(&key))
+            && !labels.contains_key(&format!("{PREFIX}ports.{name}.route"))
         {
-            found.default_auth = Some(found.closed(label, "its port has no route label"));
+            found.defaults.auth = Some(found.closed(label, "its port has no route label"));
         }
         if key != "route" {
             continue;
@@ -42,52 +64,174 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
         if value.trim() == NONE && port == PortSelector::Only {
             return false;
         }
-        let auth = auth(label, labels, found);
-        for text in value.split(',') {
-            let mut route = match Route::parse(text) {
-                Ok(route) => route,
-                Err(reason) => {
-                    found.reject(label, format!("{text:?} {reason}"));
-                    continue;
-                }
-            };
-            route.options.auth.clone_from(&auth);
-            match with_options(route.clone(), label, labels) {
-                Ok(route) => found.claim(route, port.clone(), label),
-                Err(reason) => {
-                    found.restricted.extend(auth.is_some().then_some(route));
-                    found.reject(label, reason);
-                }
-            }
-        }
+        claim(label, value, &port, labels, definitions, found);
     }
     true
 }
 
-/// Reads the option `auth` of a route label.
-fn auth(label: &str, labels: &BTreeMap<String, String>, found: &mut Claims) -> Option<Auth> {
-    let prefix = format!("{label}.");
-    let is_unknown = |name: &str| {
-        !ROUTE_LABELS.contains(&name) && !HEADER_LABELS.iter().any(|kind| name.starts_with(kind))
-    };
-    let mut keys = labels.keys();
-    if let Some(key) = keys.find(|key| key.strip_prefix(&prefix).is_some_and(is_unknown)) {
-        return Some(found.closed(key, "an unknown option may be a misspelled auth"));
-    }
-    let key = format!("{prefix}auth");
-    Some(Auth::parse(labels.get(&key)?).unwrap_or_else(|reason| found.closed(&key, reason)))
+/// Reads the protections below `muster.route.`, which cover all routes of the container.
+fn read_defaults(labels: &Fields, definitions: &Definitions, found: &mut Claims) {
+    let label = format!("{PREFIX}route");
+    let mut fields = below(&label, labels);
+    let auth = fields.remove("auth").map(|text| {
+        Auth::parse(&text).unwrap_or_else(|reason| found.closed(&format!("{label}.auth"), reason))
+    });
+    // A redirect belongs to the label's own routes.
+    fields.retain(|key, _| !matches!(key.as_str(), "redirect" | "redirect.permanent"));
+    let mut effects = Effects::default();
+    // The other options too, and their errors are reported with those routes.
+    let _ = apply(&label, &fields, definitions, &mut effects, found, 0);
+    (found.default_auth, found.defaults) = (auth, effects.options);
 }
 
-fn with_options(
-    mut route: Route,
+fn below(label: &str, labels: &Fields) -> Fields {
+    let prefix = format!("{label}.");
+    let all = labels.iter();
+    all.filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?.to_owned(), value.clone())))
+        .collect()
+}
+
+fn claim(
     label: &str,
-    labels: &BTreeMap<String, String>,
-) -> Result<Route, String> {
-    let option = |key: &str| {
-        labels
-            .get(&format!("{label}.{key}"))
-            .map(|text| text.trim())
+    list: &str,
+    port: &PortSelector,
+    labels: &Fields,
+    definitions: &Definitions,
+    found: &mut Claims,
+) {
+    let (fields, mut effects) = (below(label, labels), Effects::default());
+    let applied = apply(label, &fields, definitions, &mut effects, found, 0);
+    if let Some(sticky) = &mut effects.options.sticky
+        && sticky.cookie == options::cookie_name("")
+    {
+        sticky.cookie = options::cookie_name(list);
+    }
+    let mut all = Vec::new();
+    for text in list.split(',') {
+        let mut route = match Route::parse(text) {
+            Ok(route) => route,
+            Err(reason) => {
+                found.reject(label, format!("{text:?} {reason}"));
+                continue;
+            }
+        };
+        let routes = applied.clone();
+        match routes.and_then(|()| effects.routes(route.clone(), &BOTH_SCHEMES, label, found)) {
+            Ok(routes) => all.extend(routes),
+            Err(reason) => {
+                route.options = effects.options.clone();
+                found
+                    .restricted
+                    .extend(route.options.is_protected().then_some(route));
+                found.reject(label, reason);
+            }
+        }
+    }
+    // With `a.test,a.test/old` and the target `/new`, the redirect is meant for the second route only.
+    let replaces = |route: &Route| route.options.redirect.is_some() && !route.exact;
+    if fields.contains_key("redirect") && all.iter().any(replaces) {
+        all.retain(|route| !route.exact);
+    }
+    for route in all {
+        found.claim(route, port.clone(), label);
+    }
+}
+
+/// Applies the options below a route label or of a policy. An invalid option that may restrict access closes the route;
+/// any other is an error.
+pub(super) fn apply(
+    label: &str,
+    fields: &Fields,
+    definitions: &Definitions,
+    effects: &mut Effects,
+    found: &mut Claims,
+    depth: usize,
+) -> Result<(), String> {
+    for (key, value) in fields {
+        let label = format!("{label}.{key}");
+        let field = |name: &str| fields.get(&format!("{key}.{name}")).map(|text| text.trim());
+        let more = match key.as_str() {
+            "auth" => Auth::parse(value).map(|auth| Options {
+                auth: Some(auth),
+                ..Options::default()
+            }),
+            "allow" => options::allow(value),
+            "forward-auth" => options::forward_auth(value, field("headers").unwrap_or_default()),
+            "rate-limit" => rate_limit(value, field("burst")),
+            "redirect" => redirect(value, field("permanent")).map(|rule| {
+                effects.redirects.insert(0, rule);
+                Options::default()
+            }),
+            "policy" => policies(value, definitions, effects, found, depth),
+            _ if HEADER_LABELS.iter().any(|kind| key.starts_with(kind)) => continue,
+            _ if !ROUTE_LABELS.contains(&key.as_str()) => {
+                Err("an unknown option may be a misspelled protection".to_owned())
+            }
+            _ => match key.split_once('.') {
+                Some((parent, _)) if !fields.contains_key(parent) => {
+                    Err(format!("the option {parent} is missing"))
+                }
+                _ => continue,
+            },
+        };
+        effects.add(more, &label, found);
+    }
+    apply_plain(fields, effects)
+}
+
+fn policies(
+    names: &str,
+    definitions: &Definitions,
+    effects: &mut Effects,
+    found: &mut Claims,
+    depth: usize,
+) -> Result<Options, String> {
+    if options::items(names).next().is_none() {
+        return Err("it names no policy".to_owned());
+    }
+    for name in options::items(names) {
+        let policy = definitions.policy(name, found)?;
+        policy.apply(name, definitions, effects, found, depth)?;
+    }
+    Ok(Options::default())
+}
+
+/// Parses `100/s`, `5/m` or `20/10m`. Without a burst, all requests of a period may arrive at once.
+fn rate_limit(text: &str, burst: Option<&str>) -> Result<Options, String> {
+    let parts = text.split_once('/');
+    let (requests, period) =
+        parts.ok_or_else(|| format!("{text:?} is not a rate such as 100/s"))?;
+    let period = match period.trim().to_ascii_lowercase().as_str() {
+        "s" | "sec" | "second" => "1s".to_owned(),
+        "m" | "min" | "minute" => "1m".to_owned(),
+        "h" | "hour" => "1h".to_owned(),
+        other => other.to_owned(),
     };
+    options::rate_limit(requests, &period, burst.unwrap_or(requests))
+}
+
+/// A target without a path keeps the request's; one that ends with `*` keeps what follows the route's path.
+fn redirect(text: &str, permanent: Option<&str>) -> Result<redirect::Rule, String> {
+    let to = options::target(text);
+    let has_path = to
+        .split_once("//")
+        .is_none_or(|(_, rest)| rest.contains(['/', '?', '#']));
+    let (to, keep) = match to.strip_suffix('*') {
+        Some(to) => (to.to_owned(), Keep::Rest),
+        None if has_path => (to, Keep::Nothing),
+        None => (to, Keep::All),
+    };
+    let permanent = permanent.map_or(Some(false), boolean);
+    redirect::Rule::target(Redirect {
+        to,
+        keep,
+        permanent: permanent.ok_or("its option permanent is not true or false")?,
+    })
+}
+
+/// Applies the options that cannot restrict access. They replace those of a policy.
+fn apply_plain(fields: &BTreeMap<String, String>, effects: &mut Effects) -> Result<(), String> {
+    let option = |key: &str| fields.get(key).map(|text| text.trim());
     let invalid = |key: &str, text: &str, expected: &str| {
         format!("its option {key}: {text:?} is not {expected}")
     };
@@ -96,42 +240,56 @@ fn with_options(
             .and_then(|duration| u32::try_from(duration.as_secs()).ok());
         let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
         let expected = "a duration from 1s to 24h";
-        route.timeout_seconds = Some(seconds.ok_or_else(|| invalid("timeout", text, expected))?);
+        effects.timeout_seconds = Some(seconds.ok_or_else(|| invalid("timeout", text, expected))?);
     }
     if let Some(text) = option("body-max") {
         let expected = "a size such as 64m, or 0 for no limit";
-        route.body_bytes_max = Some(size(text).ok_or_else(|| invalid("body-max", text, expected))?);
+        effects.body_bytes_max =
+            Some(size(text).ok_or_else(|| invalid("body-max", text, expected))?);
     }
+    let options = &mut effects.options;
     if let Some(text) = option("priority") {
-        route.options.priority = text
+        options.priority = text
             .parse()
             .map_err(|_| invalid("priority", text, "an integer"))?;
     }
-    let options = &mut route.options;
     options.tls = match option("tls").map(str::to_ascii_lowercase).as_deref() {
-        None | Some("auto") => Tls::Auto,
+        None => options.tls,
+        Some("auto") => Tls::Auto,
         Some("optional") => Tls::Optional,
         Some("required") => Tls::Required,
         Some(text) => return Err(invalid("tls", text, "auto, optional or required")),
     };
-    options.https =
-        is_https(option("scheme")).map_err(|reason| format!("its option scheme: {reason}"))?;
+    if let Some(text) = option("scheme") {
+        (options.https, options.http2) =
+            options::scheme(text).map_err(|reason| format!("its option scheme: {reason}"))?;
+    }
+    if let Some(text) = option("sticky") {
+        let cookie = match boolean(text) {
+            Some(is_on) => is_on.then(|| options::cookie_name("")),
+            None => Some(text.to_owned()),
+        };
+        options.sticky = cookie.as_deref().map(options::sticky).transpose()?;
+    }
     for (kind, headers) in HEADER_LABELS
         .iter()
         .zip([&mut options.request_headers, &mut options.response_headers])
     {
-        let prefix = format!("{label}.{kind}");
-        for (key, value) in labels {
-            if let Some(name) = key.strip_prefix(&prefix) {
+        for (key, value) in fields {
+            if let Some(name) = key.strip_prefix(kind) {
                 add_header(headers, name, value).map_err(|reason| reason.to_string())?;
             }
         }
     }
-    match option("strip").map(|text| (text, boolean(text))) {
-        Some((_, Some(true))) => Ok(route.with_strip()),
-        Some((text, None)) => Err(invalid("strip", text, "true or false")),
-        _ => Ok(route),
+    for (key, flag) in [
+        ("strip", &mut effects.strip),
+        ("compress", &mut options.compress),
+    ] {
+        if let Some(text) = option(key) {
+            *flag = boolean(text).ok_or_else(|| invalid(key, text, "true or false"))?;
+        }
     }
+    Ok(())
 }
 
 /// `64m`, `1G`, `1000` as bytes.

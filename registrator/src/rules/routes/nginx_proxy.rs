@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use catalog::route::{Options, Route, Tls};
 
 use super::settings::Settings;
-use super::{Claims, PortSelector, host, is_https, number};
+use super::{Claims, PortSelector, host, number, options};
 
 /// Beginnings of the variables' names (nginx-proxy documentation, "Configuration summary").
 const VARIABLES: [&str; 12] = [
@@ -83,8 +83,13 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
     found.notes.insert(NOTE);
     let auth = restriction(settings)
         .map(|name| found.closed(name, "it is not supported and may restrict access"));
+    let is_internal = settings.peek("NETWORK_ACCESS") == Some("internal");
     // A restricted route that cannot be expressed may overlap any other route of the container.
     let reject = |found: &mut Claims, name: &str, reason: String| {
+        let cause = "it may restrict access to any address of the container";
+        if is_internal {
+            found.defaults.auth = Some(found.closed("NETWORK_ACCESS", cause));
+        }
         found.default_auth = auth.clone().or(found.default_auth.take());
         found.reject(name, reason);
     };
@@ -93,6 +98,9 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
         Err((name, reason)) => return reject(found, name, reason),
     };
     parsed.options.auth.clone_from(&auth);
+    if is_internal {
+        parsed.options.allow = options::private_networks();
+    }
     for text in hosts.split(',').filter(|text| !text.trim().is_empty()) {
         match host(text).and_then(|host| Route::new(&host, parsed.path)) {
             Ok(mut route) => {
@@ -110,7 +118,8 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
 
 /// The name of a setting that may restrict access.
 fn restriction<'a>(settings: &Settings<'a>) -> Option<&'a str> {
-    if get(settings, "NETWORK_ACCESS").is_some_and(|text| text != "external") {
+    if get(settings, "NETWORK_ACCESS").is_some_and(|text| !["external", "internal"].contains(&text))
+    {
         return Some("NETWORK_ACCESS");
     }
     let mut labels = settings.unread(LABELS).into_iter();
@@ -150,8 +159,11 @@ fn host_options<'a>(settings: &Settings<'a>) -> Result<HostOptions<'a>, (&'stati
         "redirect" => Some(Tls::Auto),
         _ => None,
     };
+    let (https, http2) = options::scheme(get("VIRTUAL_PROTO").unwrap_or("http"))
+        .map_err(|reason| ("VIRTUAL_PROTO", reason))?;
     let options = Options {
-        https: is_https(get("VIRTUAL_PROTO")).map_err(|reason| ("VIRTUAL_PROTO", reason))?,
+        https,
+        http2,
         // An unknown method stays unread, and so is reported.
         tls: tls.inspect(|_| _ = get("HTTPS_METHOD")).unwrap_or_default(),
         ..Options::default()

@@ -1,10 +1,10 @@
 //! Resolves the overlapping routes of one container. Proxies pick the most specific host, then the longest path. Where a
-//! priority or a password demands another result, routes are removed or added here, so all proxies agree. An added route
+//! priority or a protection demands another result, routes are removed or added here, so all proxies agree. An added route
 //! lies within a claimed one, and its owner is decided like that of any other.
 
 use catalog::route::{Auth, Route, covers};
 
-use super::{Claim, Claims};
+use super::{Claim, Claims, options};
 
 impl Claims {
     pub(super) fn resolve_overlaps(&mut self) {
@@ -18,8 +18,10 @@ impl Claims {
     /// Keeps requests for a skipped route from reaching the container through a wider one.
     pub(super) fn close_restricted(&mut self) {
         for skipped in std::mem::take(&mut self.restricted) {
-            let auth = &skipped.options.auth;
-            let is_weaker = |claim: &&Claim| auth.is_none() || claim.route.options.auth != *auth;
+            let wanted = &skipped.options;
+            let is_weaker = |claim: &&Claim| {
+                !wanted.is_protected() || !claim.route.options.is_as_strict_as(wanted)
+            };
             let closed = self.claims.iter().filter(is_weaker).filter_map(|claim| {
                 let mut route = within(&skipped, &claim.route)?;
                 let reason =
@@ -36,17 +38,20 @@ impl Claims {
         }
     }
 
-    /// `*/admin` with a password or a higher priority must win over `shop.test`, so it is repeated as `shop.test/admin`.
+    /// `*/admin` with a protection or a higher priority must win over `shop.test`, so it is repeated as `shop.test/admin`.
     fn repeat_for_narrower_hosts(&mut self) {
         let all = self.claims.clone();
         for wide in &all {
             for Claim { route: narrow, .. } in &all {
-                let guards = wide.route.options.auth.is_some()
-                    && narrow.options.auth.is_none()
+                let guards = !narrow.options.has_protections_of(&wide.route.options)
                     && wide.route.path != narrow.path;
                 if (guards || outranks(&wide.route, narrow))
-                    && let Some(route) = within(&wide.route, narrow)
+                    && let Some(mut route) = within(&wide.route, narrow)
                 {
+                    // The repeated route takes its requests from the narrow one, so it needs both protections.
+                    if route.host != wide.route.host {
+                        options::inherit(&mut route.options, &narrow.options);
+                    }
                     self.add(Claim {
                         route,
                         ..wide.clone()
@@ -89,14 +94,13 @@ impl Claims {
     }
 }
 
-/// A priority never removes a password.
+/// A priority never removes a protection.
 fn outranks(high: &Route, low: &Route) -> bool {
-    high.options.priority > low.options.priority
-        && (low.options.auth.is_none() || low.options.auth == high.options.auth)
+    high.options.priority > low.options.priority && high.options.is_as_strict_as(&low.options)
 }
 
 /// Whether `wide` matches every request that `narrow` matches.
-fn contains(wide: &Route, narrow: &Route) -> bool {
+pub(super) fn contains(wide: &Route, narrow: &Route) -> bool {
     let below = if narrow.strip { "/x" } else { "x" };
     wide.matches(&narrow.host, &narrow.path)
         && (narrow.exact || wide.matches(&narrow.host, &format!("{}{below}", narrow.path)))
@@ -167,7 +171,7 @@ mod tests {
             R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=redirect@file; R.b.entrypoints=web; R.a.entrypoints=websecure -> a.test
             R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.forwardauth.address=x -> a.test, */x (closed), a.test/x (closed)
             R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test, */x (password), a.test/x (password)
-            R.a.rule=Host(`a.test`); R.b.rule=PathRegexp(`^/x`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.b.rule=PathRegexp(`x$`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test (closed)
             R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.users=ann:secret -> a.test (closed)
             R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.realm=x -> a.test (closed)
             R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.users=USER; M.m.basicauth.headerField=X-U -> a.test (closed)

@@ -1,9 +1,9 @@
-//! Rules of Traefik's routers (versions 2 and 3): `Host`, `PathPrefix` and `Path`, joined with `&&`, `||` and parentheses.
-//! Any other matcher narrows what the router answers, so a rule with one is refused as a whole.
+//! Rules of Traefik's routers (versions 2 and 3): `Host`, `PathPrefix`, `Path` and simple patterns, joined with `&&`, `||`
+//! and parentheses. Any other matcher narrows what the router answers, so a rule with one is refused as a whole.
 
 use catalog::route::Route;
 
-use super::host;
+use super::{host, pattern};
 
 /// 64: routes of one rule. Products of alternatives grow quickly.
 const ROUTES_MAX: usize = 64;
@@ -99,23 +99,34 @@ impl Parser<'_> {
                 format!("{name}{}", self.0)
             ));
         }
-        let known = ["host", "pathprefix", "path"];
+        let known = ["host", "hostregexp", "pathprefix", "path", "pathregexp"];
         let lower = name.to_ascii_lowercase();
         if !known.contains(&lower.as_str()) {
             return Err(format!("{name}(…) is not supported"));
         }
         let values = self.values(name)?;
-        let matcher = |value: &str| match lower.as_str() {
-            "host" => Ok(Matcher {
-                host: Some(host(value).map_err(|reason| format!("{value:?} {reason}"))?),
-                path: None,
-            }),
-            kind => Ok(Matcher {
+        let mut all = Vec::new();
+        for value in values {
+            let unsupported = |reason| format!("{name}(…) {reason}");
+            let (hosts, paths) = match lower.as_str() {
+                "host" => (vec![value.to_owned()], Vec::new()),
+                "hostregexp" => (pattern::hosts(value).map_err(unsupported)?, Vec::new()),
+                "pathregexp" => (Vec::new(), pattern::paths(value).map_err(unsupported)?),
+                kind => (Vec::new(), vec![(value.to_owned(), kind == "path")]),
+            };
+            for text in hosts {
+                let host = host(&text).map_err(|reason| format!("{text:?} {reason}"))?;
+                all.push(Matcher {
+                    host: Some(host),
+                    path: None,
+                });
+            }
+            all.extend(paths.into_iter().map(|path| Matcher {
                 host: None,
-                path: Some((value.to_owned(), kind == "path")),
-            }),
-        };
-        values.into_iter().map(matcher).collect()
+                path: Some(path),
+            }));
+        }
+        Ok(all)
     }
 
     /// Parses one or more strings in backticks or double quotes, up to the closing parenthesis.

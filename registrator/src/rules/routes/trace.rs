@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use catalog::agent::FrontEnd;
 use catalog::record::{Record, State};
-use catalog::route::{HASH_KINDS, Route, RouteError, ServedRoute, Table, lock};
+use catalog::route::{HASH_KINDS, Options, Route, RouteError, ServedRoute, Table, lock};
 
 /// Parses the host and path of an address, typed or copied from a browser.
 pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
@@ -157,7 +157,7 @@ impl Trace {
         Some(served)
     }
 
-    /// Reports the authentication of a route, and the `matching` routes that lose despite their priority.
+    /// Reports the access rules of a route, and the `matching` routes that lose despite their priority.
     fn options<'a>(
         &mut self,
         served: &ServedRoute<'_>,
@@ -172,14 +172,154 @@ impl Trace {
             self.note("priority", text);
         }
         if let Some(reason) = served.route.closed_reason() {
-            let hint = "correct or remove that label; `muster registrator lint CONTAINER` on its host lists all";
+            let hint = "correct that label or its policy; `muster registrator lint CONTAINER` on its host lists all";
             return self.fail("auth", format!("the route is closed: {reason}"), hint);
+        }
+        if !options.allow.is_empty() {
+            self.pass(
+                "allow",
+                format!("only clients from {}", options.allow.join(", ")),
+            );
+        }
+        if let Some(redirect) = &options.redirect {
+            self.pass(
+                "redirect",
+                format!("to {redirect}; the service gets no request"),
+            );
+            return Some(());
+        }
+        if let Some(limit) = options.rate_limit {
+            let text = format!(
+                "{} request(s) in {} s for each client, {} at once",
+                limit.requests, limit.period_seconds, limit.burst
+            );
+            self.pass("rate limit", text);
         }
         if let Some(auth) = &options.auth {
             self.pass(
                 "auth",
                 format!("{} user(s) with a password", auth.users(&HASH_KINDS).len()),
             );
+        }
+        Some(())
+    }
+
+    /// Finds the login service of a route among all `records`.
+    pub(crate) fn login(
+        &mut self,
+        served: &ServedRoute<'_>,
+        table: &Table<'_>,
+        records: &[&Record],
+    ) -> Option<()> {
+        let options = &served.route.options;
+        let (Some(login), None, Some(asker)) = (
+            &options.forward_auth,
+            &options.redirect,
+            served.instances.first(),
+        ) else {
+            return Some(());
+        };
+        let (host, port) = (&login.host, login.port);
+        let Some(found) = login.instances(asker, records, table) else {
+            if host.contains(['.', ':']) || host == "localhost" {
+                self.note("login", format!("{host}:{port} is not in the registry, so the front end connects to that address"));
+                return Some(());
+            }
+            let hint = format!(
+                "start it; if it runs, add the labels muster.port={port} and muster.name={host} to its container"
+            );
+            return self.fail(
+                "login",
+                format!("no container or service {host} has a registered port {port}"),
+                hint,
+            );
+        };
+        if found.records.is_empty() {
+            let hint = format!("give the right one the label muster.name={host}");
+            return self.fail(
+                "login",
+                format!("{host}:{port} has no instance, or names several services"),
+                hint,
+            );
+        }
+        let up = found.records.iter().filter(|one| one.state == State::Up);
+        match up.count() {
+            0 => {
+                let hint =
+                    "run `muster explain CONTAINER` on its host to see why it takes no traffic";
+                self.fail("login", format!("no instance of {host}:{port} is up"), hint)?;
+            }
+            count => self.pass(
+                "login",
+                format!("{count} instance(s) of {host}:{port} decide on each request"),
+            ),
+        }
+        Some(())
+    }
+
+    /// Whether a front end can enforce the protection of a route.
+    pub(crate) fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+        let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
+        if asks
+            && front_end
+                .dest
+                .rsplit('/')
+                .next()
+                .is_some_and(|file| file.contains("haproxy"))
+        {
+            let text = format!(
+                "{} is haproxy, which cannot ask a login service and closes the route",
+                front_end.name
+            );
+            return self.fail("login", text, "use nginx: --proxy nginx");
+        }
+        Some(())
+    }
+
+    /// Compares the status of a request without credentials with the one that the options demand.
+    pub(crate) fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
+        let asks_login = options.forward_auth.is_some();
+        match status {
+            403 if !options.allow.is_empty() => {
+                self.note(
+                    "response",
+                    format!("{text}; this host is probably not on the address list"),
+                );
+            }
+            301 | 302 if options.redirect.is_some() => self.pass("response", text),
+            _ if options.redirect.is_some() => {
+                let hint = "the template of this front end must apply the field `redirect`";
+                return self.fail("response", format!("{text}, instead of the redirect"), hint);
+            }
+            429 if options.rate_limit.is_some() => self.note(
+                "response",
+                format!("{text}; this host has reached the rate limit"),
+            ),
+            500.. => {
+                let hint = match status {
+                    _ if asks_login => {
+                        "the login service or the service failed, or the front end cannot reach it; see their logs"
+                    }
+                    500 => "the service returned this error; see its log",
+                    _ => {
+                        "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
+                    }
+                };
+                return self.fail("response", text, hint);
+            }
+            _ if options.auth.is_some() && status != 401 => {
+                let hint = "use a hash that this proxy checks, such as `htpasswd -nB USER`; the log of its confd names the users";
+                return self.fail(
+                    "response",
+                    format!("{text}, instead of a request for the password"),
+                    hint,
+                );
+            }
+            200..=299 if asks_login => self.note(
+                "response",
+                format!("{text}; the login service lets it pass without a login"),
+            ),
+            _ => self.pass("response", text),
         }
         Some(())
     }

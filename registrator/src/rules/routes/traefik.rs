@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::route::Route;
+use catalog::route::{ANY_HOST, Options, Route, SameSite, Sticky, Tls};
 
-use super::middlewares::{self, Effects, local_name};
+use super::effects::{BOTH_SCHEMES, Effects};
+use super::entry_points::Kind;
+use super::middlewares::{Chain, Scope, local_name};
+use super::policy::{DEFAULT_TLS, ENTRY_POINT, Policy};
 use super::settings::Settings;
-use super::{Claims, PLAIN_HTTP, PortSelector, is_https, number, rule};
+use super::{Claims, Context, PLAIN_HTTP, PortSelector, number, options, rule};
 
 const PREFIX: &str = "traefik.";
-/// The public entry points, as Traefik's documentation names them. Others may be private.
-const PLAIN_POINTS: [&str; 2] = ["web", "http"];
-const TLS_POINTS: [&str; 2] = ["websecure", "https"];
 /// Beginnings of router settings that cannot restrict access.
 const IGNORABLE: [&str; 4] = [
     "observability.",
@@ -24,16 +24,50 @@ const IGNORABLE: [&str; 4] = [
 const TRUE: [&str; 6] = ["1", "t", "T", "true", "True", "TRUE"];
 const FALSE: [&str; 6] = ["0", "f", "F", "false", "False", "FALSE"];
 
-const NOTE: &str = "Traefik's own configuration is not read: middlewares and TLS options on its entry points, its \
-    constraints and exposedByDefault=false do not apply. Move passwords into labels, and see --require-traefik-enable";
+const NOTE: &str = "Traefik's own configuration counts only after `muster policy apply`: without it, middlewares on its entry \
+    points do not apply. Its constraints never do; for exposedByDefault=false, see --require-traefik-enable";
 
-/// `needs_enable` is Traefik's `exposedByDefault=false`.
-pub(super) fn read(labels: &BTreeMap<String, String>, needs_enable: bool, found: &mut Claims) {
-    // Traefik's labels are case-insensitive.
-    let settings = Settings::new(labels.iter().filter_map(|(label, value)| {
-        let key = label.to_ascii_lowercase().strip_prefix(PREFIX)?.to_owned();
+/// Traefik's labels are case-insensitive.
+fn settings(labels: &BTreeMap<String, String>) -> Settings<'_> {
+    Settings::new(labels.iter().filter_map(|(label, value)| {
+        let start = label.get(..PREFIX.len())?;
+        let key = start
+            .eq_ignore_ascii_case(PREFIX)
+            .then(|| label[PREFIX.len()..].to_ascii_lowercase())?;
         Some((key, label.as_str(), value.as_str()))
-    }));
+    }))
+}
+
+/// The middlewares that the labels define for all containers of the engine, by `NAME@docker`, and the names of their
+/// services.
+pub(super) fn shared(
+    labels: &BTreeMap<String, String>,
+    needs_enable: bool,
+) -> BTreeMap<String, Policy> {
+    let settings = settings(labels);
+    let enable = settings.peek("enable");
+    let mut all: BTreeMap<String, Policy> = BTreeMap::new();
+    if enable.map_or(!needs_enable, |value| TRUE.contains(&value)) {
+        let services = settings.groups("http.services.").into_iter();
+        all.extend(services.map(|name| (service_key(name), Policy::default())));
+        for (key, setting) in settings.below("http.middlewares.") {
+            if let Some((name, field)) = key.split_once('.') {
+                let policy = all.entry(format!("{name}@docker")).or_default();
+                policy
+                    .middleware
+                    .insert(field.to_owned(), setting.value.to_owned());
+            }
+        }
+    }
+    all
+}
+
+fn service_key(name: &str) -> String {
+    format!("service {name}")
+}
+
+pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: &mut Claims) {
+    let settings = settings(labels);
     let routers = settings.groups("http.routers.");
     match settings.take("enable") {
         Some(value) if FALSE.contains(&value) => return,
@@ -41,13 +75,14 @@ pub(super) fn read(labels: &BTreeMap<String, String>, needs_enable: bool, found:
             let reason = format!("{value:?} is not true, which disables all labels for Traefik");
             return found.reject("traefik.enable", reason);
         }
-        Some(_) if routers.is_empty() => {
+        // Other containers may use its middlewares.
+        Some(_) if routers.is_empty() && settings.below("http.middlewares.").is_empty() => {
             found.ignore(
                 "traefik.enable",
                 "gives no route without a router that has a rule",
             );
         }
-        None if needs_enable && !settings.below("").is_empty() => {
+        None if context.needs_traefik_enable && !settings.below("").is_empty() => {
             let reason = "it is missing, and --require-traefik-enable is set";
             return found.reject("traefik.enable", reason);
         }
@@ -59,9 +94,17 @@ pub(super) fn read(labels: &BTreeMap<String, String>, needs_enable: bool, found:
             name,
             all: &routers,
             settings: &settings,
+            context,
         };
         router.claim(found);
     }
+    for key in ["swarm.network", "docker.network"] {
+        if let Some(name) = settings.take(key).filter(|_| !routers.is_empty()) {
+            found.network = Some((name.to_owned(), format!("{PREFIX}{key}")));
+        }
+    }
+    // A middleware that no router of this container uses is reported with the routers of others.
+    settings.take_below("http.middlewares.");
     for (key, setting) in settings.unread("") {
         let reason = match key.split('.').collect::<Vec<_>>()[..] {
             ["tcp" | "udp", "routers", _, "rule"] => "only HTTP routers are supported",
@@ -80,6 +123,7 @@ struct Router<'s> {
     /// The names of all routers of the container.
     all: &'s BTreeSet<&'s str>,
     settings: &'s Settings<'s>,
+    context: &'s Context,
 }
 
 impl<'s> Router<'s> {
@@ -102,80 +146,229 @@ impl<'s> Router<'s> {
     fn claim(self, found: &mut Claims) {
         let label = format!("{PREFIX}{}", self.key("rule"));
         let Some(rule) = self.take("rule") else {
-            return found.reject(&label, "it is missing");
+            let reason = "it is missing, and Traefik's defaultRule is not applied";
+            return found.reject(&label, reason);
         };
-        let mut effects = Effects::default();
-        let names = self.take("middlewares").unwrap_or_default();
-        let applied = middlewares::apply(names, self.settings, &mut effects, found, 0);
         let service = self.service_name();
-        // From Traefik 3.7 on, a service has middlewares too.
-        let of_service = service.iter().flatten().find_map(|name| {
-            self.settings
-                .take(&format!("http.services.{name}.middlewares"))
-        });
-        let applied = applied.and(middlewares::apply(
-            of_service.unwrap_or_default(),
-            self.settings,
-            &mut effects,
-            found,
-            0,
-        ));
-        let (public, priority) = (self.require_public(), self.priority(rule));
-        // Traefik keeps these requests from the container. A router that only redirects HTTP does not count.
-        if public.is_ok()
-            && service.is_err()
-            && !effects.redirects
-            && !self.is_only_on(PLAIN_POINTS)
-        {
-            found
-                .restricted
-                .extend(rule::routes(rule).unwrap_or_default());
-        }
         let own_service = service.clone().unwrap_or_default();
-        let service = service.and_then(|name| self.service(name.as_deref()));
+        let (mut effects, applied) = self.middlewares(own_service.as_deref(), found);
+        let (public, priority) = (self.require_public(), self.priority(rule));
+        let addresses = rule::routes(rule);
+        let is_foreign = service.is_err();
+        let service = service.and_then(|name| self.service(name.as_deref(), &mut effects, found));
         self.report_tls(found);
         let mut restriction = self
-            .unknown_restriction(own_service.as_deref())
+            .client_certificates(found)
+            .or_else(|| self.unknown_restriction(own_service.as_deref()))
             .or(applied.err());
         // The HTTP router of such a pair usually redirects, and the other one decides on access.
-        let redirect = restriction.take_if(|_| self.has_https_twin());
+        let twin_fault = restriction.take_if(|_| self.has_https_twin());
         if let Some(reason) = restriction {
             effects.options.auth = Some(found.closed(&label, reason));
         }
-        let read = public.and_then(|()| {
-            let (port, https) = service?;
-            (effects.options.https, effects.options.priority) = (https, priority?);
-            let routes = rule::routes(rule)?.into_iter().map(|route| {
-                let options = effects.options.clone();
-                stripped(Route { options, ..route }, &effects.prefixes)
-            });
-            redirect.map_or(Ok(()), Err)?;
-            Ok((port, routes.collect::<Result<Vec<Route>, String>>()?))
+        let known = addresses.as_deref().unwrap_or_default();
+        let only_upgrades = self.only_upgrades(&effects, known, is_foreign);
+        if only_upgrades && addresses.is_err() {
+            return;
+        }
+        let read = public.clone().and_then(|()| {
+            effects.options.priority = priority?;
+            twin_fault.map_or(Ok(()), Err)?;
+            let routes = addresses.clone()?.into_iter();
+            let routes = routes.map(|route| effects.routes(route, self.schemes(), &label, found));
+            Ok(routes.collect::<Result<Vec<_>, _>>()?.concat())
         });
-        match read {
-            Ok((port, routes)) => routes
-                .into_iter()
-                .for_each(|route| found.claim(route, port.clone(), &label)),
-            Err(reason) => {
-                found.reject(&label, reason);
-                match effects.options.auth.is_some().then(|| rule::routes(rule)) {
-                    None => {}
-                    Some(Ok(routes)) => found.restricted.extend(routes),
-                    Some(Err(_)) => {
-                        let reason = "it may restrict access to any address of the container";
-                        found.default_auth = Some(found.closed(&label, reason));
+        let (reason, mut skipped) = match read {
+            Ok(mut routes) => {
+                routes.retain(|route| match route.options.redirect {
+                    Some(_) => !self.yields_to_https(route),
+                    None => !only_upgrades,
+                });
+                let port = service.clone().unwrap_or(PortSelector::Any);
+                let is_served = |route: &Route| service.is_ok() || route.options.redirect.is_some();
+                let (served, skipped): (Vec<_>, Vec<_>) = routes.into_iter().partition(is_served);
+                for mut route in served {
+                    // The proxy cannot tell from a catch-all whether a request's host has a certificate.
+                    if route.host == ANY_HOST
+                        && rule.contains("Regexp")
+                        && self.siblings().all(|one| one.schemes() == ["https"])
+                    {
+                        route.options.tls = Tls::Required;
                     }
+                    found.claim(route, port.clone(), &label);
+                }
+                match service {
+                    Err(reason) if !skipped.is_empty() => (reason, skipped),
+                    _ => return,
                 }
             }
+            Err(reason) => (reason, known.to_vec()),
+        };
+        found.reject(&label, reason);
+        // Traefik keeps these requests from the container. A router for plain HTTP does not count.
+        let diverts =
+            public.is_ok() && is_foreign && !self.is_only_on(Kind::Http) && self.has_service(found);
+        if effects.options.is_protected() && addresses.is_err() {
+            let reason = "it may restrict access to any address of the container";
+            let closed = Some(found.closed(&label, reason));
+            // A route's own password stands in for another password, but not for another kind of protection.
+            match effects.options.has_guards() {
+                true => found.defaults.auth = closed,
+                false => found.default_auth = closed,
+            }
+        } else if effects.options.is_protected() || diverts {
+            // No route of the container is as strict as a router that leads elsewhere.
+            for route in &mut skipped {
+                route.options = if diverts {
+                    Options::default()
+                } else {
+                    effects.options.clone()
+                };
+            }
+            found.restricted.append(&mut skipped);
+        }
+    }
+
+    /// Whether its service may exist outside of the container. Traefik drops a router whose service does not.
+    fn has_service(self, found: &mut Claims) -> bool {
+        self.peek("service").map(local_name).is_none_or(|name| {
+            name.contains('@')
+                || !self
+                    .context
+                    .definitions
+                    .of_containers(&service_key(&name), found)
+                    .is_empty()
+        })
+    }
+
+    /// The effect of its middlewares, and the reason if one may restrict access and cannot be applied.
+    fn middlewares(
+        self,
+        service: Option<&str>,
+        found: &mut Claims,
+    ) -> (Effects, Result<(), String>) {
+        let mut effects = Effects::default();
+        let definitions = &self.context.definitions;
+        let is_own_entry_point = |name: &str| {
+            let point = name
+                .strip_suffix(ENTRY_POINT)
+                .filter(|point| self.context.entry_points.kind(point).is_some());
+            point.is_some_and(|point| {
+                self.peek("entrypoints").is_none_or(|own| {
+                    options::items(own).any(|one| one.eq_ignore_ascii_case(point))
+                })
+            })
+        };
+        let of_entry_points = definitions
+            .implied(found, is_own_entry_point)
+            .into_iter()
+            .try_for_each(|name| {
+                definitions
+                    .policy(name, found)?
+                    .apply(name, definitions, &mut effects, found, 0)
+            });
+        let mut chain = Chain {
+            definitions,
+            effects: &mut effects,
+            found,
+        };
+        // From Traefik 3.7 on, a service has middlewares too.
+        let of_service = service.and_then(|name| {
+            self.settings
+                .take(&format!("http.services.{name}.middlewares"))
+        });
+        let [own, of_service] = [self.take("middlewares"), of_service].map(|names| {
+            chain.apply(
+                names.unwrap_or_default(),
+                Scope::Containers(Some(self.settings)),
+                0,
+            )
+        });
+        (effects, of_entry_points.and(own).and(of_service))
+    }
+
+    /// Whether its only job is the redirect to HTTPS, which the proxy does for every host with a certificate.
+    fn only_upgrades(self, effects: &Effects, routes: &[Route], is_foreign: bool) -> bool {
+        let upgrades = |route| effects.redirects.iter().any(|rule| rule.upgrades(route));
+        if !effects.upgrades && !routes.iter().any(upgrades) {
+            return false;
+        }
+        let is_open = !effects.options.is_protected();
+        let is_catch_all = routes
+            .iter()
+            .all(|route| route.host == ANY_HOST && route.path == "/");
+        if self.is_only_on(Kind::Http) {
+            // As the only router, it is behind a load balancer that ends TLS, and then serves the requests.
+            let has_https = self.siblings().any(|other| !other.is_only_on(Kind::Http));
+            return is_foreign || (is_open && (is_catch_all || has_https));
+        }
+        let has_pattern = self
+            .peek("rule")
+            .is_some_and(|rule| rule.contains("Regexp"));
+        let is_everywhere = self.peek("entrypoints").is_none() && !self.has_tls();
+        is_open
+            && !self.is_only_on(Kind::Https)
+            && (is_foreign || (is_everywhere && is_catch_all && has_pattern))
+    }
+
+    /// Whether the router is for plain HTTP, and another one decides on this address for HTTPS.
+    fn yields_to_https(self, route: &Route) -> bool {
+        let others = self
+            .siblings()
+            .filter(|other| !other.is_only_on(Kind::Http));
+        let mut routes = others.flat_map(|other| {
+            rule::routes(other.peek("rule").unwrap_or_default()).unwrap_or_default()
+        });
+        self.is_only_on(Kind::Http) && routes.any(|other| other.matches(&route.host, &route.path))
+    }
+
+    fn schemes(self) -> &'static [&'static str] {
+        if self.is_only_on(Kind::Http) {
+            &["http"]
+        } else if self.is_only_on(Kind::Https) || self.has_tls() {
+            &["https"]
+        } else {
+            &BOTH_SCHEMES
+        }
+    }
+
+    /// Why its TLS options may ask for a client certificate.
+    fn client_certificates(self, found: &mut Claims) -> Option<String> {
+        let definitions = &self.context.definitions;
+        let name = self.take("tls.options").filter(|name| !name.is_empty());
+        let name = name.unwrap_or(DEFAULT_TLS);
+        let is_default = name.trim_end_matches("@file") == DEFAULT_TLS;
+        if is_default
+            && (self.is_only_on(Kind::Http)
+                || definitions
+                    .implied(found, |name| name == DEFAULT_TLS)
+                    .is_empty())
+        {
+            return None;
+        }
+        let policy = match definitions.policy(name, found) {
+            Ok(policy) => policy,
+            Err(reason) => {
+                return Some(format!(
+                    "its tls.options may ask for a client certificate: {reason}"
+                ));
+            }
+        };
+        match policy.asks_for_certificates() {
+            None if is_default => None,
+            Some(false) => None,
+            Some(true) => Some(format!(
+                "its tls.options {name} ask for a client certificate, which is not supported"
+            )),
+            None => Some(format!(
+                "its tls.options name the policy {name}, which has no TLS options"
+            )),
         }
     }
 
     /// Names a setting that was not read and may restrict access. Traefik itself rejects all labels of a container with
     /// an unknown section.
     fn unknown_restriction(&self, service: Option<&str>) -> Option<String> {
-        if matches!(self.peek("tls.options"), Some("" | "default")) {
-            self.take("tls.options");
-        }
         let own = self.settings.unread(&self.key("")).into_iter();
         let own = own.filter(|(key, _)| !IGNORABLE.iter().any(|start| key.starts_with(start)));
         let is_known = |key: &str| {
@@ -203,27 +396,38 @@ impl<'s> Router<'s> {
         ))
     }
 
-    fn is_only_on(&self, points: [&str; 2]) -> bool {
-        self.peek("entrypoints").is_some_and(|list| {
-            list.split(',')
-                .all(|point| points.contains(&point.trim().to_ascii_lowercase().as_str()))
-        })
+    /// The kinds of its public entry points; `None` if it is on all of them.
+    fn entry_points(&self) -> Option<Vec<Kind>> {
+        let names = self.peek("entrypoints")?.split(',');
+        Some(
+            names
+                .filter_map(|name| self.context.entry_points.kind(name))
+                .collect(),
+        )
+    }
+
+    fn is_only_on(&self, kind: Kind) -> bool {
+        self.entry_points()
+            .is_some_and(|kinds| !kinds.is_empty() && kinds.iter().all(|one| *one == kind))
     }
 
     /// Whether the router is for plain HTTP, and another one serves its rule over HTTPS.
     fn has_https_twin(self) -> bool {
         let is_twin =
-            |other: Self| other.peek("rule") == self.peek("rule") && other.is_only_on(TLS_POINTS);
-        self.is_only_on(PLAIN_POINTS) && self.siblings().any(is_twin)
+            |other: Self| other.peek("rule") == self.peek("rule") && other.schemes() == ["https"];
+        self.is_only_on(Kind::Http) && self.siblings().any(is_twin)
+    }
+
+    fn has_tls(&self) -> bool {
+        self.take("tls")
+            .is_some_and(|value| !FALSE.contains(&value))
+            || !self.settings.below(&self.key("tls.")).is_empty()
     }
 
     /// Reports a router that Traefik would serve over TLS only.
     fn report_tls(&self, found: &mut Claims) {
-        let has_tls = self
-            .take("tls")
-            .is_some_and(|value| !FALSE.contains(&value))
-            || !self.settings.below(&self.key("tls.")).is_empty();
-        if has_tls || self.is_only_on(TLS_POINTS) {
+        let has_tls = self.has_tls();
+        if has_tls || self.is_only_on(Kind::Https) {
             let option = if has_tls { "tls" } else { "entrypoints" };
             found.ignore(&format!("{PREFIX}{}", self.key(option)), PLAIN_HTTP);
         }
@@ -245,23 +449,13 @@ impl<'s> Router<'s> {
     }
 
     fn require_public(&self) -> Result<(), String> {
-        let mut points = self
-            .take("entrypoints")
-            .unwrap_or("web")
-            .split(',')
-            .map(str::trim);
-        let known = [
-            PLAIN_POINTS[0],
-            TLS_POINTS[0],
-            PLAIN_POINTS[1],
-            TLS_POINTS[1],
-        ];
-        match points.find(|point| !known.contains(&point.to_ascii_lowercase().as_str())) {
-            Some(invalid) => Err(format!(
-                "its entry point {invalid} is not known; expected one of {}",
-                known.join(", ")
+        let names = self.take("entrypoints").unwrap_or_default();
+        match self.entry_points() {
+            Some(kinds) if kinds.is_empty() => Err(format!(
+                "its entry point {names} may be private; if it is public, set --traefik-entry-points {}=https (or =http)",
+                names.split(',').next().unwrap_or_default()
             )),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -282,10 +476,15 @@ impl<'s> Router<'s> {
         }
     }
 
-    /// Returns the port of a service, and whether it speaks HTTPS.
-    fn service(&self, name: Option<&str>) -> Result<(PortSelector, bool), String> {
+    /// Returns the port of a service, and adds its protocol and its cookie to `effects`.
+    fn service(
+        &self,
+        name: Option<&str>,
+        effects: &mut Effects,
+        found: &mut Claims,
+    ) -> Result<PortSelector, String> {
         let Some(name) = name else {
-            return Ok((PortSelector::Lowest, false));
+            return Ok(PortSelector::Lowest);
         };
         let key = |option: &str| format!("http.services.{name}.loadbalancer.{option}");
         let take = |option: &str| self.settings.take(&key(option));
@@ -297,34 +496,52 @@ impl<'s> Router<'s> {
         {
             take("passhostheader");
         }
-        let https = is_https(take("server.scheme"))
-            .map_err(|reason| format!("the scheme of its service: {reason}"))?;
+        if let Some(scheme) = take("server.scheme") {
+            (effects.options.https, effects.options.http2) = options::scheme(scheme)
+                .map_err(|reason| format!("the scheme of its service: {reason}"))?;
+        }
+        match self.sticky(name, &key("sticky.cookie")) {
+            Some(Ok(sticky)) => effects.options.sticky = Some(sticky),
+            Some(Err(reason)) => {
+                found.ignore(
+                    &format!("{PREFIX}{}", key("sticky.cookie")),
+                    format!("is not applied: {reason}"),
+                );
+            }
+            None => {}
+        }
         if take("server.url").is_some() {
             return Err(
                 "its service uses loadbalancer.server.url, which is not supported".to_owned(),
             );
         }
         let port = take("server.port").map(number).transpose()?;
-        Ok((
-            port.map_or(PortSelector::Lowest, PortSelector::Number),
-            https,
-        ))
+        Ok(port.map_or(PortSelector::Lowest, PortSelector::Number))
     }
-}
 
-/// Traefik strips the first matching prefix. Only stripping the route's own path is supported here.
-fn stripped(route: Route, prefixes: &BTreeSet<String>) -> Result<Route, String> {
-    let path = route.path.trim_end_matches('/');
-    let overlaps = |prefix: &&String| {
-        !prefix.is_empty() && (prefix.starts_with(path) || path.starts_with(prefix.as_str()))
-    };
-    let overlapping: Vec<&String> = prefixes.iter().filter(overlaps).collect();
-    match overlapping.as_slice() {
-        [] => Ok(route),
-        [prefix] if *prefix == path && !route.exact => Ok(route.with_strip()),
-        [prefix, ..] => Err(format!(
-            "stripprefix {prefix} differs from the route's path {}, which is not supported",
-            route.path
-        )),
+    /// Reads the sticky cookie of a service from the settings at and below `key`.
+    fn sticky(&self, service: &str, key: &str) -> Option<Result<Sticky, String>> {
+        let has_fields = !self.settings.below(&format!("{key}.")).is_empty();
+        if !self
+            .settings
+            .take(key)
+            .map_or(has_fields, |value| !FALSE.contains(&value))
+        {
+            return None;
+        }
+        let take = |field: &str| self.settings.take(&format!("{key}.{field}"));
+        let is_on = |field| take(field).is_some_and(|value| TRUE.contains(&value));
+        let cookie = take("name").map_or_else(|| options::cookie_name(service), str::to_owned);
+        Some(options::sticky(&cookie).map(|sticky| Sticky {
+            secure: is_on("secure"),
+            http_only: is_on("httponly"),
+            same_site: match take("samesite").map(str::to_ascii_lowercase).as_deref() {
+                Some("none") => Some(SameSite::None),
+                Some("lax") => Some(SameSite::Lax),
+                Some("strict") => Some(SameSite::Strict),
+                _ => None,
+            },
+            ..sticky
+        }))
     }
 }

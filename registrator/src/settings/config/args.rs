@@ -100,6 +100,12 @@ pub struct Args {
     /// Read labels for Traefik only beside traefik.enable=true, like its exposedByDefault=false
     #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
     pub require_traefik_enable: bool,
+    /// Names of Traefik's entry points that stand for the proxy's ports, such as lan=http,tunnel=https; NAME=none keeps one private
+    #[arg(long, value_name = "LIST", env = "MUSTER_TRAEFIK_ENTRY_POINTS")]
+    pub traefik_entry_points: Option<String>,
+    /// For `lint` with a Compose file: a file or folder with policies to use instead of those in the store; repeatable
+    #[arg(long, value_name = "PATH")]
+    pub policies: Vec<PathBuf>,
     /// Register only containers that match this expression, such as
     /// 'compose.project == "shop" and labels.tier == "front"'
     #[arg(long, value_name = "EXPRESSION")]

@@ -64,6 +64,7 @@ options! {
     "explicit" => explicit: Option<bool>,
     "opt-in" => opt_in: Option<bool>,
     "require-traefik-enable" => require_traefik_enable: Option<bool>,
+    "traefik-entry-points" => traefik_entry_points: Option<Text>,
     "filter" => filter: Option<Text>,
     "tags" => tags: Option<Text>,
     "service-prefix" => service_prefix: Option<Text>,

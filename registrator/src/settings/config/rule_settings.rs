@@ -11,7 +11,7 @@ pub(crate) type RuleSettings = BTreeMap<String, String>;
 /// A flag's name and its field.
 type Setting<T> = (&'static str, fn(&mut Args) -> &mut T);
 
-const STRING_FLAGS: [Setting<Option<String>>; 16] = [
+const STRING_FLAGS: [Setting<Option<String>>; 17] = [
     ("deregister", |a| &mut a.deregister),
     ("family", |a| &mut a.family),
     ("filter", |a| &mut a.filter),
@@ -26,6 +26,7 @@ const STRING_FLAGS: [Setting<Option<String>>; 16] = [
     ("routes", |a| &mut a.routes),
     ("service-prefix", |a| &mut a.service_prefix),
     ("tags", |a| &mut a.tags),
+    ("traefik-entry-points", |a| &mut a.traefik_entry_points),
     ("ttl", |a| &mut a.ttl),
     ("use-ip-from-label", |a| &mut a.use_ip_from_label),
 ];

@@ -1,0 +1,102 @@
+//! Reads policies from files and folders, for `muster policy apply` and `lint --policies`.
+//! `rules/routes/policy/file.rs` parses each file.
+
+use std::path::{Path, PathBuf};
+
+use crate::rules::routes::policy::file::{self, Format, Outside, Parsed};
+
+/// 8: bounds the search in a folder with a cycle of links.
+const DEPTH_MAX: usize = 8;
+
+/// Reads all files. Fails if one cannot be read or parsed, or if two define one name differently.
+pub fn read(paths: &[PathBuf]) -> Result<Parsed, String> {
+    let mut files = Vec::new();
+    for path in paths {
+        collect(path, 0, &mut files)
+            .map_err(|error| format!("read {}: {error}", path.display()))?;
+    }
+    let mut all = Parsed::default();
+    for path in files {
+        let shown = path.display();
+        let outside = Outside {
+            variable: &|name| std::env::var(name).ok(),
+            users: &|named| users(named, &path),
+        };
+        let text = text(&path)?;
+        let format = format(&path).unwrap_or_else(|| guess(&text));
+        let one =
+            file::parse(&text, format, &outside).map_err(|reason| format!("{shown}: {reason}"))?;
+        for (name, policy) in one.policies {
+            if !all.policies.entry(name.clone()).or_default().join(policy) {
+                return Err(format!("{shown}: another file defines {name} differently"));
+            }
+        }
+        all.incomplete.extend(one.incomplete);
+        if !one.unused.is_empty() {
+            all.unused
+                .push(format!("{shown}: {}", one.unused.join(", ")));
+        }
+    }
+    all.policies
+        .retain(|name, _| !all.incomplete.contains_key(name));
+    Ok(all)
+}
+
+/// In a folder, only files with a known name count, as for Traefik's file provider.
+fn collect(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    if !path.is_dir() {
+        files.extend((depth == 0 || format(path).is_some()).then(|| path.to_owned()));
+    } else if depth < DEPTH_MAX {
+        let mut entries = std::fs::read_dir(path)?.collect::<Result<Vec<_>, _>>()?;
+        entries.retain(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+        entries.sort_by_key(std::fs::DirEntry::path);
+        for entry in entries {
+            collect(&entry.path(), depth + 1, files)?;
+        }
+    }
+    Ok(())
+}
+
+fn format(path: &Path) -> Option<Format> {
+    let name = path.file_name()?.to_string_lossy().to_ascii_lowercase();
+    match name.rsplit('.').next()? {
+        "yaml" | "yml" => Some(Format::Yaml),
+        "toml" => Some(Format::Toml),
+        "caddy" | "caddyfile" => Some(Format::Caddyfile),
+        _ => None,
+    }
+}
+
+/// The format of a file whose name does not tell it.
+fn guess(text: &str) -> Format {
+    let mut lines = text.lines().map(str::trim);
+    let found = lines.find_map(|line| match line {
+        _ if line.starts_with("[http") || line.starts_with("[tls") => Some(Format::Toml),
+        _ => (line.starts_with('(') && line.ends_with('{')).then_some(Format::Caddyfile),
+    });
+    found.unwrap_or(Format::Yaml)
+}
+
+fn text(path: &Path) -> Result<String, String> {
+    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+    text.map_err(|error| format!("read {}: {error}", path.display()))
+}
+
+/// Reads a `usersFile`. Its path is usually one inside Traefik's container, so the end of that path is also looked for
+/// beside `config` and one folder above.
+fn users(named: &str, config: &Path) -> Result<String, String> {
+    let named = Path::new(named);
+    let folder = config.parent().unwrap_or(Path::new(""));
+    let parts: Vec<_> = named.iter().filter(|part| *part != "/").collect();
+    let ends = (0..parts.len()).map(|start| parts[start..].iter().collect::<PathBuf>());
+    let near = ends.flat_map(|end| [folder.join(&end), folder.join("..").join(end)]);
+    let absolute = named.is_absolute().then(|| named.to_owned());
+    match absolute.into_iter().chain(near).find(|path| path.is_file()) {
+        Some(path) => text(&path),
+        None => Err(format!(
+            "its usersFile {} is not found; copy it next to {}",
+            named.display(),
+            config.display()
+        )),
+    }
+}

@@ -1,0 +1,115 @@
+//! Named policies and the middlewares of other containers, from the command to the proxy's answer.
+
+use end_to_end::docker::{Engine, Spec};
+use end_to_end::{wait, web};
+
+use super::Scene;
+
+const USERS: &str = "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0";
+
+#[track_caller]
+fn becomes(scene: &Scene, host: &str, status: u16) {
+    wait::until(&format!("{status} for {host}"), wait::LONG, || {
+        let found = scene.get(host, "/")?.status;
+        (found == status).then_some(()).ok_or(found.to_string())
+    });
+}
+
+fn router(host: &str, middlewares: &str) -> Spec {
+    Spec::web(host.trim_end_matches(".localhost"))
+        .label("traefik.http.routers.a.rule", &format!("Host(`{host}`)"))
+        .label("traefik.http.routers.a.middlewares", middlewares)
+}
+
+#[test]
+fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
+    let scene = Scene::start("nginx");
+    let host = format!("policy-{}.localhost", scene.proxy.port());
+    let container = web::start_with(&Engine::of_machine(), &router(&host, "staff@file"));
+    becomes(&scene, &host, 403);
+    scene.prints(&["explain", &host], 1, &["there is no policy staff"]);
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let write =
+        |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("a file");
+    let apply = ["policy", "apply", folder.path().to_str().expect("a path")];
+    write("users", USERS);
+    write(
+        "dynamic.toml",
+        "\u{feff}[http.middlewares.staff.basicAuth]\r\nusersFile = '/etc/traefik/users'\r\n",
+    );
+    scene.prints(&apply, 0, &["staff: created"]);
+    becomes(&scene, &host, 401);
+    scene.prints(
+        &["registrator", "lint", container.id()],
+        0,
+        &["nothing is wrong"],
+    );
+    scene.prints(&["policy", "list"], 0, &["staff basicauth"]);
+
+    // One file that does not parse keeps the others from changing anything.
+    write("dynamic.toml", "[http.middlewares.staff.compress]\n");
+    write("more.yaml", "http: [");
+    scene.prints(&apply, 1, &[]);
+    scene.prints(&["policy", "show", "staff@file", "--json"], 0, &[USERS]);
+
+    write("more.yaml", "");
+    scene.prints(&apply, 0, &["staff: changed"]);
+    scene.answers(&host, "/", &container, "/");
+    scene.prints(&["policy", "delete", "staff"], 0, &["staff: deleted"]);
+    becomes(&scene, &host, 403);
+    scene.prints(&["policy", "delete", "staff"], 1, &[]);
+
+    let compose = tempfile::NamedTempFile::new().expect("a file");
+    let text = "services: {a: {labels: [muster.route=a.test, muster.route.policy=staff]}}";
+    std::fs::write(&compose, text).expect("a file");
+    let lint = [
+        "registrator",
+        "lint",
+        compose.path().to_str().expect("a path"),
+    ];
+    scene.prints(&lint, 1, &["there is no policy staff"]);
+    scene.prints(
+        &[&lint[..], &["--policies", apply[2]]].concat(),
+        0,
+        &["nothing is wrong"],
+    );
+    scene.stop();
+}
+
+#[test]
+fn a_middleware_of_another_container_applies_while_that_one_runs() {
+    let scene = Scene::start("nginx");
+    let name = format!("shared-{}", scene.proxy.port());
+    let host = format!("{name}.localhost");
+    let start = |spec: &Spec| web::start_with(&Engine::of_machine(), spec);
+    let user = start(&router(&host, &format!("{name}@docker")));
+    becomes(&scene, &host, 403);
+    let label = format!("traefik.http.middlewares.{name}.basicauth.users");
+    let definer = start(&Spec::web(&name).label(&label, USERS));
+    becomes(&scene, &host, 401);
+    scene.prints(&["explain", user.id()], 0, &["ok auth 1 user(s)"]);
+    definer.does(&["kill"]);
+    becomes(&scene, &host, 403);
+    scene.stop();
+}
+
+#[test]
+fn explain_says_how_to_register_a_login_service_that_is_not_found() {
+    let scene = Scene::start("nginx");
+    let login = format!("login-{}", scene.proxy.port());
+    let host = format!("{login}.localhost");
+    let spec = Spec::web(&host).label("muster.route", &host).label(
+        "muster.route.forward-auth",
+        &format!("http://{login}:8080/verify"),
+    );
+    let _user = web::start_with(&Engine::of_machine(), &spec);
+    let hint = format!("muster.port=8080 and muster.name={login}");
+    scene.prints(&["explain", &host], 1, &["FAILED login", &hint]);
+    scene.prints(
+        &["routes", &host, "--json"],
+        0,
+        &[r#""protected":true"#, r#""uri":"/verify""#],
+    );
+    scene.stop();
+}
