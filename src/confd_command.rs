@@ -1,6 +1,7 @@
 //! `muster confd`: confd, with the built-in proxy if it is asked for.
 //! This is the only place besides `muster up` that joins the two.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -27,14 +28,29 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
     for note in notes {
         tracing::warn!("{note}");
     }
+    if args.front.proxy_stop {
+        return stop_proxy(config.state_dir.as_deref());
+    }
     let add_proxy = |config: confd::Config| {
         let Some(options) = &proxy else {
             return Ok(config);
         };
         let front = front::resolve(options, &config)
             .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
-        tracing::info!("{}", front.summary());
+        tracing::info!("{}", front.front().summary());
         Ok(config.with_built_in(Arc::new(front)))
     };
     Ok(crate::runtime()?.block_on(confd::run_config(config, add_proxy)))
+}
+
+/// Performs `--proxy-stop`. It succeeds if no proxy runs.
+pub(crate) fn stop_proxy(state_dir: Option<&Path>) -> Result<ExitCode, Failure> {
+    let was_running = front::stop(state_dir)
+        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
+    let folder = state_dir.unwrap_or(Path::new("")).display();
+    crate::up::print_line(&match was_running {
+        true => "the proxy has stopped".to_owned(),
+        false => format!("no proxy runs for the state folder {folder}"),
+    });
+    Ok(ExitCode::SUCCESS)
 }

@@ -26,6 +26,9 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
 /// others are stopped.
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
+    if args.proxy_stop {
+        return crate::confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")));
+    }
     // Before validation, which creates the proxy's folder.
     let mut signals = Shutdown::listen()?;
     let settings = Settings::validate(args)?;
@@ -36,9 +39,6 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
         () = signals.requested() => Ok(None),
     };
     let Ok(Some(mut parts)) = started else {
-        if let Some(front) = &settings.front {
-            front::abandon(front);
-        }
         return started.map(|_| ExitCode::SUCCESS);
     };
     tokio::select! {
@@ -95,7 +95,7 @@ fn print_changes(before: &StatusBoard, now: &StatusBoard) {
 }
 
 /// Prints to stdout, ignoring a closed pipe.
-fn print_line(text: &str) {
+pub(crate) fn print_line(text: &str) {
     let mut out = std::io::stdout();
     let _ = writeln!(out, "{}", text.trim_end());
     let _ = out.flush();

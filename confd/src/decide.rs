@@ -14,3 +14,4 @@ pub mod plan;
 pub(crate) mod quiet;
 pub mod reload;
 pub mod resource;
+pub mod saved_keys;

@@ -9,5 +9,5 @@ pub mod files;
 pub(crate) mod generations;
 pub(crate) mod side_files;
 pub(crate) mod state;
-pub(crate) mod supervisor;
+pub mod supervisor;
 pub mod switch;

@@ -1,11 +1,12 @@
 //! Flags of the built-in proxy: which program to run, its listen addresses and its certificates.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use confd::ConfigError;
 use ipnet::IpNet;
 
+use crate::ports::Wanted;
 use crate::proxy::{Proxy, ProxyOptions};
 use crate::requests::{self, RequestOptions};
 
@@ -25,6 +26,12 @@ pub struct FrontArgs {
     /// to it
     #[arg(long, value_name = "FOLDER", env = "CONFD_PROXY_CERTS")]
     pub proxy_certs: Option<PathBuf>,
+    /// Leave the proxy running when muster stops; the next start adopts it
+    #[arg(long, env = "CONFD_PROXY_KEEP", value_parser = clap::builder::FalseyValueParser::new())]
+    pub proxy_keep: bool,
+    /// Stop the proxy that --proxy-keep or a crash left running for this --state-dir, and exit
+    #[arg(long)]
+    pub proxy_stop: bool,
     /// Addresses or networks of proxies in front of this one, comma-separated; their X-Forwarded-… headers are passed
     /// on [default: none]
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]
@@ -96,6 +103,7 @@ impl FrontArgs {
             proxy,
             listen,
             listen_tls,
+            keep: self.proxy_keep,
             certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
             trusted_proxies,
             requests,
@@ -147,7 +155,7 @@ fn network(text: &str) -> Option<IpNet> {
 }
 
 /// An HTTP address, and after a comma an HTTPS address. Each may be empty.
-fn addresses(option: &'static str, given: &str) -> Result<[Option<SocketAddr>; 2], ConfigError> {
+fn addresses(option: &'static str, given: &str) -> Result<[Option<Wanted>; 2], ConfigError> {
     let mut found = [None, None];
     for (at, text) in given.split(',').map(str::trim).enumerate() {
         match (found.get_mut(at), address(text)) {
@@ -166,12 +174,13 @@ fn addresses(option: &'static str, given: &str) -> Result<[Option<SocketAddr>; 2
 }
 
 /// `10.0.0.5:80`, `:8080`, `8080`.
-fn address(text: &str) -> Option<SocketAddr> {
-    let text = match text.strip_prefix(':').unwrap_or(text) {
-        port if port.bytes().all(|byte| byte.is_ascii_digit()) => format!("0.0.0.0:{port}"),
-        _ => text.to_owned(),
-    };
-    text.parse().ok()
+fn address(text: &str) -> Option<Wanted> {
+    match text.strip_prefix(':').unwrap_or(text) {
+        port if port.bytes().all(|byte| byte.is_ascii_digit()) => {
+            port.parse().ok().map(Wanted::Port)
+        }
+        _ => text.parse().ok().map(Wanted::Address),
+    }
 }
 
 #[cfg(test)]
@@ -191,11 +200,12 @@ mod tests {
         assert_eq!(wish("", "", false).unwrap(), None);
         let any = wish("any", ":8080", false).unwrap().unwrap();
         assert_eq!(any.proxy, None);
-        assert_eq!(any.listen, "0.0.0.0:8080".parse().ok());
+        assert_eq!(any.listen, Some(Wanted::Port(8080)));
         let one = wish("haproxy", "127.0.0.1:81, :444", false)
             .unwrap()
             .unwrap();
-        assert_eq!(one.listen_tls, "0.0.0.0:444".parse().ok());
+        assert_eq!(one.listen, "127.0.0.1:81".parse().ok().map(Wanted::Address));
+        assert_eq!(one.listen_tls, Some(Wanted::Port(444)));
         assert_eq!(one.proxy, Some(Proxy::Haproxy));
         for (proxy, listen, onetime) in [
             ("apache", "", false),

@@ -3,53 +3,77 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::pin::Pin;
 
 use confd::BuiltIn;
 use confd::decide::child::Settings;
+use confd::deliver::supervisor::{Change, SupervisorCommand};
 use confd::render::engine::Sources;
+use tokio::sync::mpsc;
 
-use crate::proxy::{Front, NAME};
-use crate::{certificates, refusals, setup};
+use crate::process::Process;
+use crate::proxy::NAME;
+use crate::setup::Service;
+use crate::supervisor::Supervisor;
+use crate::{certificates, output, refusals};
 
-impl BuiltIn for Front {
+impl BuiltIn for Service {
     fn name(&self) -> &'static str {
         NAME
     }
 
     fn service(&self) -> Settings {
-        self.process()
+        self.front.process()
+    }
+
+    fn is_adopted(&self) -> bool {
+        self.is_adopted
+    }
+
+    fn supervise(
+        &self,
+        changes: mpsc::Receiver<Change>,
+        commands: mpsc::Receiver<SupervisorCommand>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        let supervisor = Supervisor::new(&self.front, self.found.clone());
+        Box::pin(supervisor.run(self.is_adopted, self.keep, changes, commands))
     }
 
     fn resource(&self) -> Result<(String, Sources), String> {
         let found = self
             .inputs()
-            .map(|folder| certificates::load(folder, &self.folder));
+            .map(|folder| certificates::load(folder, &self.front.folder));
         let found = found
             .transpose()
             .map_err(|error| format!("read the certificates of --proxy-certs: {error}"))?;
         for fault in found.iter().flat_map(|found| &found.faults) {
             tracing::warn!("skipping certificate: {fault}");
         }
-        let page = self.requests.write_page(&self.folder);
+        let page = self.front.requests.write_page(&self.front.folder);
         page.map_err(|error| format!("copy the page of --proxy-503-page: {error}"))?;
-        Ok(self.resource_with(found.as_ref()))
+        Ok(self.front.resource_with(found.as_ref()))
     }
 
     fn inputs(&self) -> Option<&Path> {
-        self.tls.as_ref().map(|(_, folder)| folder.as_path())
+        self.front.tls.as_ref().map(|(_, folder)| folder.as_path())
     }
 
     fn addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
-        (self.listen, self.tls.as_ref().map(|(address, _)| *address))
+        let tls = self.front.tls.as_ref();
+        (self.front.listen(), tls.map(|(listen, _)| listen.address))
     }
 
     fn started(&self) {
-        if let Some(socket) = self.refusal_socket() {
+        output::relay(&self.front.folder);
+        self.ports.save();
+        if let Some(socket) = self.front.refusal_socket() {
             tokio::spawn(refusals::log(socket));
         }
     }
 
     fn stopped(&self) {
-        setup::clear(self);
+        if !Process::is_recorded(&self.front.folder) {
+            self.folder.clear();
+        }
     }
 }

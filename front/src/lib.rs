@@ -1,16 +1,22 @@
-//! The built-in proxy: an nginx or haproxy that confd configures and supervises. muster itself forwards no request.
+//! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `certificates`, `refusals`, `requests`, `proxy`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `certificates`, `refusals`, `output`, `folder`, `ports`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
 
 mod certificates;
 mod flags;
+mod folder;
 mod hook;
+mod output;
+mod ports;
+mod process;
 mod proxy;
 mod refusals;
 mod requests;
 mod setup;
+mod supervisor;
 
 pub use flags::{FrontArgs, RequestArgs};
+pub use ports::Wanted;
 pub use proxy::{Front, ProxyOptions};
-pub use setup::{FrontError, abandon, resolve};
+pub use setup::{FrontError, Service, resolve, stop};

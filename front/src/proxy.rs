@@ -11,12 +11,15 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use crate::certificates::Certificates;
+use crate::ports::{Listen, Wanted};
 use crate::requests::{RequestOptions, Requests};
 
 /// Name of the resource.
 pub(crate) const NAME: &str = "proxy";
 /// How long requests in flight may take to finish at shutdown.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit of a check or a reload. Thousands of routes on a busy host take long, and a timeout would roll them back.
+const RELOAD_TIMEOUT: &str = "10m";
 
 /// How long connections outlive a reload. Any container may cause one, which must not end the WebSockets of the others.
 const OLD_WORKERS_MAX: &str = "1h";
@@ -25,7 +28,7 @@ const OLD_WORKERS_MAX: &str = "1h";
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// The supported proxies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Proxy {
     Nginx,
     Haproxy,
@@ -51,9 +54,11 @@ pub struct ProxyOptions {
     /// `None` selects the first installed one.
     pub proxy: Option<Proxy>,
     /// HTTP address; `None` means port 80, or else the first free port from 8080.
-    pub listen: Option<SocketAddr>,
+    pub listen: Option<Wanted>,
     /// HTTPS address; `None` means port 443, or else the first free port from 8443.
-    pub listen_tls: Option<SocketAddr>,
+    pub listen_tls: Option<Wanted>,
+    /// Whether the proxy keeps running after a shutdown.
+    pub keep: bool,
     /// Folder with certificates and their keys. Without it the proxy serves only HTTP.
     pub certificates: Option<PathBuf>,
     /// The senders whose forwarding headers are believed.
@@ -69,9 +74,9 @@ pub struct Front {
     /// Folder for everything that it reads and writes.
     pub(crate) folder: PathBuf,
     /// HTTP address.
-    pub(crate) listen: SocketAddr,
+    pub(crate) listen: Listen,
     /// HTTPS address and certificate folder.
-    pub(crate) tls: Option<(SocketAddr, PathBuf)>,
+    pub(crate) tls: Option<(Listen, PathBuf)>,
     /// The senders whose forwarding headers are believed.
     pub(crate) trusted_proxies: Vec<IpNet>,
     pub(crate) requests: Requests,
@@ -79,7 +84,7 @@ pub struct Front {
     pub(crate) has_error_flag: bool,
     /// Whether haproxy has a built-in HTTP client (since 2.6).
     pub(crate) has_http_client: bool,
-    /// The user and group that haproxy switches to; `None` keeps the current ones.
+    /// The workers' account: haproxy's user and group of one name, or nginx's `user group`. `None` keeps the current one.
     pub(crate) user: Option<&'static str>,
     /// Why the default port is not used.
     pub(crate) fallback_reason: Option<String>,
@@ -106,7 +111,16 @@ impl Front {
 
     #[must_use]
     pub fn listen(&self) -> SocketAddr {
-        self.listen
+        self.listen.address
+    }
+
+    /// All addresses that the proxy may listen on.
+    pub(crate) fn sockets(&self) -> Vec<SocketAddr> {
+        let tls = self.tls.as_ref().map(|(listen, _)| *listen);
+        let all = [Some(self.listen), tls]
+            .into_iter()
+            .chain(self.requests.proxy_protocol);
+        all.flatten().flat_map(Listen::all).collect()
     }
 
     /// The proxy's configuration file.
@@ -114,6 +128,12 @@ impl Front {
         self.folder.join(format!("{}.cfg", self.proxy.name()))
     }
 
+    /// The PID file for reloads. The proxy's own is not reliable: a predecessor deletes it when its last stream ends.
+    pub(crate) fn master_file(&self) -> PathBuf {
+        self.folder.join("master.pid")
+    }
+
+    /// The PID file that the proxy writes.
     pub(crate) fn pid_file(&self) -> PathBuf {
         self.folder.join("pid")
     }
@@ -197,9 +217,11 @@ impl Front {
         resource["dest"] = json!(self.file());
         // The file contains password hashes, or the names of the files that do.
         resource["mode"] = json!("0600");
+        resource["check_cmd_timeout"] = json!(RELOAD_TIMEOUT);
+        resource["reload_cmd_timeout"] = json!(RELOAD_TIMEOUT);
         let vars = &mut resource["vars"];
         self.requests.set_vars(vars, &self.folder);
-        vars["listen"] = json!(self.listen.to_string());
+        vars["listen"] = self.listen.to_json();
         vars["routes"] = json!([]);
         vars["trusted_proxies"] = self
             .trusted_proxies
@@ -207,8 +229,8 @@ impl Front {
             .map(ToString::to_string)
             .collect();
         if let (Some((address, _)), Some(certificates)) = (&self.tls, certificates) {
-            vars["listen_tls"] = json!(address.to_string());
-            vars["tls_port"] = json!(address.port());
+            vars["listen_tls"] = address.to_json();
+            vars["tls_port"] = json!(address.address.port());
             vars["certificates"] = certificates.to_json();
             vars["certificates_folder"] = json!(certificates.folder);
         }
@@ -216,6 +238,7 @@ impl Front {
         match self.proxy {
             Proxy::Nginx => {
                 vars["shutdown_timeout"] = json!(OLD_WORKERS_MAX);
+                vars["user"] = json!(self.user.unwrap_or_default());
                 vars["pid"] = json!(pid_file);
                 vars["temp_dir"] = json!(self.folder);
                 vars["error_log"] = json!("stderr");
@@ -226,7 +249,7 @@ impl Front {
                     self.program(),
                     Self::quote_path(&self.file())
                 );
-                resource["reload"] = json!({"driver": "nginx", "pid_file": pid_file, "command": command, "handover": "fast"});
+                resource["reload"] = json!({"driver": "nginx", "pid_file": self.master_file(), "command": command, "handover": "fast"});
                 if let Some(fields) = resource.as_object_mut() {
                     fields.remove("check_cmd");
                     fields.remove("reload_cmd");
@@ -269,7 +292,7 @@ mod tests {
                 proxy,
                 program: "/usr/sbin/x y".into(),
                 folder: "/run/a b".into(),
-                listen: "127.0.0.1:8080".parse().unwrap(),
+                listen: Listen::only("127.0.0.1:8080".parse().unwrap()),
                 has_error_flag: true,
                 has_http_client: true,
                 user: None,

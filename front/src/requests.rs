@@ -11,6 +11,8 @@ use confd::render::hash::ContentHash;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
+use crate::ports::{Listen, Wanted};
+
 /// 64 KiB: haproxy sends the page from one buffer.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
 /// Open files of one proxy process; a request needs two. nginx reserves 400 bytes for each, in every worker.
@@ -30,7 +32,7 @@ const CA_FILES: [&str; 3] = [
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RequestOptions {
     /// The HTTP and the HTTPS address that expect the PROXY protocol.
-    pub(crate) proxy_protocol: [Option<SocketAddr>; 2],
+    pub(crate) proxy_protocol: [Option<Wanted>; 2],
     /// An absolute path.
     pub(crate) access_log: Option<PathBuf>,
     /// The content of the 503 page.
@@ -41,6 +43,8 @@ pub(crate) struct RequestOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Requests {
     pub(crate) options: RequestOptions,
+    /// The addresses of `options.proxy_protocol` on this host.
+    pub(crate) proxy_protocol: [Option<Listen>; 2],
     /// Files that one process of the proxy may open.
     files: u64,
     /// `None` for haproxy.
@@ -73,6 +77,7 @@ impl Requests {
         let hard_limit = getrlimit(Resource::Nofile).maximum;
         Self {
             options: options.clone(),
+            proxy_protocol: [None; 2],
             files: hard_limit.unwrap_or(FILES_MAX).min(FILES_MAX),
             nginx,
         }
@@ -99,13 +104,12 @@ impl Requests {
     }
 
     pub(crate) fn set_vars(&self, vars: &mut Value, folder: &Path) {
-        let RequestOptions {
-            proxy_protocol: [plain, tls],
-            access_log,
-            ..
-        } = &self.options;
-        vars["proxy_protocol"] = json!(plain.as_slice());
-        vars["proxy_protocol_tls"] = json!(tls.as_slice());
+        let access_log = &self.options.access_log;
+        let [plain, tls] = self
+            .proxy_protocol
+            .map(|one| one.map(Listen::all).unwrap_or_default());
+        vars["proxy_protocol"] = json!(plain);
+        vars["proxy_protocol_tls"] = json!(tls);
         vars["unavailable_page"] = json!(self.page(folder).map(|(file, _)| file));
         vars["compress"] = json!(self.options.compress);
         let Some(nginx) = &self.nginx else {

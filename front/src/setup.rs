@@ -1,8 +1,8 @@
-//! Finds a program, a folder and ports for the built-in proxy on this host. Also stops a proxy left over from a
-//! previous run of this confd.
+//! Finds a program, a folder and ports for the built-in proxy on this host, and decides whether a proxy that an earlier
+//! run left is adopted.
 
-use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,17 +11,22 @@ use std::time::{Duration, Instant};
 use confd::Config;
 use confd::decide::resource::Account;
 use confd::deliver::accounts;
-use confd::render::hash::ContentHash;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use crate::proxy::{Front, Proxy, ProxyOptions};
+use crate::folder::{Folder, FolderError};
+use crate::ports::{Ports, Scheme};
+use crate::process::Process;
+use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
 use crate::requests::Requests;
 
-const PORT: u16 = 80;
-/// The HTTP ports to try if port 80 is unavailable.
-const FALLBACK_PORTS: std::ops::Range<u16> = 8080..8180;
-/// The default HTTPS port and its fallbacks.
-const TLS: (u16, std::ops::Range<u16>) = (443, 8443..8543);
+/// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host.
+const NGINX_ACCOUNTS: [&str; 5] = [
+    "nginx nginx",
+    "nobody nogroup",
+    "nobody nobody",
+    "www-data www-data",
+    "daemon daemon",
+];
 /// Distributions install the proxies here, outside an ordinary user's PATH.
 const FOLDERS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 /// Time between SIGTERM and SIGKILL for a leftover proxy.
@@ -32,13 +37,8 @@ const LEFTOVER_KILL_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum FrontError {
     #[error("{0} is not installed")]
     Program(&'static str),
-    #[error("create the proxy's folder {}", folder.display())]
-    Folder {
-        /// The last one that was tried.
-        folder: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Folder(#[from] FolderError),
     #[error("the proxy cannot listen on {address}")]
     Listen {
         address: SocketAddr,
@@ -60,7 +60,7 @@ impl FrontError {
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Program(name) => format!("install it, such as with apt-get install {name}"),
-            Self::Folder { .. } => "choose a writable folder with --state-dir".to_owned(),
+            Self::Folder(error) => error.hint().to_owned(),
             Self::Listen { .. } => {
                 "choose another address with --proxy-listen, or omit the flag to use a free port"
                     .to_owned()
@@ -73,8 +73,30 @@ impl FrontError {
     }
 }
 
-/// Resolves the requested proxy for a confd with this configuration. Blocks briefly to check the program's version.
-pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Front, FrontError> {
+/// The proxy as confd's built-in service. It holds the lock on its folder.
+#[derive(Debug)]
+pub struct Service {
+    pub(crate) front: Front,
+    pub(crate) folder: Folder,
+    pub(crate) ports: Ports,
+    /// The proxy that an earlier run left.
+    pub(crate) found: Option<Process>,
+    /// Whether `found` keeps serving. Otherwise it is replaced once the new configuration is ready.
+    pub(crate) is_adopted: bool,
+    /// Whether the proxy keeps running after a shutdown.
+    pub(crate) keep: bool,
+}
+
+impl Service {
+    #[must_use]
+    pub fn front(&self) -> &Front {
+        &self.front
+    }
+}
+
+/// Resolves the requested proxy for a confd with this configuration. Blocks briefly to take the lock and to check the
+/// program's version.
+pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, FrontError> {
     if config.child.is_some() {
         return Err(FrontError::Exec);
     }
@@ -87,38 +109,76 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Front, FrontEr
         .filter_map(|proxy| Some((*proxy, program(proxy.name())?)));
     let missing = || FrontError::Program(wanted[0].name());
     let (proxy, program) = known.next().ok_or_else(missing)?;
-    let mut front = Front {
+    let folder = Folder::lock(config.state_dir.as_deref())?;
+    if let Some(certificates) = &options.certificates {
+        std::fs::read_dir(certificates).map_err(|source| FrontError::Certificates {
+            folder: certificates.clone(),
+            source,
+        })?;
+    }
+    let found = find(folder.path());
+    let held = found.as_ref().map(|found| found.sockets.clone());
+    let mut ports = Ports::load(config.state_dir.as_deref(), held.unwrap_or_default());
+    let mut choose = |scheme, wanted| {
+        let chosen = ports.choose(scheme, wanted);
+        chosen.map_err(|(address, source)| FrontError::Listen { address, source })
+    };
+    let listen = choose(Scheme::Http, options.listen)?;
+    let tls = match &options.certificates {
+        Some(folder) => Some((choose(Scheme::Https, options.listen_tls)?, folder.clone())),
+        None => None,
+    };
+    let nginx = (proxy == Proxy::Nginx).then_some(program.as_path());
+    let mut requests = Requests::detect(&options.requests, nginx);
+    for scheme in [Scheme::Http, Scheme::Https] {
+        let wanted = options.requests.proxy_protocol[scheme as usize];
+        let chosen = wanted.map(|wanted| choose(scheme, Some(wanted)));
+        requests.proxy_protocol[scheme as usize] = chosen.transpose()?;
+    }
+    let front = Front {
         proxy,
-        folder: folder(config.state_dir.as_deref())?,
-        listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)),
+        folder: folder.path().to_owned(),
+        listen,
         has_error_flag: proxy == Proxy::Nginx && succeeds(&program, &["-e", "stderr", "-v"]),
         has_http_client: proxy == Proxy::Haproxy
             && succeeds(
                 &program,
                 &["-cc", "version_atleast(2.6) && feature(OPENSSL)"],
             ),
-        tls: None,
+        tls,
         trusted_proxies: options.trusted_proxies.clone(),
-        requests: Requests::detect(
-            &options.requests,
-            (proxy == Proxy::Nginx).then_some(&program),
-        ),
+        requests,
         user: user(proxy),
-        fallback_reason: None,
+        fallback_reason: ports.reason(),
         program,
     };
-    stop_leftover(&front);
-    (front.listen, front.fallback_reason) = address(options.listen, (PORT, FALLBACK_PORTS))?;
-    if let Some(folder) = &options.certificates {
-        std::fs::read_dir(folder).map_err(|source| FrontError::Certificates {
-            folder: folder.clone(),
-            source,
-        })?;
-        let (tls, reason) = address(options.listen_tls, TLS)?;
-        front.tls = Some((tls, folder.clone()));
-        front.fallback_reason = front.fallback_reason.or(reason);
+    Ok(Service {
+        is_adopted: found.as_ref().is_some_and(|found| found.serves(&front)),
+        keep: options.keep,
+        front,
+        folder,
+        ports,
+        found,
+    })
+}
+
+/// Stops the proxy that an earlier run with this state directory left, and waits for its end. Returns whether one ran.
+pub fn stop(state_dir: Option<&Path>) -> Result<bool, FrontError> {
+    let folder = Folder::lock(state_dir)?;
+    let found = find(folder.path());
+    if let Some(found) = &found {
+        found.retire(STOP_TIMEOUT);
     }
-    Ok(front)
+    folder.clear();
+    Ok(found.is_some())
+}
+
+/// The proxy that an earlier run left in this folder.
+fn find(folder: &Path) -> Option<Process> {
+    if !Process::is_recorded(folder) {
+        stop_unrecorded(folder);
+    }
+    Process::find(folder)
 }
 
 /// Finds an executable on PATH or in [`FOLDERS`].
@@ -139,109 +199,25 @@ fn succeeds(program: &Path, args: &[&str]) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// The user that haproxy switches to when started as root.
+/// The account that the workers switch to when the proxy is started as root.
 fn user(proxy: Proxy) -> Option<&'static str> {
-    let name = Account::Name("haproxy".to_owned());
-    let exists = accounts::user(&name).is_ok() && accounts::group(&name).is_ok();
-    (proxy == Proxy::Haproxy && geteuid().is_root() && exists).then_some("haproxy")
-}
-
-/// Creates a folder that is specific to this confd instance. For root it is under `/run`, because unprivileged workers
-/// may lack access to the state directory.
-fn folder(state_dir: Option<&Path>) -> Result<PathBuf, FrontError> {
-    let state_dir = state_dir.unwrap_or(Path::new(""));
-    let state_dir = std::path::absolute(state_dir).unwrap_or_default();
-    let name = ContentHash::of(state_dir.as_os_str().as_encoded_bytes()).to_string();
-    let name = format!("proxy-{}", name.get(..12).unwrap_or(&name));
-    let variable = |variable: &str, rest: &str| {
-        let base = std::env::var_os(variable).map(PathBuf::from);
-        base.filter(|base| base.is_absolute())
-            .map(|base| base.join(rest).join(&name))
+    let accounts = match proxy {
+        Proxy::Nginx => &NGINX_ACCOUNTS[..],
+        Proxy::Haproxy => &["haproxy"],
     };
-    let all = [
-        geteuid()
-            .is_root()
-            .then(|| Path::new("/run/muster").join(&name)),
-        Some(state_dir.join("proxy")),
-        variable("XDG_RUNTIME_DIR", "muster"),
-        variable("HOME", ".local/state/muster"),
-    ];
-    let mut last = None;
-    for folder in all.into_iter().flatten() {
-        match create_folder(&folder) {
-            Ok(()) => return Ok(folder),
-            Err(source) => last = Some(FrontError::Folder { folder, source }),
-        }
-    }
-    Err(last.unwrap_or(FrontError::Folder {
-        folder: state_dir,
-        source: ErrorKind::NotFound.into(),
-    }))
-}
-
-fn create_folder(folder: &Path) -> io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755))?;
-    // Creating a file is the only reliable test for write access.
-    tempfile_in(folder)
-}
-
-fn tempfile_in(folder: &Path) -> io::Result<()> {
-    let probe = folder.join(".probe");
-    std::fs::write(&probe, "")?;
-    std::fs::remove_file(&probe)
-}
-
-/// Picks the listen address. Also returns the reason if it had to fall back from the default port.
-fn address(
-    options: Option<SocketAddr>,
-    (port, mut fallback_ports): (u16, std::ops::Range<u16>),
-) -> Result<(SocketAddr, Option<String>), FrontError> {
-    let free = |address: SocketAddr| TcpListener::bind(address)?.local_addr();
-    if let Some(address) = options {
-        return match free(address) {
-            Ok(address) => Ok((address, None)),
-            Err(source) => Err(FrontError::Listen { address, source }),
-        };
-    }
-    let on = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
-    let source = match free(on(port)) {
-        Ok(address) => return Ok((address, None)),
-        Err(source) => source,
+    let exists = |account: &&str| {
+        let (user, group) = account.split_once(' ').unwrap_or((account, account));
+        accounts::user(&Account::Name(user.to_owned())).is_ok()
+            && accounts::group(&Account::Name(group.to_owned())).is_ok()
     };
-    let reason = match source.kind() {
-        ErrorKind::PermissionDenied => format!("port {port} needs root's rights"),
-        ErrorKind::AddrInUse => format!("port {port} is taken"),
-        _ => format!("port {port}: {source}"),
-    };
-    let found = fallback_ports.find_map(|port| free(on(port)).ok());
-    match found {
-        Some(address) => Ok((address, Some(reason))),
-        None => Err(FrontError::Listen {
-            address: on(port),
-            source,
-        }),
-    }
+    let found = accounts.iter().copied().find(exists);
+    found.filter(|_| geteuid().is_root())
 }
 
-/// Removes the folder after the proxy has stopped. The next start writes all its files again.
-pub(crate) fn clear(front: &Front) {
-    if let Err(error) = std::fs::remove_dir_all(&front.folder) {
-        tracing::debug!(%error, folder = %front.folder.display(), "failed to remove the proxy's folder");
-    }
-}
-
-/// Removes the proxy's folder after a start that did not complete. Keeps a folder with files, which may be those of a
-/// running instance.
-pub fn abandon(front: &Front) {
-    // Fails if it has files.
-    let _ = std::fs::remove_dir(&front.folder);
-}
-
-/// Stops a proxy that outlived a killed confd and still holds the port. It is identified by the PID file and by our
-/// folder in its command line.
-fn stop_leftover(front: &Front) {
-    let text = std::fs::read_to_string(front.pid_file()).unwrap_or_default();
+/// Stops a proxy that outlived a killed confd of release 3bd33fb, which kept no record of it. It is identified by its PID
+/// file and by our folder in its command line.
+fn stop_unrecorded(folder: &Path) {
+    let text = std::fs::read_to_string(folder.join("pid")).unwrap_or_default();
     let number = text
         .lines()
         .next()
@@ -249,7 +225,7 @@ fn stop_leftover(front: &Front) {
     let Some(pid) = number.filter(|pid| *pid > 1).and_then(Pid::from_raw) else {
         return;
     };
-    let folder = front.folder.to_string_lossy().into_owned();
+    let folder = folder.to_string_lossy().into_owned();
     let is_ours = || {
         let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
         line.is_ok_and(|line| String::from_utf8_lossy(&line).contains(&folder))
@@ -275,25 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_is_taken_is_an_error_only_if_it_was_chosen() {
-        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address_taken = taken.local_addr().unwrap();
-        assert!(matches!(
-            address(Some(address_taken), TLS),
-            Err(FrontError::Listen { .. })
-        ));
-        let (free, why) = address(Some("127.0.0.1:0".parse().unwrap()), TLS).unwrap();
-        assert!(free.port() > 0 && why.is_none());
-    }
-
-    #[test]
-    fn each_state_has_a_folder_of_its_own() {
-        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let folders = [&one, &other].map(|home| folder(Some(home.path())).unwrap());
-        assert_ne!(folders[0], folders[1]);
-        for folder in folders {
-            std::fs::remove_dir(folder).unwrap();
-        }
+    fn a_program_is_found_only_if_it_is_installed() {
         assert!(program("no-such-program").is_none() && program("sh").is_some());
     }
 }

@@ -2,6 +2,7 @@
 //! Builds the board from their statuses.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use agent::Failure;
@@ -19,6 +20,8 @@ use crate::up::settings::{Kind, Settings};
 const STOP_ORDER: [Kind; 3] = [Kind::Confd, Kind::Registrator, Kind::Store];
 /// 1 s between polls of the store's status, because the store has no status channel.
 const STORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the proxy waits for a connected registrator's first writes. A write that takes longer is being refused.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Parts {
     store: Option<(Server, String)>,
@@ -72,14 +75,20 @@ impl Parts {
         }
         if let Some(config) = &settings.registrator {
             let policy = config.on_stop;
-            let agent = Registrator::start(config.clone())
+            let mut config = config.clone();
+            // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
+            config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
+            let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
             self.registrator = Some((agent, status, policy));
         }
         if let Some(config) = &settings.confd {
             let location = config.confdir.display().to_string();
-            let agent = confd::Agent::start(config.clone())
+            let mut config = config.clone();
+            let registrator = self.registrator.as_ref();
+            config.registered = registrator.map(|(_, status, _)| registered(status.clone()));
+            let agent = confd::Agent::start(config)
                 .await
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
@@ -189,6 +198,30 @@ impl Parts {
         board.problems.sort();
         board
     }
+}
+
+/// Whether the data folder was last used in another boot. Records this one.
+fn is_first_start_of_boot(data_dir: &Path) -> bool {
+    let (file, boot) = (data_dir.join("boot"), confd::boot_id());
+    let last = std::fs::read_to_string(&file);
+    // Without the file, the next registrator only starts later.
+    let _ = std::fs::write(&file, &boot);
+    last.is_ok_and(|last| last != boot)
+}
+
+/// Reports the registrator's node once the running containers are registered.
+fn registered(mut status: watch::Receiver<RegistratorStatus>) -> watch::Receiver<Option<String>> {
+    let (sender, node) = watch::channel(None);
+    tokio::spawn(async move {
+        let is_connected =
+            |status: &RegistratorStatus| status.engine.up && status.store.up && status.synced;
+        if status.wait_for(is_connected).await.is_ok() {
+            let ready = status.wait_for(RegistratorStatus::is_ready);
+            drop(tokio::time::timeout(REGISTRATION_TIMEOUT, ready).await);
+            sender.send_replace(Some(status.borrow().node.clone()));
+        }
+    });
+    node
 }
 
 async fn add_store(board: &mut StatusBoard, server: &Server, data: &str) {

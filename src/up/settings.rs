@@ -115,6 +115,14 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FOLDER", requires = "proxy")]
     pub(crate) proxy_certs: Option<PathBuf>,
 
+    /// Leave the proxy running when muster stops; the next start adopts it
+    #[arg(long, requires = "proxy")]
+    pub(crate) proxy_keep: bool,
+
+    /// Stop the proxy that --proxy-keep or a crash left running for this --data-dir, and exit
+    #[arg(long)]
+    pub(crate) proxy_stop: bool,
+
     /// Addresses or networks of proxies in front of this one, comma-separated; their X-Forwarded-… headers are passed
     /// on [default: none]
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]
@@ -134,6 +142,10 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    pub(crate) fn data_dir(&self) -> Result<PathBuf, Failure> {
+        self.data_dir.clone().map_or_else(default_data_dir, Ok)
+    }
+
     /// The connection to an external store; `None` for the embedded one. `MUSTER_ENDPOINTS` alone does not replace the
     /// embedded store, because it may be set for other commands.
     fn external_store(&self) -> Result<Option<ConnectionArgs>, Failure> {
@@ -171,11 +183,12 @@ pub(crate) enum Kind {
 
 /// The configuration of each component; `None` if it is not started.
 pub(crate) struct Settings {
+    pub(crate) data_dir: PathBuf,
     pub(crate) store: Option<StoreConfig>,
     pub(crate) registrator: Option<RegistratorConfig>,
     pub(crate) confd: Option<confd::Config>,
     /// The proxy that confd runs.
-    pub(crate) front: Option<Arc<front::Front>>,
+    pub(crate) front: Option<Arc<front::Service>>,
     pub(crate) dns: Option<dns::Config>,
     /// Informational messages for the status block.
     pub(crate) notes: Vec<String>,
@@ -184,7 +197,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Port of the proxy that confd runs.
     pub(crate) fn front_port(&self) -> Option<u16> {
-        Some(self.front.as_ref()?.listen().port())
+        Some(self.front.as_ref()?.front().listen().port())
     }
 
     /// An example command that starts a first service.
@@ -203,7 +216,7 @@ impl Settings {
     /// Validates the flags and returns the first error.
     pub(crate) fn validate(args: &Args) -> Result<Self, Failure> {
         let wanted = |kind| !args.without.contains(&kind);
-        let data_dir = args.data_dir.clone().map_or_else(default_data_dir, Ok)?;
+        let data_dir = args.data_dir()?;
         let mut notes = Vec::new();
         let (store, connection) = match args.external_store()? {
             Some(connection) => (None, connection),
@@ -239,7 +252,7 @@ impl Settings {
             .map(|config| front(args, config))
             .transpose()?
             .flatten();
-        notes.extend(front.as_ref().map(|front| front.summary()));
+        notes.extend(front.as_ref().map(|front| front.front().summary()));
         let confd = match &front {
             Some(front) => confd.map(|config| config.with_built_in(front.clone())),
             None => confd,
@@ -249,6 +262,7 @@ impl Settings {
             None => None,
         };
         Ok(Self {
+            data_dir,
             store,
             registrator,
             confd,
@@ -302,11 +316,13 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
 }
 
 /// Resolves the proxy for confd with this configuration, if one is requested.
-fn front(args: &Args, config: &confd::Config) -> Result<Option<Arc<front::Front>>, Failure> {
+fn front(args: &Args, config: &confd::Config) -> Result<Option<Arc<front::Service>>, Failure> {
     let flags = front::FrontArgs {
         proxy: args.proxy.clone(),
         proxy_listen: args.proxy_listen.clone(),
         proxy_certs: args.proxy_certs.clone(),
+        proxy_keep: args.proxy_keep,
+        proxy_stop: false,
         trusted_proxies: args.trusted_proxies.clone(),
         requests: args.requests.clone(),
     };

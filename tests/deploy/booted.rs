@@ -84,6 +84,39 @@ impl Drop for Machine {
     }
 }
 
+fn only_the_proxy_outlives_confd(machine: &Machine) {
+    let shell = |line: &str| {
+        wait::until(line, TIMEOUT, || {
+            let printed = machine.try_run(&["sh", "-c", line]);
+            printed.map_err(|output| output + &machine.journal())
+        })
+    };
+    let crash = || {
+        let confd = machine.main_process("muster-confd");
+        shell(&format!("kill -KILL {confd}"));
+        shell(&format!(
+            "! test -e /proc/{confd} && systemctl is-active muster-confd"
+        ));
+    };
+    machine.write("/etc/default/muster-confd", "CONFD_PROXY=nginx\n");
+    machine.run(&["systemctl", "restart", "muster-confd"]);
+    let master = shell("cat /run/muster/proxy-*/master.pid");
+    let is_running = format!("kill -0 {}", master.trim());
+    machine.run(&["systemctl", "restart", "muster-confd"]);
+    crash();
+    machine.run(&["systemctl", "stop", "muster-confd"]);
+    shell(&is_running);
+    machine.run(&["muster", "confd", "--proxy-stop"]);
+    shell(&format!("! {is_running}"));
+
+    machine.write("/etc/app/run", "echo $$ >/etc/app/pid; exec sleep 600");
+    machine.write("/etc/default/muster-confd", "CONFD_EXEC=sh /etc/app/run\n");
+    machine.run(&["systemctl", "start", "muster-confd"]);
+    let child = shell("test -s /etc/app/pid && cat /etc/app/pid");
+    crash();
+    shell(&format!("! kill -0 {}", child.trim()));
+}
+
 #[test]
 #[ignore = "run by `make long`"]
 fn the_units_run_and_a_store_that_hangs_is_started_again() {
@@ -143,6 +176,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
     });
     let words = ["muster", "ctl", "get", "/a", "--print-value-only"];
     assert_eq!(machine.run(&words).trim(), "kept");
+    only_the_proxy_outlives_confd(&machine);
     for unit in ["muster-confd", "muster-registrator", "muster-store"] {
         machine.run(&["systemctl", "stop", unit]);
         let words = ["systemctl", "show", "--property=Result", "--value", unit];

@@ -17,6 +17,7 @@ for name in bin sbin lib lib64; do ln -s "usr/$name" "$root/$name"; done
         case $file in */share/* | *x2d*) ;; *) [ ! -f "$file" ] || echo "$file" ;; esac
     done
     echo "$muster"
+    echo /usr/sbin/nginx
 } | sort -u >"$root/files"
 # With what they are linked to; scripts and settings are linked to nothing.
 {
@@ -39,8 +40,8 @@ mkdir -p "$root"/etc/{muster,confd/conf.d,confd/templates}
 install -m 644 deploy/systemd/*.y*ml "$root/etc/muster/"
 
 group=$(stat -c %g /var/run/docker.sock)
-echo root:x:0:0:root:/root:/bin/sh >"$root/etc/passwd"
-printf 'root:x:0:\ndocker:x:%s:\n' "$group" >"$root/etc/group"
+printf 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' >"$root/etc/passwd"
+printf 'root:x:0:\nnogroup:x:65534:\ndocker:x:%s:\n' "$group" >"$root/etc/group"
 printf 'passwd: files systemd\ngroup: files systemd\nhosts: files dns\n' >"$root/etc/nsswitch.conf"
 : >"$root/etc/machine-id"
 # No more than the journal: what else Debian starts is for a machine.

@@ -6,6 +6,7 @@ mod echo;
 mod fronts;
 mod held;
 mod hosts;
+mod life_cycle;
 mod options;
 mod policies;
 mod requests;

@@ -18,7 +18,8 @@ use crate::daemon::status::Status;
 use crate::daemon::systemd;
 use crate::decide::agent::Phase;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
+use crate::deliver::supervisor::{Change, SupervisorCommand};
+use crate::settings::built_in::supervise;
 use crate::settings::confdir;
 use crate::settings::config::{Config, Verb};
 
@@ -188,7 +189,7 @@ async fn serve_with_exec(
             ForwardedSignals::disabled()
         }
     };
-    let supervisor = supervise(settings, changes, orders);
+    let supervisor = supervise(agent.built_in(), settings, changes, orders);
     tokio::pin!(supervisor);
     let mut stopping = false;
     loop {

@@ -6,6 +6,7 @@
 
 mod config_watcher;
 pub(crate) mod copies;
+mod drain;
 mod error;
 mod exec;
 mod host;
@@ -16,6 +17,7 @@ pub(crate) mod preview;
 mod publish;
 pub(crate) mod redact_output;
 pub(crate) mod requests;
+mod saved_keys;
 pub(crate) mod services;
 mod settings;
 pub(crate) mod staging;
@@ -42,6 +44,7 @@ use self::host::{hostname, seed};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
 use self::requests::{Requests, RollbackRequest};
+use self::saved_keys::Saved;
 pub(crate) use self::settings::load;
 use crate::backends::{self, Backend, Source};
 use crate::daemon::announce::Announcement;
@@ -56,9 +59,6 @@ use crate::settings::built_in::BuiltIn;
 use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
 use crate::settings::layers;
-
-/// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running agent. [`Agent::stop`] waits for the shutdown; dropping the handle shuts down in the background.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl Agent {
         let (change, changes) = mpsc::channel(1);
         let agent = Self::start_with_exec(config, backend, Some(change)).await?;
         Ok(Self {
-            service: Some(ExecService::start(settings, changes)),
+            service: Some(ExecService::start(agent.built_in(), settings, changes)),
             ..agent
         })
     }
@@ -198,6 +198,10 @@ impl Agent {
         self.status.clone()
     }
 
+    pub(crate) fn built_in(&self) -> Option<Arc<dyn BuiltIn>> {
+        self.built_in.clone()
+    }
+
     /// The address of the status server, if there is one.
     pub fn address(&self) -> Option<SocketAddr> {
         self.address
@@ -254,6 +258,8 @@ struct Runner {
     problems: Vec<String>,
     /// The reason why changed settings were not applied.
     settings_problem: Option<String>,
+    /// The saved keys of the built-in service.
+    saved: Option<Saved>,
 }
 
 impl Runner {
@@ -293,8 +299,12 @@ impl Runner {
         if exec.is_some() {
             let only = config.child.as_ref().and_then(|child| child.only.clone());
             machine.enable_exec(only);
+            if config.built_in.as_ref().is_some_and(|one| one.is_adopted()) {
+                machine.adopt_service();
+            }
         }
         Self {
+            saved: exec.as_ref().and_then(|_| Saved::open(&config)),
             machine,
             jobs: Jobs::new(
                 Arc::new(disk::OsDisk),
@@ -340,7 +350,10 @@ impl Runner {
             _ => Requests::disabled(),
         };
         loop {
-            if self.machine.awaits_service() && self.knows_names() {
+            // The built-in service reads no file of a `for_each` resource.
+            if self.machine.awaits_service()
+                && (self.config.built_in.is_some() || self.knows_names())
+            {
                 self.machine.start_service(&mut effects);
             }
             self.perform(&mut effects);
@@ -361,6 +374,8 @@ impl Runner {
                 Some(result) = self.jobs.step_finished() => self.step_finished(result, &mut effects),
                 // Holds no state.
                 () = sleep_until(deadline) => self.step(Input::Tick, &mut effects),
+                // Only observes.
+                () = saved_keys::changed(&mut self.saved) => self.saved_changed(&mut effects),
                 // A change stays pending until received.
                 () = watcher.changed() => {
                     watcher.refresh();
@@ -391,37 +406,14 @@ impl Runner {
     /// Starts the effects, then releases the data of the resources that are gone.
     fn perform(&mut self, effects: &mut Vec<Effect>) {
         for effect in effects.drain(..) {
+            if let Effect::Render { name, snapshot, .. } = &effect {
+                self.save_keys(name, snapshot);
+            }
             self.jobs.perform(effect);
         }
         if self.jobs.remembered() > self.machine.resource_count() {
             self.jobs.retain(|name| self.machine.has_resource(name));
         }
-    }
-
-    /// Waits for running steps and records their results, without starting new steps.
-    async fn drain(&mut self) {
-        let end = Instant::now() + DRAIN_TIMEOUT;
-        while self.jobs.running_steps() > 0 {
-            match tokio::time::timeout_at(end, self.jobs.step_finished()).await {
-                Ok(Some(result)) => {
-                    let mut effects = Vec::new();
-                    self.step_finished(result, &mut effects);
-                    effects.retain(|effect| {
-                        matches!(
-                            effect,
-                            Effect::Save { .. } | Effect::SaveCopy { .. } | Effect::Discard { .. }
-                        )
-                    });
-                    effects
-                        .into_iter()
-                        .for_each(|effect| self.jobs.perform(effect));
-                }
-                _ => break,
-            }
-        }
-        let manifest = Arc::new(self.machine.manifest().clone());
-        self.jobs.perform(Effect::Save { manifest });
-        self.publish();
     }
 
     fn now(&self) -> Duration {
@@ -436,6 +428,7 @@ impl Runner {
         match event {
             Some(event) => {
                 self.publish_now = false;
+                self.update_stand_in(Some(event.snapshot()));
                 self.step_and_expand(Input::Store(event), effects);
             }
             // The source has ended; polling it again would spin.

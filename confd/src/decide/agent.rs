@@ -309,8 +309,7 @@ impl Machine {
 
     /// When [`Input::Tick`] is due, if at all.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.snapshot.as_ref()?;
-        if self.is_aborted() {
+        if !self.has_keys() || self.is_aborted() {
             return None;
         }
         let due = self.reconcilers.values().filter_map(Reconciler::due);
@@ -397,9 +396,9 @@ impl Machine {
     }
 
     fn on_store_event(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
-        for reconciler in self.reconcilers.values_mut() {
+        for (name, reconciler) in &mut self.reconcilers {
             reconciler.on_key_changed(now, changes);
-            reconciler.check_keys(Some(&snapshot));
+            reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
         }
         self.snapshot = Some(snapshot);
         self.is_partial = false;
@@ -437,8 +436,8 @@ impl Machine {
                 }
             }
         }
-        for reconciler in self.reconcilers.values_mut() {
-            reconciler.check_keys(self.snapshot.as_ref());
+        for (name, reconciler) in &mut self.reconcilers {
+            reconciler.check_keys(self.exec.stand_in_for(name).or(self.snapshot.as_ref()));
         }
     }
 
@@ -563,9 +562,9 @@ impl Machine {
 
     /// Starts due passes, oldest first, up to [`PASSES_MAX`].
     fn start_passes(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let Some(snapshot) = &self.snapshot else {
+        if !self.has_keys() {
             return;
-        };
+        }
         self.scheduled_at = now;
         let busy = self
             .reconcilers
@@ -579,7 +578,11 @@ impl Machine {
         let mut due: Vec<(Duration, String)> = self
             .reconcilers
             .iter()
-            .filter(|(_, reconciler)| !self.is_partial || !reconciler.may_need_new_keys())
+            .filter(|(name, reconciler)| {
+                !self.is_partial
+                    || !reconciler.may_need_new_keys()
+                    || self.exec.stand_in_for(name).is_some()
+            })
             .filter_map(|(name, reconciler)| {
                 Some((reconciler.due().filter(|due| *due <= now)?, name.clone()))
             })
@@ -593,7 +596,8 @@ impl Machine {
             if any_isolated && self.must_wait(&name) {
                 continue;
             }
-            let Some(reconciler) = self.reconcilers.get_mut(&name) else {
+            let keys = self.exec.stand_in_for(&name).or(self.snapshot.as_ref());
+            let (Some(reconciler), Some(snapshot)) = (self.reconcilers.get_mut(&name), keys) else {
                 continue;
             };
             free -= 1;

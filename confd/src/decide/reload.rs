@@ -58,7 +58,7 @@ pub struct NginxSettings {
     pub pid_file: PathBuf,
     /// The nginx command with the flags that it was started with; the check appends `-t`.
     pub command: String,
-    /// Time to wait for new workers. nginx does not report a rejected configuration, so this timeout detects it.
+    /// Time to wait for new workers while the master is idle. nginx does not report a rejected configuration, so this timeout detects it.
     pub proof_timeout: Duration,
     /// Whether confd retires the old workers as soon as the new ones run, 100 ms before the master would, and runs the check only
     /// if they do not appear.

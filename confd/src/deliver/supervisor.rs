@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitStatus;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{
@@ -23,7 +23,7 @@ const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An external request to the supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SupervisorCommand {
+pub enum SupervisorCommand {
     /// Stop the child, then the supervisor.
     Stop,
     /// Forward a signal to the child.
@@ -32,7 +32,7 @@ pub(crate) enum SupervisorCommand {
 
 /// Reports that all files are in place or have changed. The reply is `Ok` once the child has been started or signalled,
 /// or the reason why it keeps running unchanged.
-pub(crate) type Change = oneshot::Sender<Result<(), String>>;
+pub type Change = oneshot::Sender<Result<(), String>>;
 
 /// Keeps the child running until it is ordered to stop.
 pub(crate) async fn supervise(
@@ -47,11 +47,10 @@ pub(crate) async fn supervise(
         env_file: settings.env_file.clone(),
         restarts_on_change: settings.reload_signal.is_none(),
         child: None,
-        zombies: BTreeSet::new(),
+        guard: None,
     };
     let mut machine = Machine::new(settings, seed);
     let mut effects = Vec::new();
-    let mut reaping = tokio::time::interval(REAP_INTERVAL);
     let mut unanswered: Vec<Change> = Vec::new();
     let mut input = Input::Tick;
     loop {
@@ -96,8 +95,6 @@ pub(crate) async fn supervise(
                     Some(SupervisorCommand::Signal(signal)) => supervisor.signal(signal),
                     Some(SupervisorCommand::Stop) | None => break Input::Stop,
                 },
-                // Cancel safe: a missed tick fires immediately.
-                _ = reaping.tick() => supervisor.reap(),
             }
         };
     }
@@ -116,8 +113,8 @@ struct Supervisor {
     /// A change restarts the child, so the env file must be validated before the child is stopped.
     restarts_on_change: bool,
     child: Option<Child>,
-    /// The zombies found by the previous scan.
-    zombies: BTreeSet<i32>,
+    /// See [`guard`].
+    guard: Option<Child>,
 }
 
 impl Supervisor {
@@ -152,6 +149,7 @@ impl Supervisor {
         match spawned {
             Ok(child) => {
                 tracing::info!(pid = child.id(), "service started");
+                self.guard = child.id().and_then(guard);
                 self.child = Some(child);
                 true
             }
@@ -207,27 +205,41 @@ impl Supervisor {
             return std::future::pending().await;
         };
         let ended = child.wait().await;
-        self.child = None;
+        (self.child, self.guard) = (None, None);
         ended.map_or_else(
             |error| error.to_string(),
             |status: ExitStatus| status.to_string(),
         )
     }
+}
 
-    /// When running as PID 1, reaps zombies that appear in two consecutive scans. Processes that confd spawned are
-    /// reaped by their own tasks long before the second scan.
-    fn reap(&mut self) {
-        if !getpid().is_init() {
-            return;
-        }
+/// Under systemd, starts a shell that kills the child's group if confd dies, which closes the shell's input. The shipped
+/// unit signals only confd, so that the built-in proxy can outlive it.
+fn guard(group: u32) -> Option<Child> {
+    std::env::var_os("NOTIFY_SOCKET")?;
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &format!("read -r line; kill -s KILL -- -{group}")]);
+    command.stdin(Stdio::piped()).kill_on_drop(true);
+    command.spawn().ok()
+}
+
+/// When running as PID 1, reaps zombies that appear in two consecutive scans. Processes that confd spawned are reaped by
+/// their own tasks long before the second scan. Never returns.
+pub(crate) async fn reap_orphans() {
+    if !getpid().is_init() {
+        return std::future::pending().await;
+    }
+    let mut before = BTreeSet::new();
+    loop {
+        tokio::time::sleep(REAP_INTERVAL).await;
         let found: BTreeSet<i32> = zombies().into_iter().collect();
-        for pid in found.intersection(&self.zombies) {
+        for pid in found.intersection(&before) {
             if let Some(pid) = Pid::from_raw(*pid) {
                 // Fails only if the process has been reaped meanwhile.
                 let _ = waitpid(Some(pid), WaitOptions::NOHANG);
             }
         }
-        self.zombies = found;
+        before = found;
     }
 }
 

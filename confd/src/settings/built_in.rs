@@ -1,12 +1,16 @@
-//! The hook for a service whose resource the program generates, and whose process confd supervises.
+//! The hook for a service whose resource the program generates, and which supervises its own process.
 //! confd knows nothing else about it; the crate `front` implements it for the built-in proxy.
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
+
+use tokio::sync::mpsc;
 
 use crate::decide::agent::Fault;
 use crate::decide::child::Settings;
+use crate::deliver::supervisor::{self, Change, SupervisorCommand};
 use crate::render::engine::Sources;
 use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
@@ -17,6 +21,16 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
 
     /// How to start and stop its process.
     fn service(&self) -> Settings;
+
+    /// Whether its process is still running from an earlier run, and so needs a reload instead of a start.
+    fn is_adopted(&self) -> bool;
+
+    /// Keeps its process running until it is ordered to stop. The first change reports that its file is in place.
+    fn supervise(
+        &self,
+        changes: mpsc::Receiver<Change>,
+        commands: mpsc::Receiver<SupervisorCommand>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
     /// The text of its resource file, and its templates. Called whenever the configuration is loaded.
     fn resource(&self) -> Result<(String, Sources), String>;
@@ -43,6 +57,26 @@ impl Config {
             built_in: Some(built_in),
             ..self
         }
+    }
+}
+
+/// Supervises the built-in service, or else the `--exec` service of `settings`.
+pub(crate) async fn supervise(
+    built_in: Option<Arc<dyn BuiltIn>>,
+    settings: Settings,
+    changes: mpsc::Receiver<Change>,
+    commands: mpsc::Receiver<SupervisorCommand>,
+) {
+    let supervising = async {
+        match &built_in {
+            Some(built_in) => built_in.supervise(changes, commands).await,
+            None => supervisor::supervise(settings, changes, commands).await,
+        }
+    };
+    tokio::select! {
+        // Neither arm is cancelled before the service has stopped.
+        () = supervising => {}
+        () = supervisor::reap_orphans() => {}
     }
 }
 

@@ -228,6 +228,8 @@ pub struct Config {
     pub child: Option<crate::decide::child::Settings>,
     /// The service whose resource the program generates; see [`Config::with_built_in`].
     pub built_in: Option<Arc<dyn BuiltIn>>,
+    /// Set if this process runs a registrator: its node's name, once it has registered the running containers.
+    pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
     /// Where the status is served.
     pub listen: Option<SocketAddr>,
     /// How long a file may be stale before the agent is no longer ready; `None` for no limit.
@@ -272,6 +274,7 @@ impl Config {
             state_dir: None,
             child: None,
             built_in: None,
+            registered: None,
             listen: None,
             stale_max: None,
             log_level: "info".to_owned(),
@@ -357,6 +360,7 @@ impl Args {
             state_dir: Some(state_dir.unwrap_or_else(|| STATE_DIR_DEFAULT.into())),
             child: self.exec.settings(&file)?,
             built_in: None,
+            registered: None,
             listen,
             stale_max: self.stale_max(&file)?,
             log_level: flag_or_file(&self.log_level, file.text("log-level")?)

@@ -1,11 +1,14 @@
 //! Supervises the `--exec` service of an embedded agent, as in `muster up`.
 //! The command `confd` supervises it in `cli/program.rs`, where it also passes on signals.
 
+use std::sync::Arc;
+
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Change, SupervisorCommand, supervise};
+use crate::deliver::supervisor::{Change, SupervisorCommand};
+use crate::settings::built_in::{BuiltIn, supervise};
 
 /// Handle to the task that supervises the service.
 #[derive(Debug)]
@@ -16,12 +19,16 @@ pub(super) struct ExecService {
 
 impl ExecService {
     /// Spawns the supervisor, which starts the service once all files are in place.
-    pub(super) fn start(settings: Settings, changes: mpsc::Receiver<Change>) -> Self {
+    pub(super) fn start(
+        built_in: Option<Arc<dyn BuiltIn>>,
+        settings: Settings,
+        changes: mpsc::Receiver<Change>,
+    ) -> Self {
         // Capacity 1: the only message is the request to stop.
         let (sender, orders) = mpsc::channel(1);
         Self {
             commands: sender,
-            supervisor: tokio::spawn(supervise(settings, changes, orders)),
+            supervisor: tokio::spawn(supervise(built_in, settings, changes, orders)),
         }
     }
 

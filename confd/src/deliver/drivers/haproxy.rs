@@ -46,6 +46,10 @@ async fn connect(socket: &Path) -> std::io::Result<UnixStream> {
 
 /// Sends one command and returns the whole response.
 pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String, Fault> {
+    send_within(socket, command, RESPONSE_TIMEOUT).await
+}
+
+async fn send_within(socket: &Path, command: &str, limit: Duration) -> Result<String, Fault> {
     let failed = |error: std::io::Error| {
         fault_with_hint(
             format!("haproxy at {}: {error}", socket.display()),
@@ -69,7 +73,7 @@ pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String,
         }?;
         Ok(String::from_utf8_lossy(&response).into_owned())
     };
-    match tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await {
+    match tokio::time::timeout(limit, exchange).await {
         Ok(response) => response.map_err(failed),
         Err(_) => Err(failed(std::io::ErrorKind::TimedOut.into())),
     }
@@ -78,7 +82,7 @@ pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String,
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
 pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
     let before = parse_processes(&send_command(socket, "show proc").await?);
-    let mut found = parse_verdict(&send_command(socket, "reload").await?);
+    let mut found = parse_verdict(&send_within(socket, "reload", Duration::MAX).await?);
     loop {
         match found {
             Verdict::Accepted => return Ok(()),

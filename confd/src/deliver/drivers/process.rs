@@ -20,6 +20,9 @@ const OVERLAP: Duration = Duration::from_millis(100);
 /// Poll interval during [`OVERLAP`]. New workers start in about 5 ms.
 const OVERLAP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// How long a fast handover waits for a master. A supervisor restarts one within this time.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Parses a signal name without the `SIG` prefix.
 pub(crate) fn signal_number(name: &str) -> Option<Signal> {
     Some(match name {
@@ -86,28 +89,44 @@ pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Re
     Ok(command::run("systemctl", &probe, limit).await?)
 }
 
-/// Runs `nginx -t`, sends SIGHUP and waits for new workers, which prove that the reload succeeded.
+/// Runs `nginx -t`, sends SIGHUP and waits for new workers, which prove that the reload succeeded. The time in which the
+/// master works does not count against `proof_timeout`, so a slow reload is not taken for a rejection.
 pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Result<(), Fault> {
     let mut check = (!settings.command.is_empty()).then(|| format!("{} -t", settings.command));
     let limit = resource.check_cmd_timeout;
     if let Some(check) = check.take_if(|_| !settings.is_fast) {
         command::run("nginx -t", &check, limit).await?;
     }
-    let master = nginx_master(&settings.pid_file)?;
+    let mut master = running_master(settings).await?;
     let mut others = BTreeSet::new();
-    let before = children(master, &mut others).await;
+    let mut before = children(master, &mut others).await;
     signal(&settings.pid_file, "HUP")?;
     let started = Instant::now();
+    let (mut idle_since, mut ticks) = (started, idle_ticks(master));
     loop {
         let now = children(master, &mut others).await;
         if took_over(&before, &now) {
             return Ok(());
         }
-        if started.elapsed() >= settings.proof_timeout {
+        if let Some(new) = read_pid(&settings.pid_file)
+            .ok()
+            .filter(|new| *new != master)
+        {
+            // nginx was restarted, possibly with the earlier file.
+            master = new;
+            others.clear();
+            before = children(master, &mut others).await;
+            signal(&settings.pid_file, "HUP")?;
+            continue;
+        }
+        let earlier = std::mem::replace(&mut ticks, idle_ticks(master));
+        if ticks.is_none() || ticks != earlier {
+            idle_since = Instant::now();
+        }
+        if idle_since.elapsed() >= settings.proof_timeout {
             break;
         }
-        let in_overlap = settings.is_fast && started.elapsed() < OVERLAP;
-        if in_overlap {
+        if settings.is_fast && idle_since.elapsed() < OVERLAP {
             let old = superseded(&before, &now).into_iter();
             for worker in old.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
                 // Graceful shutdown ("Controlling nginx"). If this fails, the master requests the same shortly.
@@ -116,8 +135,9 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         } else if let Some(check) = check.take() {
             // The master checks the file itself and keeps its old configuration if it is bad, but it does not say why.
             command::run("nginx -t", &check, limit).await?;
+            continue;
         }
-        tokio::time::sleep(if in_overlap {
+        tokio::time::sleep(if settings.is_fast && started.elapsed() < OVERLAP {
             OVERLAP_POLL_INTERVAL
         } else {
             POLL_INTERVAL
@@ -131,6 +151,30 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         ),
         "nginx rejects a reload silently; see its error log for the reason",
     ))
+}
+
+/// The CPU time that a process has used; `None` while it runs, waits for the CPU or the disk, or is stopped.
+fn idle_ticks(pid: Pid) -> Option<u64> {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
+    let stat = stat.unwrap_or_default();
+    let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+    let mut fields = rest.split_whitespace();
+    let is_busy = matches!(fields.next(), Some("R" | "D" | "T"));
+    // User and system time are fields 14 and 15 (proc(5)).
+    let times = fields.skip(10).take(2).flat_map(str::parse::<u64>);
+    (!is_busy).then(|| times.sum())
+}
+
+async fn running_master(settings: &NginxSettings) -> Result<Pid, Fault> {
+    let end = Instant::now() + RESTART_TIMEOUT;
+    loop {
+        match nginx_master(&settings.pid_file) {
+            Err(_) if settings.is_fast && Instant::now() < end => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            found => return found,
+        }
+    }
 }
 
 fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {

@@ -45,6 +45,11 @@ impl Reconciler {
         Next::Nothing
     }
 
+    /// Schedules a pass, because any key may have changed.
+    pub(in crate::decide::agent) fn keys_replaced(&mut self, now: Duration) {
+        self.schedule.debounce(now);
+    }
+
     pub(in crate::decide::agent) fn service_starting(&mut self) {
         // During a pass, the service may read either the old or the new file.
         self.exec.read_at_start = self.exec.state.is_enabled() && !self.is_busy();

@@ -1,0 +1,40 @@
+//! The agent's shutdown: lets running steps finish, and saves their results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Runner;
+use crate::decide::agent::Effect;
+
+/// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Runner {
+    /// Waits for running steps and records their results, without starting new steps.
+    pub(super) async fn drain(&mut self) {
+        let end = Instant::now() + DRAIN_TIMEOUT;
+        while self.jobs.running_steps() > 0 {
+            match tokio::time::timeout_at(end, self.jobs.step_finished()).await {
+                Ok(Some(result)) => {
+                    let mut effects = Vec::new();
+                    self.step_finished(result, &mut effects);
+                    effects.retain(|effect| {
+                        matches!(
+                            effect,
+                            Effect::Save { .. } | Effect::SaveCopy { .. } | Effect::Discard { .. }
+                        )
+                    });
+                    effects
+                        .into_iter()
+                        .for_each(|effect| self.jobs.perform(effect));
+                }
+                _ => break,
+            }
+        }
+        let manifest = Arc::new(self.machine.manifest().clone());
+        self.jobs.perform(Effect::Save { manifest });
+        self.publish();
+    }
+}

@@ -1,0 +1,55 @@
+//! Passes the proxy's output on to muster's own, through two named pipes in its folder.
+//!
+//! The proxy holds each pipe open for reading too, and without blocking. While no muster reads, it therefore gets no
+//! SIGPIPE and never waits: a pipe keeps the first lines for the next muster and drops the rest.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write};
+use std::path::Path;
+
+use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
+use rustix::io::Errno;
+
+pub(crate) const STDOUT: &str = "stdout";
+pub(crate) const STDERR: &str = "stderr";
+/// The largest pipe that the kernel gives any user by default.
+const PIPE_BYTES: usize = 1 << 20;
+
+/// Opens a pipe for the proxy.
+pub(crate) fn writer(folder: &Path, name: &str) -> io::Result<File> {
+    open(&folder.join(name), OFlags::NONBLOCK)
+}
+
+/// Starts a thread for each pipe. They run until muster exits.
+pub(crate) fn relay(folder: &Path) {
+    let started = relay_to(&folder.join(STDOUT), io::stdout())
+        .and_then(|()| relay_to(&folder.join(STDERR), io::stderr()));
+    if let Err(error) = started {
+        tracing::warn!(%error, "the proxy's output is not shown");
+    }
+}
+
+fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<()> {
+    let mut pipe = BufReader::new(open(path, OFlags::empty())?);
+    let work = move || {
+        let mut line = Vec::new();
+        while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
+            // muster's own output may be closed.
+            let _ = target.write_all(&line);
+            line.clear();
+        }
+    };
+    let thread = std::thread::Builder::new().name("proxy output".to_owned());
+    thread.spawn(work).map(drop)
+}
+
+fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+    match mknodat(CWD, path, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0) {
+        Ok(()) | Err(Errno::EXIST) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let pipe = rustix::fs::open(path, OFlags::RDWR | OFlags::CLOEXEC | flags, Mode::empty())?;
+    // The default size works too.
+    let _ = rustix::pipe::fcntl_setpipe_size(&pipe, PIPE_BYTES);
+    Ok(pipe.into())
+}

@@ -1,0 +1,271 @@
+//! A running proxy: its master, which leads a process group with the workers. A record in the proxy's folder lets a later
+//! muster find it. The boot id and the start time tell it from another process with the same PID.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
+use serde::{Deserialize, Serialize};
+
+use crate::proxy::{Front, Proxy, STOP_TIMEOUT};
+
+/// Name of the record.
+const NAME: &str = "process.json";
+/// A proxy closes its ports within milliseconds of its stop signal. One that takes this long is stuck, and is killed.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Poll interval for the end of an adopted master on kernels before 5.3, which cannot report it.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Process {
+    proxy: Proxy,
+    boot: String,
+    /// The master, and the id of the group.
+    pub(crate) pid: i32,
+    /// The master's start time in clock ticks since boot.
+    started: u64,
+    /// What a reload cannot change, besides the addresses; see [`identity`].
+    identity: String,
+    pub(crate) sockets: Vec<SocketAddr>,
+}
+
+impl Process {
+    /// Describes the master that was just started for `front`.
+    pub(crate) fn new(front: &Front, pid: u32) -> Self {
+        let pid = pid.cast_signed();
+        Self {
+            proxy: front.proxy,
+            boot: confd::boot_id(),
+            pid,
+            started: Stat::of(pid).map_or(0, |stat| stat.started),
+            identity: identity(front),
+            sockets: front.sockets(),
+        }
+    }
+
+    pub(crate) fn record(&self, folder: &Path) -> io::Result<()> {
+        replace(&folder.join(NAME), &serde_json::to_string(self)?)
+    }
+
+    pub(crate) fn is_recorded(folder: &Path) -> bool {
+        folder.join(NAME).exists()
+    }
+
+    pub(crate) fn forget(folder: &Path) {
+        // A record that stays names no running process.
+        let _ = std::fs::remove_file(folder.join(NAME));
+    }
+
+    /// The recorded proxy, if its master or one of its workers still runs.
+    pub(crate) fn find(folder: &Path) -> Option<Self> {
+        let found: Self = serde_json::from_slice(&std::fs::read(folder.join(NAME)).ok()?).ok()?;
+        let is_worker = |member: Stat| member.name == found.proxy.name();
+        let is_running = found.pid > 1
+            && found.boot == confd::boot_id()
+            && (found.has_master() || found.members().any(is_worker));
+        is_running.then_some(found)
+    }
+
+    /// Whether a reload is enough to make it the proxy that `front` describes.
+    pub(crate) fn serves(&self, front: &Front) -> bool {
+        // A master that is shutting down has closed its ports.
+        self.has_master()
+            && !self.sockets.iter().all(is_free)
+            && self.identity == identity(front)
+            && self.sockets == front.sockets()
+    }
+
+    fn has_master(&self) -> bool {
+        Stat::of(self.pid).is_some_and(|stat| stat.started == self.started && !stat.has_ended)
+    }
+
+    /// The running processes of the group. The kernel reuses the master's PID only after all have ended.
+    fn members(&self) -> impl Iterator<Item = Stat> {
+        let is_reused = Stat::of(self.pid).is_some_and(|stat| stat.started != self.started);
+        let entries = std::fs::read_dir("/proc").ok().filter(|_| !is_reused);
+        let entries = entries.into_iter().flatten().flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        pids.filter_map(Stat::of)
+            .filter(|stat| stat.group == self.pid && !stat.has_ended)
+    }
+
+    fn is_gone(&self) -> bool {
+        !self.has_master() && self.members().next().is_none()
+    }
+
+    /// Whether the master handles signals and has a worker. A reload before that would kill it.
+    pub(crate) fn is_ready(&self) -> bool {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid));
+        let status = status.unwrap_or_default();
+        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let caught = caught.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        // The lowest bit is SIGHUP.
+        caught.is_some_and(|mask| mask & 1 == 1) && self.has_master() && self.members().count() > 1
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        if let Some(pid) = Pid::from_raw(self.pid).filter(|_| self.has_master()) {
+            // Fails only if the master has just exited.
+            let _ = kill_process(pid, signal);
+        }
+    }
+
+    fn signal_group(&self, signal: Signal) {
+        if let Some(group) = Pid::from_raw(self.pid).filter(|_| !self.is_gone()) {
+            // Fails only if the group has just ended.
+            let _ = kill_process_group(group, signal);
+        }
+    }
+
+    /// Blocks until the master, which need not be a child, has exited.
+    pub(crate) fn wait(&self) {
+        let handle =
+            Pid::from_raw(self.pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+        while self.has_master() {
+            let polled = handle
+                .as_ref()
+                .map(|handle| poll(&mut [PollFd::new(handle, PollFlags::IN)], None));
+            if !matches!(polled, Some(Ok(_))) {
+                std::thread::sleep(EXIT_POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// Stops the proxy gracefully. Blocks until its ports are free, and for up to `wait` until it has ended. Requests
+    /// that are still open then get the rest of [`STOP_TIMEOUT`] in the background.
+    pub(crate) fn retire(&self, wait: Duration) {
+        let signal = match self.proxy {
+            Proxy::Nginx => Signal::QUIT,
+            Proxy::Haproxy => Signal::USR1,
+        };
+        match self.has_master() {
+            true => self.signal(signal),
+            false => self.signal_group(signal),
+        }
+        let is_released = || self.sockets.iter().all(is_free) || self.is_gone();
+        if wait_until(RELEASE_TIMEOUT, is_released) {
+            let rest = STOP_TIMEOUT.saturating_sub(wait);
+            if wait_until(wait, || self.is_gone())
+                || (!rest.is_zero() && self.kill_after(rest).is_ok())
+            {
+                return;
+            }
+        }
+        tracing::warn!("the proxy did not stop in time; killing it");
+        self.signal_group(Signal::KILL);
+        wait_until(RELEASE_TIMEOUT, || self.is_gone());
+    }
+
+    /// Leaves a shell that kills the group after `delay`, also if muster has exited. It ends with the group.
+    fn kill_after(&self, delay: Duration) -> io::Result<()> {
+        let (group, seconds) = (self.pid, delay.as_secs());
+        let script = format!(
+            "left={seconds}; while kill -s 0 -- -{group}; do \
+             [ $left -gt 0 ] || {{ kill -s KILL -- -{group}; exit; }}; left=$((left - 1)); sleep 1; done"
+        );
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", &script]).process_group(0);
+        command.stdin(Stdio::null());
+        let mut shell = command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        std::thread::Builder::new()
+            .spawn(move || shell.wait())
+            .map(drop)
+    }
+}
+
+fn is_free(address: &SocketAddr) -> bool {
+    !TcpListener::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+}
+
+/// The command line, and the version of the program's file.
+fn identity(front: &Front) -> String {
+    let file = std::fs::metadata(&front.program).map(|file| (file.size(), file.mtime()));
+    format!("{} {:?}", front.process().command, file.ok())
+}
+
+/// Replaces a file in one step.
+pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let staged = path.with_extension("new");
+    std::fs::write(&staged, text)?;
+    std::fs::rename(&staged, path)
+}
+
+/// Returns whether the condition came true in time.
+fn wait_until(limit: Duration, condition: impl Fn() -> bool) -> bool {
+    let end = Instant::now() + limit;
+    while !condition() {
+        if Instant::now() >= end {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
+}
+
+/// Fields of `/proc/PID/stat` (proc(5)).
+struct Stat {
+    name: String,
+    has_ended: bool,
+    group: i32,
+    started: u64,
+}
+
+impl Stat {
+    fn of(pid: i32) -> Option<Self> {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
+        let mut fields = rest.split_whitespace();
+        Some(Self {
+            name: name.to_owned(),
+            has_ended: matches!(fields.next()?, "Z" | "X"),
+            group: fields.nth(1)?.parse().ok()?,
+            started: fields.nth(16)?.parse().ok()?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_names_no_process_of_another_boot_or_start_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut child = Command::new("sleep")
+            .arg("60")
+            .process_group(0)
+            .spawn()
+            .unwrap();
+        let pid = child.id().cast_signed();
+        let process = Process {
+            proxy: Proxy::Nginx,
+            boot: confd::boot_id(),
+            pid,
+            started: Stat::of(pid).unwrap().started,
+            identity: String::new(),
+            sockets: Vec::new(),
+        };
+        let is_found = |change: fn(&mut Process)| {
+            let mut process = process.clone();
+            change(&mut process);
+            process.record(folder.path()).unwrap();
+            Process::find(folder.path()).is_some()
+        };
+        assert!(is_found(|_| {}));
+        assert!(!is_found(|process| process.boot.push('x')));
+        assert!(!is_found(|process| process.started += 1));
+        process.kill_after(Duration::ZERO).unwrap();
+        assert!(!child.wait().unwrap().success());
+        assert!(!is_found(|_| {}));
+    }
+}

@@ -1,0 +1,203 @@
+//! Keeps the proxy running: adopts or starts it, and starts it again when its master dies. The proxy does not depend on
+//! muster, so it outlives a crash. Its resource handles reloads.
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use confd::deliver::supervisor::{Change, SupervisorCommand};
+use rustix::process::{getpid, getppid};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::output;
+use crate::process::{self, Process};
+use crate::proxy::{Front, STOP_TIMEOUT};
+
+/// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
+const RESTART: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+/// A proxy that runs this long is restarted immediately again.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// How long a shutdown waits for open requests. A longer wait would keep the ports closed during a restart.
+const STOP_WAIT: Duration = Duration::from_millis(200);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Programs that run as PID 1 of a container and exit with their child.
+const INITS: [&str; 4] = ["catatonit", "docker-init", "dumb-init", "tini"];
+
+/// Reports how the master ended.
+type Exit = oneshot::Receiver<String>;
+
+pub(crate) struct Supervisor<'a> {
+    front: &'a Front,
+    /// The newest proxy, which may have lost its master.
+    current: Mutex<Option<Process>>,
+}
+
+impl<'a> Supervisor<'a> {
+    /// `found` is the proxy that an earlier run left.
+    pub(crate) fn new(front: &'a Front, found: Option<Process>) -> Self {
+        Self {
+            front,
+            current: Mutex::new(found),
+        }
+    }
+
+    /// Runs until it is ordered to stop. Then it stops the proxy, unless `keep` is set.
+    pub(crate) async fn run(
+        self,
+        is_adopted: bool,
+        keep: bool,
+        changes: mpsc::Receiver<Change>,
+        mut commands: mpsc::Receiver<SupervisorCommand>,
+    ) {
+        let obeying = async {
+            while let Some(SupervisorCommand::Signal(signal)) = commands.recv().await {
+                if let Some(process) = self.current() {
+                    process.signal(signal);
+                }
+            }
+        };
+        tokio::select! {
+            // Cancel safe: `current` names every proxy that is not retired.
+            () = self.keep_running(is_adopted, changes) => {}
+            () = obeying => {}
+        }
+        if keep && self.current().is_some() {
+            return tracing::info!("the proxy keeps running; stop it with --proxy-stop");
+        }
+        self.retire(match ends_container() {
+            true => STOP_TIMEOUT,
+            false => STOP_WAIT,
+        })
+        .await;
+        Process::forget(&self.front.folder);
+    }
+
+    /// Returns only if confd ends before the proxy's file is in place.
+    async fn keep_running(&self, is_adopted: bool, mut changes: mpsc::Receiver<Change>) {
+        let mut adopted = self.current().filter(|_| is_adopted);
+        let mut unanswered = None;
+        if adopted.is_none() {
+            let Some(change) = changes.recv().await else {
+                return;
+            };
+            unanswered = Some(change);
+        }
+        let mut delay = Duration::ZERO;
+        loop {
+            let since = Instant::now();
+            let started = match adopted.take() {
+                Some(process) => adopt(process),
+                None => self.start().await,
+            };
+            match started {
+                Ok((process, exit)) => {
+                    let ended = self.watch(&process, exit, &mut unanswered).await;
+                    tracing::warn!("the proxy's master ended ({ended}); starting it again");
+                }
+                Err(error) => tracing::error!(%error, "the proxy could not be started"),
+            }
+            if since.elapsed() >= STABLE_AFTER {
+                delay = Duration::ZERO;
+            }
+            tokio::time::sleep(delay).await;
+            delay = (delay * 2).clamp(RESTART.0, RESTART.1);
+        }
+    }
+
+    /// Reports the start to confd once the proxy can be reloaded. Returns how its master ended.
+    async fn watch(
+        &self,
+        process: &Process,
+        exit: Exit,
+        unanswered: &mut Option<Change>,
+    ) -> String {
+        let announce = async {
+            while !process.is_ready() {
+                tokio::time::sleep(READY_POLL_INTERVAL).await;
+            }
+            let file = self.front.master_file();
+            if let Err(error) = process::replace(&file, &format!("{}\n", process.pid)) {
+                tracing::error!(%error, file = %file.display(), "cannot write the proxy's PID file");
+            }
+            if let Some(change) = unanswered.take() {
+                // Fails only if confd has stopped waiting.
+                let _ = change.send(Ok(()));
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            // Neither arm holds state.
+            ended = exit => ended.unwrap_or_default(),
+            never = announce => never,
+        }
+    }
+
+    /// Retires the last proxy and starts a new one on the file that is in place.
+    async fn start(&self) -> io::Result<(Process, Exit)> {
+        self.retire(Duration::ZERO).await;
+        let folder = &self.front.folder;
+        let mut command = Command::new("/bin/sh");
+        // `exec` replaces the shell, so that the master leads the group.
+        command.args(["-c", &format!("exec {}", self.front.process().command)]);
+        command.process_group(0).stdin(Stdio::null());
+        command.stdout(output::writer(folder, output::STDOUT)?);
+        command.stderr(output::writer(folder, output::STDERR)?);
+        let mut child = command.spawn()?;
+        let process = Process::new(self.front, child.id());
+        self.set_current(Some(process.clone()));
+        tracing::info!(pid = process.pid, "service started");
+        if let Err(error) = process.record(folder) {
+            tracing::warn!(%error, "cannot record the proxy's process, so the next start cannot adopt it");
+        }
+        let exit = in_thread(move || match child.wait() {
+            Ok(status) => status.to_string(),
+            Err(error) => error.to_string(),
+        });
+        Ok((process, exit?))
+    }
+
+    async fn retire(&self, wait: Duration) {
+        if let Some(process) = self.current() {
+            // Fails only during shutdown.
+            let _ = tokio::task::spawn_blocking(move || process.retire(wait)).await;
+            self.set_current(None);
+        }
+    }
+
+    fn current(&self) -> Option<Process> {
+        let current = self.current.lock();
+        current.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_current(&self, process: Option<Process>) {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = process;
+    }
+}
+
+fn adopt(process: Process) -> io::Result<(Process, Exit)> {
+    tracing::info!(pid = process.pid, "adopted the running proxy");
+    let master = process.clone();
+    let exit = in_thread(move || {
+        master.wait();
+        "exit status unknown".to_owned()
+    });
+    Ok((process, exit?))
+}
+
+/// Waits in a thread that, unlike a blocking task, does not delay muster's exit.
+fn in_thread(wait: impl FnOnce() -> String + Send + 'static) -> io::Result<Exit> {
+    let (sender, exit) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("proxy master".to_owned());
+    thread.spawn(move || sender.send(wait()))?;
+    Ok(exit)
+}
+
+/// Whether muster's exit ends a container, and with it the requests that the proxy is finishing.
+fn ends_container() -> bool {
+    let init = std::fs::read_to_string("/proc/1/comm").unwrap_or_default();
+    getpid().is_init()
+        || (getppid().is_some_and(|parent| parent.is_init()) && INITS.contains(&init.trim()))
+}

@@ -1,0 +1,252 @@
+//! One front end whose muster can be stopped and started again, with a mock engine that runs one container.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use end_to_end::fake_engine::{self, FakeEngine};
+use end_to_end::process::{Process, Signal};
+use end_to_end::store::{Maker, Store};
+use end_to_end::{http, port, wait};
+use serde_json::json;
+
+use super::traffic::{self, HOST, Seen, Traffic};
+use crate::routes::MUSTER;
+
+/// After a start, the saved keys stand in for less than this time. A wrong table would be served by then.
+const SETTLE: Duration = Duration::from_millis(700);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    Up,
+    /// `muster up` with an external store.
+    UpBesideStore,
+    /// `muster confd`, with a store and a registrator as other processes.
+    Confd,
+}
+
+pub(super) struct Site {
+    shape: Shape,
+    pub(super) proxy: &'static str,
+    pub(super) address: SocketAddr,
+    /// The value of `--proxy-listen`; empty for none.
+    pub(super) listen: String,
+    /// The address of the engine that the next start uses.
+    pub(super) docker_host: String,
+    /// Shell commands that run before muster.
+    pub(super) prelude: String,
+    pub(super) muster: Option<Process>,
+    pub(super) store: Option<Store>,
+    pub(super) engine: FakeEngine,
+    pub(super) service: u16,
+    endpoint: String,
+    registrator: Option<Process>,
+    data: tempfile::TempDir,
+}
+
+impl Site {
+    pub(super) fn new(shape: Shape, proxy: &'static str) -> Self {
+        let store = (shape != Shape::Up).then(|| Store::start(Maker::Muster(MUSTER.into())));
+        let own = || format!("http://127.0.0.1:{}", port::free());
+        let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
+        let engine = FakeEngine::start();
+        let mut site = Self {
+            shape,
+            proxy,
+            address,
+            listen: address.to_string(),
+            docker_host: engine.address(),
+            prelude: String::new(),
+            muster: None,
+            endpoint: store.as_ref().map_or_else(own, Store::endpoint),
+            store,
+            engine,
+            service: traffic::service(),
+            registrator: None,
+            data: tempfile::tempdir().expect("a folder"),
+        };
+        site.run_container("drill");
+        if shape == Shape::Confd {
+            let mut command = Command::new(MUSTER);
+            command.args(["registrator", "--internal", "--endpoints", &site.endpoint]);
+            command.args(["--docker-host", &site.docker_host]);
+            site.registrator = Some(Process::spawn("registrator", &mut command));
+        }
+        site
+    }
+
+    /// Starts a container that claims `NAME.test`.
+    pub(super) fn run_container(&self, name: &str) {
+        let id = format!(
+            "{:0<64}",
+            name.bytes()
+                .map(|byte| byte.to_string())
+                .collect::<String>()
+        );
+        let mut container = fake_engine::container(&id, name, "127.0.0.1", None);
+        let port = format!("{}/tcp", self.service);
+        container["Config"]["ExposedPorts"] = json!({&port: {}});
+        container["NetworkSettings"]["Ports"] = json!({&port: null});
+        container["Config"]["Labels"] =
+            json!({"muster.name": name, "muster.route": format!("{name}.test")});
+        self.engine.put(container);
+        self.engine.says("start", &id);
+    }
+
+    /// Makes the next starts run in a mount namespace of their own, after `mount` with these arguments.
+    pub(super) fn mount(&mut self, arguments: &str) {
+        let user = match rustix::process::geteuid().is_root() {
+            true => "",
+            false => "--map-current-user --keep-caps",
+        };
+        self.prelude += &format!(
+            "\nexec unshare {user} --mount sh -c 'mount {arguments} && exec \"$0\" \"$@\"' \"$0\" \"$@\""
+        );
+    }
+
+    pub(super) fn state(&self) -> PathBuf {
+        self.data.path().join("confd")
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new("sh");
+        command.args([
+            "-c",
+            &format!("{}\nexec \"$0\" \"$@\"", self.prelude),
+            MUSTER,
+        ]);
+        match self.shape {
+            Shape::Confd => command.args(["confd", "--state-dir"]).arg(self.state()),
+            _ => command
+                .args(["up", "--docker-host", &self.docker_host, "--data-dir"])
+                .arg(self.data.path()),
+        };
+        command
+    }
+
+    pub(super) fn spawn(&self, flags: &[&str]) -> Process {
+        let mut command = self.command();
+        match self.shape {
+            Shape::Up => command.args(["--listen-client-urls", &self.endpoint]),
+            _ => command.args(["--endpoints", &self.endpoint]),
+        };
+        if !self.listen.is_empty() {
+            command.args(["--proxy-listen", &self.listen]);
+        }
+        Process::spawn("muster", command.args(["--proxy", self.proxy]).args(flags))
+    }
+
+    /// Starts muster, and waits until it supervises a proxy.
+    pub(super) fn start(&mut self, flags: &[&str]) {
+        let line = match self.shape {
+            Shape::Confd => "pid=",
+            _ => "muster is up",
+        };
+        let muster = self.spawn(flags);
+        self.muster.insert(muster).wait_line(line, wait::LONG);
+    }
+
+    pub(super) fn end(&mut self, signal: Signal) {
+        let mut muster = self.muster.take().expect("a running muster");
+        muster.signal(signal);
+        let status = muster.wait_exit(wait::LONG);
+        assert_eq!(
+            status.success(),
+            signal != Signal::KILL,
+            "{}",
+            muster.tail()
+        );
+    }
+
+    pub(super) fn stop_proxy(&self) -> std::process::Output {
+        self.command()
+            .arg("--proxy-stop")
+            .output()
+            .expect("it runs")
+    }
+
+    #[track_caller]
+    pub(super) fn answers(&self, host: &str, status: u16) {
+        wait::until(&format!("{host} to answer {status}"), wait::LONG, || {
+            // An old worker accepts connections for a moment after a reload.
+            (0..10).try_for_each(|_| match http::get_from(self.address, host, "/")? {
+                response if response.status == status => Ok(()),
+                response => Err(response.status.to_string()),
+            })
+        });
+    }
+
+    /// Proves that muster controls the proxy: a new container gets its route.
+    #[track_caller]
+    pub(super) fn follows(&self, name: &str) {
+        self.run_container(name);
+        self.answers(&format!("{name}.test"), 200);
+    }
+
+    /// Runs an event under traffic, and prints what the clients saw.
+    pub(super) fn drill(&mut self, name: &str, event: impl FnOnce(&mut Self)) -> Seen {
+        self.answers(HOST, 200);
+        let traffic = Traffic::start(self.address);
+        event(self);
+        self.answers(HOST, 200);
+        std::thread::sleep(SETTLE);
+        let seen = traffic.stop();
+        println!(
+            "| {name} | {:?} | {} | {} of {} failed | {} ms | {} of 2 streams cut |",
+            self.shape,
+            self.proxy,
+            seen.failures.len(),
+            seen.requests,
+            seen.outage.as_millis(),
+            seen.cut
+        );
+        seen
+    }
+
+    /// The proxy's folder.
+    pub(super) fn folder(&self) -> Option<PathBuf> {
+        let of_root = std::fs::read_dir("/run/muster")
+            .into_iter()
+            .flatten()
+            .flatten();
+        let mut folders = of_root
+            .map(|entry| entry.path())
+            .chain([self.state().join("proxy")]);
+        let address = format!(":{}\"", self.address.port());
+        folders.find(|folder| read(&folder.join("process.json")).contains(&address))
+    }
+
+    pub(super) fn master(&self) -> rustix::process::Pid {
+        wait::until("the master's PID", wait::LONG, || {
+            let text = read(&self.folder().ok_or("no folder")?.join("master.pid"));
+            text.trim()
+                .parse()
+                .ok()
+                .and_then(rustix::process::Pid::from_raw)
+                .ok_or(text)
+        })
+    }
+
+    /// Makes the saved keys those of an earlier boot.
+    pub(super) fn pretend_reboot(&self) {
+        let (file, boot) = (
+            self.state().join("proxy-keys.json"),
+            read(Path::new("/proc/sys/kernel/random/boot_id")),
+        );
+        let text = read(&file);
+        assert!(text.contains(boot.trim()), "{text}");
+        std::fs::write(file, text.replace(boot.trim(), "earlier")).expect("written");
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        self.muster = None;
+        self.stop_proxy();
+    }
+}
+
+pub(super) fn read(file: &Path) -> String {
+    std::fs::read_to_string(file).unwrap_or_default()
+}
