@@ -50,7 +50,7 @@ pub struct RequestArgs {
     /// File to which the proxy appends a line for each request, with its route, service and instance [default: none]
     #[arg(long, value_name = "FILE", env = "MUSTER_PROXY_ACCESS_LOG")]
     pub proxy_access_log: Option<PathBuf>,
-    /// HTML page for routes that have no instance, up to 64 KiB
+    /// HTML page for routes that have no instance, up to 32 KiB
     #[arg(
         long = "proxy-503-page",
         value_name = "FILE",

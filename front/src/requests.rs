@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::ports::{Listen, Wanted};
 
-/// 64 KiB: haproxy sends the page from one buffer.
-const PAGE_BYTES_MAX: u64 = 64 << 10;
+/// 32 KiB: haproxy sends the page from one buffer.
+const PAGE_BYTES_MAX: u64 = 32 << 10;
 /// Open files of one proxy process; a request needs two. nginx reserves 400 bytes for each, in every worker.
 const FILES_MAX: u64 = 65_536;
 /// The first nginx with the directive `http2`.
@@ -113,8 +113,12 @@ impl Requests {
         vars["unavailable_page"] = json!(self.page(folder).map(|(file, _)| file));
         vars["compress"] = json!(self.options.compress);
         let Some(nginx) = &self.nginx else {
-            // A tenth is left for health checks, listeners and idle connections.
-            vars["maxconn"] = json!(self.files * 9 / 20);
+            // With 0, haproxy derives the number from the hard limit, which may be a billion.
+            vars["maxconn"] = json!(if self.files < FILES_MAX {
+                0
+            } else {
+                FILES_MAX / 2
+            });
             vars["access_log"] = json!(access_log.as_ref().map(|_| "fd@3"));
             return;
         };
@@ -177,7 +181,7 @@ pub(crate) fn read_page(path: &Path) -> Result<Vec<u8>, &'static str> {
         .and_then(|file| file.take(PAGE_BYTES_MAX + 1).read_to_end(&mut page));
     match read {
         Err(_) => Err("cannot be read"),
-        Ok(bytes) if bytes as u64 > PAGE_BYTES_MAX => Err("is larger than 64 KiB"),
+        Ok(bytes) if bytes as u64 > PAGE_BYTES_MAX => Err("is larger than 32 KiB"),
         Ok(_) => Ok(page),
     }
 }

@@ -1,7 +1,5 @@
 # haproxy's whole configuration, with instances from `muster dns`: instance changes need neither confd nor a reload.
-# Only a new service does. haproxy reads a record's weight in steps of 256 and ignores its priority, so instances with weights
-# up to 256 get equal shares, standbys included. The last instance of a service gets requests until it fails its check, also
-# if it is drained. The template `haproxy` has none of these limits.
+# Only a new service does. Weights, priorities and draining have limits here; see docs/dns.md.
 src: haproxy-dns.cfg.tera
 dest: /etc/haproxy/haproxy.cfg
 mode: "0644"

@@ -20,6 +20,7 @@ vars:
   #   certificates: [{names: [shop.example.com, "*.shop.example.com"], file: /etc/haproxy/certs/shop.pem}]
   #   certificates_folder: /etc/haproxy/certs
   balance: roundrobin
+  # 0 takes as many connections as the hard limit of open files allows.
   maxconn: 16384
   # The account that haproxy switches to. Leave empty if it is not started as root.
   user: haproxy
@@ -28,7 +29,7 @@ vars:
   timeout: 24h
   # Compresses text on every route.
   compress: false
-  # An HTML file for routes without an instance, up to 64 KiB.
+  # An HTML file for routes without an instance, up to 32 KiB.
   unavailable_page: ""
   # Where a line for each request goes, as in haproxy's `log`: stdout, /dev/log, an address. Empty for nowhere.
   access_log: ""

@@ -14,7 +14,8 @@ mod rendering;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use agent::chain;
+use agent::failure::FAILED;
+use agent::{Failure, chain};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::daemon::run;
@@ -30,8 +31,6 @@ use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::{Config, Request, Verb};
 use crate::settings::layers;
 
-/// Exit code: the command failed or found an error.
-const FAILED: u8 = 1;
 /// Exit code: a file would change.
 const EXIT_PENDING: u8 = 2;
 
@@ -78,15 +77,15 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     )
 }
 
-#[expect(clippy::print_stderr, reason = "errors go to the terminal")]
+/// Prints a fault with the lines of the file that it is about.
 fn print_error(config: &Config, fault: &Fault) {
-    eprintln!("error: {}", fault.message);
-    if let Some(snippet) = excerpt::excerpt(&config.confdir, fault.location.as_deref()) {
-        eprint!("{snippet}");
-    }
-    if let Some(hint) = &fault.hint {
-        eprintln!("hint: {hint}");
-    }
+    let message = match excerpt::excerpt(&config.confdir, fault.location.as_deref()) {
+        Some(snippet) => format!("{}\n{}", fault.message, snippet.trim_end_matches('\n')),
+        None => fault.message.clone(),
+    };
+    Failure::new(message)
+        .maybe_hint(fault.hint.clone())
+        .report();
 }
 
 #[expect(clippy::print_stderr, reason = "notes must not mix with the output")]

@@ -158,7 +158,7 @@ pub(super) async fn events(config: &Config, json: bool) -> VerbResult {
     tokio::select! {
         // Safe to cancel: the process ends right after.
         _ = futures::future::join_all(follow) => {}
-        _ = tokio::signal::ctrl_c() => {}
+        () = agent::shutdown::interrupted() => {}
     }
     Ok(EXIT_SUCCESS)
 }
