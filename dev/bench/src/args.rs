@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 
-use crate::cases::{CASES, Case};
+use crate::cases::{CASES, Case, PROXY_CASES};
 use crate::cluster::Store;
+use crate::proxy::Proxy;
 
-/// Measures muster and etcd side by side on this machine
+/// Measures muster beside etcd, Traefik and Caddy on this machine
 #[derive(Debug, Parser)]
 #[command(name = "bench", version)]
 pub(crate) struct Args {
@@ -18,7 +19,10 @@ pub(crate) struct Args {
     /// Measure this store; repeatable
     #[arg(long = "store", value_name = "STORE", default_values = ["etcd", "muster"])]
     pub(crate) stores: Vec<Store>,
-    /// Runs per case and store
+    /// Measure this proxy in the proxy-… cases; repeatable
+    #[arg(long = "proxy", value_name = "PROXY", default_values = ["traefik", "caddy", "nginx", "haproxy"])]
+    pub(crate) proxies: Vec<Proxy>,
+    /// Runs per case and store or proxy
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
     /// Measured seconds per run, after a warm-up of one second
@@ -45,22 +49,23 @@ pub(crate) struct Args {
     /// Save the figures of every round in this file; cases that do not run keep theirs
     #[arg(long, value_name = "FILE", conflicts_with = "scale")]
     pub(crate) json: Option<PathBuf>,
-    /// Replace the generated table in this Markdown file
+    /// Replace the generated tables in this Markdown file
     #[arg(long, value_name = "FILE")]
     pub(crate) document: Option<PathBuf>,
 }
 
 impl Args {
-    pub(crate) fn selects(&self, case: &Case) -> bool {
+    pub(crate) fn selects<F>(&self, case: &Case<F>) -> bool {
         (self.cases.is_empty() && case.by_default)
             || self.cases.iter().any(|name| name == case.name)
     }
 }
 
 fn case_names() -> PossibleValuesParser {
-    CASES
-        .iter()
-        .map(|case| PossibleValue::new(case.name).help(case.about))
+    let stores = CASES.iter().map(|case| (case.name, case.about));
+    stores
+        .chain(PROXY_CASES.iter().map(|case| (case.name, case.about)))
+        .map(|(name, about)| PossibleValue::new(name).help(about))
         .into()
 }
 

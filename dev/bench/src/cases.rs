@@ -1,9 +1,10 @@
-//! The list of measurements. A case starts its own servers, runs once against one store and returns its figures.
+//! The list of measurements. A case starts its own servers, runs once against one store or proxy and returns its figures.
 
 mod agents;
 mod chain;
 mod failover;
 mod floor;
+mod proxies;
 mod requests;
 mod state;
 mod streams;
@@ -15,22 +16,25 @@ use end_to_end::process::Signal;
 use crate::Result;
 use crate::args::Args;
 use crate::cluster::Store;
+use crate::proxy::{Proxy, Scheme};
 use crate::report::{Figures, Metric};
 
 /// The load of etcd's own performance guide: 1,000 clients on 100 connections.
 const CLIENTS: usize = 1_000;
 const CONNECTIONS: usize = 100;
 
-pub(crate) struct Case {
+pub(crate) struct Case<F = fn(Run<'_>) -> Running<'_>> {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     /// The figures that the table shows.
     pub(crate) headline: &'static [Metric],
     pub(crate) by_default: bool,
-    pub(crate) run: fn(Run<'_>) -> Running<'_>,
+    pub(crate) run: F,
 }
 
-type Running<'a> = Pin<Box<dyn Future<Output = Result<Figures>> + 'a>>;
+type ProxyCase = Case<fn(&Args, Proxy) -> Running<'_>>;
+
+pub(crate) type Running<'a> = Pin<Box<dyn Future<Output = Result<Figures>> + 'a>>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Run<'a> {
@@ -164,5 +168,50 @@ pub(crate) const CASES: &[Case] = &[
         headline: &[Metric::MedianMs],
         by_default: false,
         run: |run| Box::pin(failover::outage(run, Signal::TERM)),
+    },
+];
+
+pub(crate) const PROXY_CASES: &[ProxyCase] = &[
+    ProxyCase {
+        name: "proxy-http",
+        about: "CPU per request; requests",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::requests(args, proxy, Scheme::Http)),
+    },
+    ProxyCase {
+        name: "proxy-https",
+        about: "the same over TLS",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::requests(args, proxy, Scheme::Https)),
+    },
+    ProxyCase {
+        name: "proxy-routes",
+        about: "CPU per request at 2,000 routes; as a multiple of one route",
+        headline: &[Metric::CpuUs, Metric::OverOneRoute],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::many_routes(args, proxy)),
+    },
+    ProxyCase {
+        name: "proxy-change",
+        about: "new route to its first response, at 1,000 routes",
+        headline: &[Metric::MedianMs],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::change(args, proxy)),
+    },
+    ProxyCase {
+        name: "proxy-sockets-9k",
+        about: "WebSockets held, of 9,000; new requests answered, of 10",
+        headline: &[Metric::Held, Metric::Answered],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::websockets(args, proxy, 9_000)),
+    },
+    ProxyCase {
+        name: "proxy-sockets-10k",
+        about: "the same, of 10,000",
+        headline: &[Metric::Held, Metric::Answered],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::websockets(args, proxy, 10_000)),
     },
 ];

@@ -1,13 +1,15 @@
 //! Measures muster and etcd side by side: the same load, in alternating rounds, on fresh data folders.
+//! Compares muster's proxies with Traefik and Caddy in the same way.
 //!
-//! `cases` lists the measurements, `cluster` starts the stores, `grpc` and `load` generate the load on one thread,
-//! and `report` writes the results.
+//! `cases` lists the measurements, `cluster` starts the stores and `proxy` the proxies, `grpc` and `load` generate
+//! the load on one thread, and `report` writes the results.
 
 mod args;
 mod cases;
 mod cluster;
 mod grpc;
 mod load;
+mod proxy;
 mod report;
 mod usage;
 
@@ -16,8 +18,8 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::args::Args;
-use crate::cases::{CASES, Case, Run};
-use crate::report::{Figures, Measurement, Report};
+use crate::cases::{CASES, PROXY_CASES, Run, Running};
+use crate::report::{Figures, Measurement, Report, Subject};
 
 /// Any failure ends the benchmark, so callers never need to tell errors apart.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -39,34 +41,46 @@ fn main() -> ExitCode {
 fn measure(args: &Args) -> Result<()> {
     let mut report = Report::read(args.json.as_deref())?;
     for case in CASES.iter().filter(|case| args.selects(case)) {
-        let mut measurement = Measurement::new(args)?;
-        for round in 1..=args.rounds {
-            for &store in &args.stores {
-                let figures = run_once(case, Run { args, store })?;
-                eprintln!(
-                    "{} {round}/{} {store:?}: {figures:.3?}",
-                    case.name, args.rounds
-                );
-                measurement.add(store, figures);
-            }
-        }
-        report.insert(case.name, measurement);
-        // After every case, so that a later failure loses nothing.
-        if let Some(path) = &args.json {
-            report.write(path)?;
-        }
+        let run = |store| (case.run)(Run { args, store });
+        alternate(args, &mut report, case.name, &args.stores, run)?;
     }
-    print!("{}", report.table(CASES.iter()));
+    for case in PROXY_CASES.iter().filter(|case| args.selects(case)) {
+        let run = |proxy| (case.run)(args, proxy);
+        alternate(args, &mut report, case.name, &args.proxies, run)?;
+    }
+    print!("{}", report.tables(|_| true));
     match &args.document {
         Some(path) => report.publish(path),
         None => Ok(()),
     }
 }
 
+/// Runs one case for all rounds, with each subject in turn.
+fn alternate<'a, S: Copy + Into<Subject>>(
+    args: &Args,
+    report: &mut Report,
+    case: &str,
+    subjects: &[S],
+    run: impl Fn(S) -> Running<'a>,
+) -> Result<()> {
+    let mut measurement = Measurement::new(args, subjects.iter().map(|&one| one.into()))?;
+    for round in 1..=args.rounds {
+        for &subject in subjects {
+            let figures = run_once(run(subject))?;
+            let subject: Subject = subject.into();
+            eprintln!("{case} {round}/{} {subject:?}: {figures:.3?}", args.rounds);
+            measurement.add(subject, figures);
+        }
+    }
+    report.insert(case, measurement);
+    // After every case, so that a later failure loses nothing.
+    args.json.as_ref().map_or(Ok(()), |path| report.write(path))
+}
+
 /// Each run has its own runtime, so none of its connections or tasks outlives it.
-fn run_once(case: &Case, run: Run<'_>) -> Result<Figures> {
+fn run_once(running: Running<'_>) -> Result<Figures> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    tokio::task::LocalSet::new().block_on(&runtime, (case.run)(run))
+    tokio::task::LocalSet::new().block_on(&runtime, running)
 }

@@ -1,4 +1,4 @@
-//! The results: every round as JSON, and a Markdown table of medians and ratios.
+//! The results: every round as JSON, and Markdown tables of medians and ratios.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,12 +8,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::args::Args;
-use crate::cases::{CASES, Case};
+use crate::cases::{CASES, Case, PROXY_CASES};
 use crate::cluster::Store;
+use crate::proxy::Proxy;
 
-/// A document names the cases of its table: `<!-- bench: put range -->`.
+/// A document names the cases of each table: `<!-- bench: put range -->`.
 const BEGIN: &str = "<!-- bench: ";
 const END: &str = "<!-- bench end -->";
+
+const STORE_HEAD: &str =
+    "| case | measures | etcd | muster | ratio (range) |\n|---|---|--:|--:|--:|\n";
+const PROXY_HEAD: &str = "| case | measures | Traefik | Caddy | muster, nginx | muster, haproxy |\n|---|---|--:|--:|--:|--:|\n";
+
+/// The program that a run measures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Subject {
+    Store(Store),
+    Proxy(Proxy),
+}
+
+impl From<Store> for Subject {
+    fn from(store: Store) -> Self {
+        Self::Store(store)
+    }
+}
+
+impl From<Proxy> for Subject {
+    fn from(proxy: Proxy) -> Self {
+        Self::Proxy(proxy)
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -31,6 +56,12 @@ pub(crate) enum Metric {
     OverSeparateFloor,
     /// Near 1, the generator limited the rate, and only `CpuUs` describes the server.
     GeneratorCores,
+    /// CPU time per request divided by that with a single route.
+    OverOneRoute,
+    /// Connections that still carry data after all were opened.
+    Held,
+    /// New requests that succeed meanwhile.
+    Answered,
 }
 
 impl Metric {
@@ -38,7 +69,8 @@ impl Metric {
         let unit = match self {
             Self::PerSecond => "/s",
             Self::MedianMs | Self::P99Ms | Self::StartMs => " ms",
-            Self::OverFloor | Self::OverSeparateFloor => " ×",
+            Self::OverFloor | Self::OverSeparateFloor | Self::OverOneRoute => " ×",
+            Self::Held | Self::Answered => return format!("{value:.0}"),
             Self::CpuUs => " µs",
             Self::ResidentMib => " MiB",
             Self::GeneratorCores => " cores",
@@ -57,19 +89,20 @@ pub(crate) struct Measurement {
     date: String,
     machine: String,
     versions: Vec<String>,
-    rounds: BTreeMap<Store, BTreeMap<Metric, Vec<f64>>>,
+    rounds: BTreeMap<Subject, BTreeMap<Metric, Vec<f64>>>,
 }
 
 impl Measurement {
-    pub(crate) fn new(args: &Args) -> Result<Self> {
+    pub(crate) fn new(args: &Args, subjects: impl Iterator<Item = Subject>) -> Result<Self> {
         let cpuinfo = std::fs::read_to_string("/proc/cpuinfo")?;
         let model = cpuinfo
             .lines()
             .find_map(|line| line.strip_prefix("model name\t: "));
         let cores = std::thread::available_parallelism()?;
-        let versions = args.stores.iter().map(|store| match store {
-            Store::Etcd => version(&args.etcd),
-            Store::Muster => version(&args.muster),
+        let versions = subjects.map(|subject| match subject {
+            Subject::Store(Store::Etcd) => version(&args.etcd),
+            Subject::Store(Store::Muster) => version(&args.muster),
+            Subject::Proxy(proxy) => proxy.version(),
         });
         Ok(Self {
             date: jiff::Timestamp::now().strftime("%F").to_string(),
@@ -79,8 +112,8 @@ impl Measurement {
         })
     }
 
-    pub(crate) fn add(&mut self, store: Store, figures: Figures) {
-        let rounds = self.rounds.entry(store).or_default();
+    pub(crate) fn add(&mut self, subject: impl Into<Subject>, figures: Figures) {
+        let rounds = self.rounds.entry(subject.into()).or_default();
         for (metric, value) in figures {
             rounds
                 .entry(metric)
@@ -101,26 +134,53 @@ impl Measurement {
 
     /// Both medians, then the median and the range of the ratios of each round.
     fn line(&self, metric: Metric) -> [String; 3] {
-        let values = [Store::Etcd, Store::Muster].map(|store| {
-            let values = self
-                .rounds
-                .get(&store)
-                .and_then(|rounds| rounds.get(&metric));
-            values.cloned().unwrap_or_default()
-        });
-        let mut ratios: Vec<_> = values[0]
-            .iter()
-            .zip(&values[1])
-            .map(|(etcd, muster)| muster / etcd)
-            .collect();
+        let stores = [Store::Etcd, Store::Muster];
+        let mut ratios = self.ratios(stores, metric);
         let ratio = match [0.5, 0.0, 1.0].map(|share| quantile(&mut ratios, share)) {
             [Some(median), Some(low), Some(high)] => format!("{median:.2} ({low:.2}–{high:.2})"),
             _ => String::new(),
         };
-        let [etcd, muster] = values.map(|mut values| {
-            quantile(&mut values, 0.5).map_or_else(String::new, |median| metric.format(median))
-        });
+        let [etcd, muster] = stores.map(|store| self.median(store, metric));
         [etcd, muster, ratio]
+    }
+
+    /// One cell for each proxy. Times are followed by their median ratio to Traefik's.
+    fn proxy_cells(&self, metrics: &[Metric]) -> String {
+        let line = |proxy, metric| {
+            let median = self.median(proxy, metric);
+            let is_time = matches!(metric, Metric::CpuUs | Metric::MedianMs);
+            match quantile(&mut self.ratios([Proxy::Traefik, proxy], metric), 0.5) {
+                Some(ratio) if is_time && proxy != Proxy::Traefik => {
+                    format!("{median} ({ratio:.2})")
+                }
+                _ => median,
+            }
+        };
+        let cell = |proxy| {
+            let lines: Vec<_> = metrics.iter().map(|metric| line(proxy, *metric)).collect();
+            lines.join("<br>")
+        };
+        [Proxy::Traefik, Proxy::Caddy, Proxy::Nginx, Proxy::Haproxy]
+            .map(cell)
+            .join(" | ")
+    }
+
+    fn values(&self, subject: impl Into<Subject>, metric: Metric) -> Vec<f64> {
+        let rounds = self.rounds.get(&subject.into());
+        let values = rounds.and_then(|rounds| rounds.get(&metric));
+        values.cloned().unwrap_or_default()
+    }
+
+    fn median(&self, subject: impl Into<Subject>, metric: Metric) -> String {
+        let median = quantile(&mut self.values(subject, metric), 0.5);
+        median.map_or_else(String::new, |median| metric.format(median))
+    }
+
+    /// The second subject's figure over the first one's, for each round.
+    fn ratios(&self, subjects: [impl Into<Subject>; 2], metric: Metric) -> Vec<f64> {
+        let [first, second] = subjects.map(|subject| self.values(subject, metric));
+        let rounds = first.iter().zip(&second);
+        rounds.map(|(first, second)| second / first).collect()
     }
 }
 
@@ -148,18 +208,31 @@ impl Report {
         self.0.insert(case.to_owned(), measurement);
     }
 
-    /// One row for each of `cases` that was measured, and the conditions below.
-    pub(crate) fn table<'a>(&self, cases: impl Iterator<Item = &'a Case>) -> String {
-        let mut table =
-            "| case | measures | etcd | muster | ratio (range) |\n|---|---|--:|--:|--:|\n"
-                .to_owned();
+    /// The tables of the stores and of the proxies, with the measured cases whose names are wanted.
+    pub(crate) fn tables(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let stores = CASES.iter().filter(|case| is_wanted(case.name));
+        let proxies = PROXY_CASES.iter().filter(|case| is_wanted(case.name));
+        self.table(STORE_HEAD, stores, Measurement::cells)
+            + self
+                .table(PROXY_HEAD, proxies, Measurement::proxy_cells)
+                .as_str()
+    }
+
+    /// One row for each of `cases` that was measured, and the conditions below. Empty without a row.
+    fn table<'a, F: 'a>(
+        &self,
+        head: &str,
+        cases: impl Iterator<Item = &'a Case<F>>,
+        cells: fn(&Measurement, &[Metric]) -> String,
+    ) -> String {
+        let mut table = head.to_owned();
         let mut conditions = String::new();
         for (case, measured) in cases.filter_map(|case| Some((case, self.0.get(case.name)?))) {
             table += &format!(
                 "| `{}` | {} | {} |\n",
                 case.name,
                 case.about,
-                measured.cells(case.headline)
+                cells(measured, case.headline)
             );
             let line = format!(
                 "Measured {} on {}; {}.\n",
@@ -171,10 +244,13 @@ impl Report {
                 conditions += &line;
             }
         }
-        format!("{table}\n{conditions}")
+        if conditions.is_empty() {
+            return conditions;
+        }
+        format!("{table}\n{conditions}\n")
     }
 
-    /// Replaces the table between the markers of a document.
+    /// Replaces the tables between the markers of a document.
     pub(crate) fn publish(&self, path: &Path) -> Result<()> {
         let updated = self.updated(&std::fs::read_to_string(path)?);
         let updated = updated
@@ -186,13 +262,10 @@ impl Report {
         let (before, rest) = document.split_once(BEGIN)?;
         let (names, rest) = rest.split_once(" -->")?;
         let (_, after) = rest.split_once(END)?;
-        let table = self.table(
-            CASES
-                .iter()
-                .filter(|case| names.split(' ').any(|name| name == case.name)),
-        );
+        let tables = self.tables(|case| names.split(' ').any(|name| name == case));
+        let after = self.updated(after).unwrap_or_else(|| after.to_owned());
         Some(format!(
-            "{before}{BEGIN}{names} -->\n\n{table}\n{END}{after}"
+            "{before}{BEGIN}{names} -->\n\n{tables}{END}{after}"
         ))
     }
 }
@@ -243,6 +316,18 @@ mod tests {
             "200/s<br>80.0 µs | 400/s<br>16.0 µs | 3.00 (1.00–4.00)<br>0.20 (0.20–0.20)"
         );
         assert_eq!(quantile(&mut [4.0, 1.0], 0.5), Some(2.5));
+    }
+
+    #[test]
+    fn the_times_of_proxies_are_compared_with_traefik() {
+        let mut measurement = Measurement::default();
+        for (proxy, cpu) in [(Proxy::Traefik, 120.0), (Proxy::Nginx, 30.0)] {
+            measurement.add(proxy, [(Metric::CpuUs, cpu), (Metric::Held, 7.0)].into());
+        }
+        assert_eq!(
+            measurement.proxy_cells(&[Metric::CpuUs, Metric::Held]),
+            "120 µs<br>7 | <br> | 30.0 µs (0.25)<br>7 | <br>"
+        );
     }
 
     #[test]

@@ -21,6 +21,7 @@ use super::requests::{fill, put_request};
 use super::{Run, streams};
 use crate::cluster::Cluster;
 use crate::grpc::{Client, PUT};
+use crate::proxy::registration;
 use crate::report::{Figures, Metric};
 use crate::{Result, load, usage};
 
@@ -121,17 +122,7 @@ impl Services {
         self.changes += 1;
         let name = format!("s{:05}", self.changes % self.count);
         let address = Ipv4Addr::from((10 << 24) + self.changes as u32);
-        let record = json!({
-            "version": 1, "id": name, "instance": name, "name": name, "node": "n", "state": "up",
-            "address": address, "addresses": [{"address": address, "family": "ipv4"}],
-            "port": 80, "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "tags": [], "meta": {},
-            "routes": [{"host": format!("{name}.test"), "path": "/"}], "updated_at": "2026-01-01T00:00:00.000Z",
-        });
-        let request = PutRequest {
-            key: format!("/services/{name}/{name}").into(),
-            value: record.to_string().into(),
-            ..Default::default()
-        };
+        let request = registration(&name, (address, 80).into());
         self.writer.call::<()>(PUT, &request).await?;
         Ok((name, address))
     }

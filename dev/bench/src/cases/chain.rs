@@ -143,7 +143,8 @@ fn original_agents(run: Run<'_>, cluster: &Cluster, confdir: &Confdir) -> Result
     };
     let [mut registrator, mut confd] = [registrator, confd].map(Command::new);
     let address = cluster.address();
-    registrator.args([
+    // Otherwise it contacts its makers' server at each start.
+    registrator.env("GL_DISABLE_VERSION_CHECK", "1").args([
         "-internal",
         "-ttl=60",
         "-ttl-refresh=20",

@@ -1,0 +1,344 @@
+//! The proxy under test, with its routes and their backend. The route `NAME.test` has its own service `NAME`.
+//!
+//! All proxies run with their default settings, except that Traefik and Caddy contact nothing outside.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use end_to_end::authority::{Authority, Holder, Pair};
+use end_to_end::nginx::Nginx;
+use end_to_end::process::{Process, Signal};
+use end_to_end::{http, port, programs, wait};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use store_proto::etcdserverpb::request_op::Request;
+use store_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use tempfile::TempDir;
+
+use crate::Result;
+use crate::args::Args;
+use crate::grpc::{Client, TXN};
+
+/// The host of the last route: last in the alphabet, and the shortest rule, which Traefik tries last.
+pub(crate) const HOST: &str = "z.test";
+pub(crate) const BODY: &str = "ok\n";
+
+/// `/socket` accepts the WebSocket handshake of RFC 6455, 1.3. The connection then goes on with HTTP, which a proxy
+/// passes as it would pass frames.
+const BACKEND: &str = r"pid pid; events { worker_connections 12000; } http {
+    access_log off; keepalive_requests 1000000000; keepalive_timeout 10m;
+    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    server {
+        listen 127.0.0.1:PORT backlog=4096;
+        location / { return 200 'ok\n'; }
+        location /socket {
+            add_header Upgrade websocket always;
+            add_header Sec-WebSocket-Accept s3pPLMBiTxaQ9kYGzzhZRbK+xOo= always;
+            return 101;
+        }
+    }
+}";
+
+/// `Nginx` and `Haproxy` are run by `muster up --proxy`.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum,
+)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Proxy {
+    Traefik,
+    Caddy,
+    Nginx,
+    Haproxy,
+}
+
+impl Proxy {
+    fn program(self) -> PathBuf {
+        match self {
+            Self::Traefik => programs::peer("traefik/bin/traefik"),
+            Self::Caddy => programs::peer("caddy/bin/caddy"),
+            Self::Nginx => programs::system("nginx"),
+            Self::Haproxy => programs::system("haproxy"),
+        }
+    }
+
+    /// Such as `nginx 1.22.1`.
+    pub(crate) fn version(self) -> Result<String> {
+        let (name, flag) = match self {
+            Self::Traefik => ("Traefik", "version"),
+            Self::Caddy => ("Caddy", "version"),
+            Self::Nginx => ("nginx", "-v"),
+            Self::Haproxy => ("haproxy", "-v"),
+        };
+        let output = Command::new(self.program()).arg(flag).output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        let mut words = text.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
+        let number = words.find(|word| !word.is_empty());
+        Ok(format!("{name} {}", number.unwrap_or_default()))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scheme {
+    Http,
+    Https,
+}
+
+/// A running proxy; stopped when dropped.
+pub(crate) struct Front {
+    proxy: Proxy,
+    pub(crate) process: Process,
+    setup: Setup,
+}
+
+impl Front {
+    /// Starts the proxy with this many routes, and waits until it serves the last one.
+    pub(crate) async fn start(
+        args: &Args,
+        proxy: Proxy,
+        scheme: Scheme,
+        routes: usize,
+    ) -> Result<Self> {
+        let setup = Setup::new(args, scheme, routes)?;
+        // The usual soft limit of files. The hard limit stays.
+        let mut command = Command::new(programs::system("prlimit"));
+        command.arg("--nofile=1024:");
+        match proxy {
+            Proxy::Traefik => setup.traefik(command.arg(proxy.program()))?,
+            Proxy::Caddy => setup.caddy(command.arg(proxy.program()))?,
+            Proxy::Nginx => setup.muster(command.arg(&args.muster), "nginx"),
+            Proxy::Haproxy => setup.muster(command.arg(&args.muster), "haproxy"),
+        }
+        let process = Process::spawn("the proxy", &mut command);
+        let mut front = Self {
+            proxy,
+            process,
+            setup,
+        };
+        if matches!(proxy, Proxy::Nginx | Proxy::Haproxy) {
+            front.process.wait_line("muster is up", wait::LONG);
+            front.setup.register(&front.setup.names).await?;
+        }
+        // After a reload, a worker with the earlier routes still accepts connections for a moment.
+        wait::try_until("the last route", wait::LONG, || {
+            (0..20).try_for_each(|_| match http::get_from(front.http(), HOST, "/")? {
+                response if response.body == BODY => Ok(()),
+                response if scheme == Scheme::Https && response.header("location").is_some() => {
+                    Ok(())
+                }
+                response => Err(format!("{}\n{}", response.status, front.process.tail())),
+            })
+        })?;
+        Ok(front)
+    }
+
+    pub(crate) fn http(&self) -> SocketAddr {
+        self.setup.http
+    }
+
+    pub(crate) fn https(&self) -> SocketAddr {
+        self.setup.https
+    }
+
+    /// Hands a new route to the proxy.
+    pub(crate) async fn add(&mut self, name: &str) -> Result<()> {
+        let setup = &mut self.setup;
+        setup.names.push(name.to_owned());
+        match self.proxy {
+            Proxy::Traefik => setup.write_traefik_routes(),
+            Proxy::Caddy => setup.post_caddy_route(name),
+            Proxy::Nginx | Proxy::Haproxy => setup.register(&[name.to_owned()]).await,
+        }
+    }
+}
+
+impl Drop for Front {
+    fn drop(&mut self) {
+        // A killed muster would leave its proxy running.
+        if matches!(self.proxy, Proxy::Nginx | Proxy::Haproxy) {
+            self.process.signal(Signal::TERM);
+            self.process.wait_exit(wait::LONG);
+        }
+    }
+}
+
+/// The surroundings of a proxy, and their description in its own configuration.
+struct Setup {
+    names: Vec<String>,
+    http: SocketAddr,
+    https: SocketAddr,
+    /// muster's store, or Caddy's admin API.
+    control: SocketAddr,
+    /// For [`HOST`]. With it, the routes are served over HTTPS.
+    certificate: Option<Pair>,
+    backend: Nginx,
+    folder: TempDir,
+}
+
+impl Setup {
+    fn new(args: &Args, scheme: Scheme, routes: usize) -> Result<Self> {
+        std::fs::create_dir_all(&args.data_dir)?;
+        let folder = tempfile::tempdir_in(args.data_dir.canonicalize()?)?;
+        for name in ["backend", "certs"] {
+            std::fs::create_dir(folder.path().join(name))?;
+        }
+        let certificate = (scheme == Scheme::Https).then(|| {
+            let holder = Holder {
+                hosts: &[HOST],
+                ..Holder::default()
+            };
+            Authority::new(folder.path(), "ca").issue("certs/site", holder)
+        });
+        let [http, https, control] =
+            [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
+        let others = (1..routes).map(|number| format!("s{number:05}"));
+        Ok(Self {
+            names: others.chain(["z".to_owned()]).collect(),
+            http,
+            https,
+            control,
+            certificate,
+            backend: Nginx::start(&folder.path().join("backend"), BACKEND, port::free()),
+            folder,
+        })
+    }
+
+    fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn muster(&self, command: &mut Command, proxy: &str) {
+        command.args(["up", "--without=registrator", "--proxy", proxy]);
+        command.arg(format!("--listen-client-urls=http://{}", self.control));
+        command.arg(format!("--proxy-listen={},{}", self.http, self.https));
+        command.arg("--data-dir").arg(self.path("data"));
+        if self.certificate.is_some() {
+            command.arg("--proxy-certs").arg(self.path("certs"));
+        }
+    }
+
+    async fn register(&self, names: &[String]) -> Result<()> {
+        let mut client = Client::connect(self.control).await?;
+        for names in names.chunks(100) {
+            let put = |name: &String| RequestOp {
+                request: Some(Request::RequestPut(registration(
+                    name,
+                    self.backend.address(),
+                ))),
+            };
+            let request = TxnRequest {
+                success: names.iter().map(put).collect(),
+                ..Default::default()
+            };
+            client.call::<()>(TXN, &request).await?;
+        }
+        // Lets the connection's task close it; muster would wait for it when it stops.
+        drop(client);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        Ok(())
+    }
+
+    fn traefik(&self, command: &mut Command) -> Result<()> {
+        std::fs::create_dir(self.path("traefik"))?;
+        command.args([
+            "--global.checknewversion=false".to_owned(),
+            "--global.sendanonymoususage=false".to_owned(),
+            format!("--entrypoints.web.address={}", self.http),
+            format!(
+                "--providers.file.directory={}",
+                self.path("traefik").display()
+            ),
+        ]);
+        if self.certificate.is_some() {
+            command.arg(format!("--entrypoints.tls.address={}", self.https));
+            command.arg("--entrypoints.tls.http.tls=true");
+        }
+        self.write_traefik_routes()
+    }
+
+    fn write_traefik_routes(&self) -> Result<()> {
+        let each = |value: &dyn Fn(&str) -> Value| -> Map<String, Value> {
+            self.names
+                .iter()
+                .map(|name| (name.clone(), value(name)))
+                .collect()
+        };
+        let url = format!("http://{}", self.backend.address());
+        let mut config = json!({"http": {
+            "routers": each(&|name| json!({"rule": format!("Host(`{name}.test`)"), "service": name})),
+            "services": each(&|_| json!({"loadBalancer": {"servers": [{"url": url}]}})),
+        }});
+        if let Some(pair) = &self.certificate {
+            config["tls"] =
+                json!({"certificates": [{"certFile": pair.certificate, "keyFile": pair.key}]});
+        }
+        std::fs::write(self.path("next"), config.to_string())?;
+        Ok(std::fs::rename(
+            self.path("next"),
+            self.path("traefik/routes.yaml"),
+        )?)
+    }
+
+    fn caddy(&self, command: &mut Command) -> Result<()> {
+        let routes: Vec<_> = self
+            .names
+            .iter()
+            .map(|name| self.caddy_route(name))
+            .collect();
+        let server = |address: SocketAddr| json!({"listen": [address], "routes": routes, "automatic_https": {"disable": true}});
+        let mut apps = json!({"http": {"servers": {"web": server(self.http)}}});
+        if let Some(pair) = &self.certificate {
+            let mut secure = server(self.https);
+            secure["tls_connection_policies"] = json!([{}]);
+            apps["http"]["servers"]["tls"] = secure;
+            let files = json!([{"certificate": pair.certificate, "key": pair.key}]);
+            apps["tls"] =
+                json!({"certificates": {"load_files": files}, "disable_ocsp_stapling": true});
+        }
+        let config = json!({"admin": {"listen": self.control}, "apps": apps});
+        std::fs::write(self.path("caddy.json"), config.to_string())?;
+        command
+            .args(["run", "--config"])
+            .arg(self.path("caddy.json"));
+        command.envs(["XDG_CONFIG_HOME", "XDG_DATA_HOME"].map(|name| (name, self.folder.path())));
+        Ok(())
+    }
+
+    fn caddy_route(&self, name: &str) -> Value {
+        json!({
+            "match": [{"host": [format!("{name}.test")]}],
+            "handle": [{"handler": "reverse_proxy", "upstreams": [{"dial": self.backend.address()}]}],
+            "terminal": true,
+        })
+    }
+
+    fn post_caddy_route(&self, name: &str) -> Result<()> {
+        let (admin, route) = (self.control, self.caddy_route(name).to_string());
+        let request = format!(
+            "POST /config/apps/http/servers/web/routes HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{route}",
+            route.len()
+        );
+        match http::request(admin, &request)? {
+            response if response.status == 200 => Ok(()),
+            response => Err(format!("Caddy refused a route: {}", response.body).into()),
+        }
+    }
+}
+
+/// The put that registers a service with one instance and the route `NAME.test`.
+pub(crate) fn registration(name: &str, instance: SocketAddr) -> PutRequest {
+    let address = instance.ip();
+    let record = json!({
+        "version": 1, "id": name, "instance": name, "name": name, "node": "n", "state": "up",
+        "address": address, "addresses": [{"address": address, "family": "ipv4"}],
+        "port": instance.port(), "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "tags": [], "meta": {},
+        "routes": [{"host": format!("{name}.test"), "path": "/"}], "updated_at": "2026-01-01T00:00:00.000Z",
+    });
+    PutRequest {
+        key: format!("/services/{name}/{name}").into(),
+        value: record.to_string().into(),
+        ..Default::default()
+    }
+}
