@@ -7,6 +7,7 @@ mod fronts;
 mod held;
 mod hosts;
 mod life_cycle;
+mod login_service;
 mod options;
 mod policies;
 mod requests;
