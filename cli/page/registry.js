@@ -26,6 +26,7 @@ const RECORD = {
   addresses: [parts("address", "")],
   routes: [ROUTE],
   protected_routes: [ROUTE],
+  guarded_routes: [ROUTE],
   container: parts("name image started_at", ""),
   health: parts("source since", ""),
 };
@@ -63,7 +64,7 @@ export const instanceOf = (prefix, { key, value, created }) => {
   const [service, id] = [path.slice(0, cut), path.slice(cut + 1)];
   const record = coerce(RECORD, json(value));
   if (record?.name === service && record.instance === id && record.address && record.port) {
-    record.routes.push(...record.protected_routes);
+    record.routes.push(...record.protected_routes, ...record.guarded_routes);
     const host = record.address.includes(":") ? `[${record.address}]` : record.address;
     return { key, created, service, id, address: `${host}:${record.port}`, state: record.state, record };
   }

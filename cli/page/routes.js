@@ -15,7 +15,7 @@ export const routesOf = (instances) => {
   const claims = instances.flatMap(({ record, created, service, id, state }) =>
     (record?.routes ?? []).map(({ host, path, exact, owned_by: owner, options }) => ({
       text: `${host === "_" ? "*" : host}${path === "/" ? "" : path}${exact ? " (this path only)" : ""}`,
-      ...{ created, service, id, state, owner, auth: options?.auth },
+      ...{ created, service, id, state, owner, options },
     })),
   );
   // Ties within a transaction are broken by service name, as in the proxy configuration.
@@ -63,20 +63,29 @@ export class Routes {
   }
 }
 
+/** The protections of a claim that is not closed. */
+const protections = ({ options }) => {
+  const hasUsers = Object.keys(options?.auth?.users ?? {}).length > 0;
+  if (options?.auth && !hasUsers) return [];
+  const kinds = [options?.allow?.length > 0 && "address list", hasUsers && "password", options?.forward_auth && "login"];
+  return kinds.filter(Boolean);
+};
+
 const row = ({ text, claims, services: [owner, ...others] }) => {
   const own = claims.filter(({ service }) => service === owner);
   const up = own.filter(({ state }) => state === "up").length;
-  const hasUsers = own.some(({ auth }) => Object.keys(auth?.users ?? {}).length > 0);
-  const auth = own.findLast((claim) => claim.auth)?.auth;
+  // The newest instance with the most kinds decides, as in the proxy configuration.
+  const kinds = own.map(protections).reduce((most, next) => (next.length < most.length ? most : next), []);
+  const auth = own.findLast(({ options }) => options?.auth)?.options.auth;
   const problems = [
     others.length > 0 && `${others.join(", ")} claimed it later`,
     up === 0 && "none of its instances is up",
-    !hasUsers && auth && `closed: ${auth.reason ?? "invalid access settings"}`,
+    kinds.length === 0 && auth && `closed: ${auth.reason ?? "invalid access settings"}`,
   ];
   return h(
     "tr",
     { "data-key": text },
-    h("th.mono", { scope: "row" }, hasUsers ? `${text} (password)` : text),
+    h("th.mono", { scope: "row" }, kinds.length > 0 ? `${text} (${kinds.join(", ")})` : text),
     h("td", h("a.row", { href: toService(PREFIX, owner) }, owner)),
     h(`td${up < own.length ? ".warn" : ""}`, up < own.length ? `${up} of ${own.length} up` : String(up)),
     h("td.bad", problems.filter(Boolean).join("; ")),

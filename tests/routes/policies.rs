@@ -113,3 +113,38 @@ fn explain_says_how_to_register_a_login_service_that_is_not_found() {
     );
     scene.stop();
 }
+
+#[test]
+fn explain_follows_redirects_address_lists_and_logins_through_each_proxy() {
+    for (proxy, status, login) in [
+        ("nginx", 0, "ok login 1 instance(s)"),
+        ("haproxy", 1, "is haproxy"),
+    ] {
+        let scene = Scene::start(proxy);
+        let name = |part: &str| format!("{part}-{}", scene.proxy.port());
+        let host = |part: &str| format!("{}.localhost", name(part));
+        let routed = |part: &str| Spec::web(&name(part)).label("muster.route", &host(part));
+        let specs = [
+            routed("old").label("muster.route.redirect", "https://new.test"),
+            routed("lan").label("muster.route.allow", "192.0.2.0/24"),
+            routed("app").label(
+                "muster.route.forward-auth",
+                &format!("http://{}:8080/", name("gate")),
+            ),
+            Spec::web(&name("gate")),
+        ];
+        let _containers = specs.map(|spec| web::start_with(&Engine::of_machine(), &spec));
+        scene.prints(
+            &["explain", &host("old")],
+            0,
+            &["ok redirect to https://new.test", "ok response 302"],
+        );
+        scene.prints(
+            &["explain", &host("lan")],
+            0,
+            &["only clients from 192.0.2.0/24", "note response 403"],
+        );
+        scene.prints(&["explain", &host("app")], status, &[login]);
+        scene.stop();
+    }
+}

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use catalog::route::{ForwardAuth, Options, RateLimit, Route, Sticky};
+use catalog::route::{ForwardAuth, Options, RateLimit, Route, Sticky, Tls};
 use ipnet::IpNet;
 
 use super::{Claims, number};
@@ -43,6 +43,9 @@ impl Claims {
         options.redirect = options.redirect.take().or(more.redirect);
         options.sticky = options.sticky.take().or(more.sticky);
         options.compress |= more.compress;
+        if more.tls == Tls::Required {
+            options.tls = Tls::Required;
+        }
         options.request_headers.extend(more.request_headers);
         options.response_headers.extend(more.response_headers);
         if let Some(reason) = conflict {

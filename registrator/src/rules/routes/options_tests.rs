@@ -369,6 +369,7 @@ fn directives_of_caddy_become_options() {
 const OWN: &str = "policies:
   Office: {allow: [10.0.0.0/8, '::1'], compress: true, response-header: {X-A: b}}
   staff: {policy: office, forward-auth: 'http://login/v', forward-auth.headers: [X-U]}
+  secure: {tls: required}
   circle: {policy: circle}
 ";
 const TRAEFIK: &str = r#"http:
@@ -402,6 +403,7 @@ fn a_policy_of_each_form_applies_from_each_kind_of_label() {
         "muster.route=a.test; m.policy=staff -> a.test 10.0.0.0/8+::1/128 login login:80/v [x-u] compress x-a=b
         muster.route=a.test; m.policy=office,lan; m.compress=false -> a.test 10.9.0.0/16 x-a=b
         muster.route=a.test; m.policy=login, slow -> a.test login login:1/v [] 5/1s+9
+        caddy=a.test; caddy.reverse_proxy={{upstreams}}; caddy.import=secure -> a.test https only
         muster.route=a.test; m.policy=circle -> a.test closed
         muster.route=a.test; m.policy=modern -> a.test closed
         VIRTUAL_HOST=a.test; m.policy=users -> a.test password

@@ -374,6 +374,13 @@ impl<'a> Site<'a> {
                 "its import {name} strips or redirects, which only a snippet can do here"
             ));
         }
+        let has_limits = effects.timeout_seconds.is_some() || effects.body_bytes_max.is_some();
+        if has_limits || effects.options.https || effects.options.http2 {
+            self.report(
+                directive,
+                "applies no timeout, body limit or scheme of its policy",
+            );
+        }
         block.modify(scope, &effects.options, false);
         Ok(())
     }
