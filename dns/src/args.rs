@@ -1,6 +1,8 @@
 //! Flags of `muster dns` and `muster explain`.
 //! `config.rs` validates them.
 
+use std::path::PathBuf;
+
 use store_client::access::ConnectionArgs;
 
 /// Flags of `muster dns`.
@@ -44,6 +46,10 @@ pub struct Args {
     /// How long to keep answering while the store is unreachable, such as 10m [default: no limit]
     #[arg(long, value_name = "TIME", env = "MUSTER_DNS_STALE_MAX")]
     pub stale_max: Option<String>,
+    /// Folder for the copy of the registry that a start without the store answers from, or off [default:
+    /// $STATE_DIRECTORY, else /var/lib/muster/dns for root and ~/.local/share/muster/dns for other users]
+    #[arg(long, value_name = "DIR", env = "MUSTER_DNS_STATE_DIR")]
+    pub state_dir: Option<PathBuf>,
     /// Queries per second allowed for each client; 0 for no limit [default: 5000]
     #[arg(long, value_name = "NUMBER", env = "MUSTER_DNS_RATE")]
     pub rate: Option<u32>,

@@ -2,6 +2,7 @@
 //! The rest of the crate uses only [`Config`].
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use hickory_proto::rr::Name;
@@ -40,6 +41,8 @@ pub struct Config {
     pub engine: String,
     /// How long to keep answering while the store is unreachable; `None` for no limit.
     pub stale_max: Option<Duration>,
+    /// Folder for the saved copy of the registry; `None` keeps no copy.
+    pub state_dir: Option<PathBuf>,
     /// Queries per second for each client; 0 for no limit.
     pub rate: u32,
     /// Where to serve the HTTP API.
@@ -139,6 +142,9 @@ impl Config {
                 .filter(|address| !address.is_empty())
                 .unwrap_or_else(|| ENGINE_DEFAULT.to_owned()),
             stale_max: duration(args.stale_max.as_deref(), "stale-max")?,
+            state_dir: (args.state_dir.clone())
+                .or_else(default_state_dir)
+                .filter(|folder| folder.as_os_str() != "off"),
             rate: args.rate.unwrap_or(RATE_DEFAULT),
             status_listen: status_listen.transpose()?,
             store: store(registry)?,
@@ -213,6 +219,19 @@ fn duration(text: Option<&str>, name: &'static str) -> Result<Option<Duration>, 
 fn host_name() -> String {
     let name = rustix::system::uname();
     name.nodename().to_string_lossy().into_owned()
+}
+
+/// The unit's `StateDirectory` (systemd.exec(5)), or else the folder that `muster up` would use.
+fn default_state_dir() -> Option<PathBuf> {
+    let variable = |name| {
+        let value = std::env::var_os(name)?;
+        std::env::split_paths(&value).find(|path| path.is_absolute())
+    };
+    let data = || match rustix::process::geteuid().is_root() {
+        true => Some(PathBuf::from("/var/lib")),
+        false => variable("XDG_DATA_HOME").or_else(|| Some(variable("HOME")?.join(".local/share"))),
+    };
+    variable("STATE_DIRECTORY").or_else(|| Some(data()?.join("muster/dns")))
 }
 
 fn store(args: &RegistryArgs) -> Result<Options, ConfigError> {

@@ -7,18 +7,35 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use catalog::overrides;
 use store_client::connect;
-use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange};
+use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};
 use tokio::sync::watch;
 
+use crate::copy::SavedCopy;
+use crate::copy_file::CopyFile;
 use crate::handler::Handler;
 use crate::table::HOSTS;
 
-/// Watches the store forever and publishes the connection status to `publish`.
+/// Fills the table from a saved copy of this age. Returns the keys, for [`follow`].
+pub(crate) fn restore(handler: &Handler, copy: SavedCopy, age: Duration) -> Vec<String> {
+    let mut table = handler.table_mut();
+    for (key, value) in &copy.keys {
+        table.record_change(key.as_bytes(), Some(value.as_bytes()));
+    }
+    table.set_revision(copy.revision);
+    table.apply_pending(now_ms());
+    handler.freshness.restored(age);
+    copy.keys.into_keys().collect()
+}
+
+/// Watches the store forever and publishes the connection status to `publish`. The first listing of the registrations
+/// replaces the `restored` keys.
 pub(crate) async fn follow(
     handler: Arc<Handler>,
     connect: connect::Options,
     prefix: String,
     publish: watch::Sender<FeedStatus>,
+    file: Option<Arc<CopyFile>>,
+    mut restored: Vec<String>,
 ) {
     let mut registrations = Feed::start(options(&connect, KeyRange::tree(&format!("{prefix}/"))));
     // The override and host keys sort close together, so one watch covers both.
@@ -28,26 +45,43 @@ pub(crate) async fn follow(
     };
     let mut others = Feed::start(options(&connect, range));
     let mut status = registrations.status();
-    let mut next_ms = None;
+    let mut next_ms = handler.table_mut().apply_pending(now_ms());
+    // The latest snapshots of the two feeds.
+    let (mut registered, mut other) = (None, Snapshot::default());
     loop {
+        let mut has_changed = false;
         tokio::select! {
             // Cancel-safe: neither feed loses an event.
             Some(event) = registrations.next() => {
-                next_ms = apply(&handler, &event, true);
+                has_changed = registered.is_none() || !event.changes().is_empty();
+                let mut gone = std::mem::take(&mut restored);
+                gone.retain(|key| other.get(key.as_bytes()).is_none());
+                next_ms = apply(&handler, &event, true, &gone);
+                registered = Some(event.snapshot().clone());
                 handler.freshness.read();
                 // A queued event may arrive after the connection was lost.
                 handler.freshness.connected(status.borrow().endpoint.is_some());
             }
-            Some(event) = others.next() => next_ms = apply(&handler, &event, false),
+            Some(event) = others.next() => {
+                has_changed = !event.changes().is_empty();
+                next_ms = apply(&handler, &event, false, &[]);
+                other = event.snapshot().clone();
+            }
             // Cancel-safe: a change stays pending until it is read.
             Ok(()) = status.changed() => {
                 let now = status.borrow_and_update().clone();
-                handler.freshness.connected(now.endpoint.is_some());
+                // A connection alone does not make a saved copy current.
+                if registered.is_some() {
+                    handler.freshness.connected(now.endpoint.is_some());
+                }
                 publish.send_replace(now);
             }
             // Cancel-safe: a timer.
             () = sleep_ms(next_ms) => next_ms = handler.table_mut().apply_pending(now_ms()),
             else => return,
+        }
+        if let (true, Some(file), Some(registered)) = (has_changed, &file, &registered) {
+            file.update([registered.clone(), other.clone()]);
         }
         handler.changed.notify_one();
     }
@@ -61,13 +95,16 @@ fn options(connect: &connect::Options, range: KeyRange) -> FeedOptions {
     }
 }
 
-/// Applies an event to the table. Returns the milliseconds until the next override expires.
-fn apply(handler: &Handler, event: &Event, is_registry: bool) -> Option<u64> {
+/// Removes the keys in `gone` from the table and applies an event. Returns the milliseconds until the next override expires.
+fn apply(handler: &Handler, event: &Event, is_registry: bool, gone: &[String]) -> Option<u64> {
     let (Event::Listed {
         snapshot, changes, ..
     }
     | Event::Advanced { snapshot, changes }) = event;
     let mut table = handler.table_mut();
+    for key in gone {
+        table.record_change(key.as_bytes(), None);
+    }
     for change in changes {
         let value = change.after.as_ref().map(|entry| &entry.value[..]);
         table.record_change(&change.key, value);

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 const UNREAD: u64 = u64::MAX;
 /// The store is connected.
 const CURRENT: u64 = 0;
+/// The clock's value at the start, in milliseconds. It leaves room for a saved copy, which dates from before the start.
+const START_MS: u64 = 1 << 48;
 
-/// `state` is [`UNREAD`], [`CURRENT`], or the time of the disconnect in milliseconds since `started_at`, plus one.
+/// `state` is [`UNREAD`], [`CURRENT`], or the time of the disconnect on the clock of [`Freshness::now_ms`].
 #[derive(Debug)]
 pub(crate) struct Freshness {
     started_at: Instant,
@@ -29,12 +31,22 @@ impl Freshness {
         self.state.store(CURRENT, Ordering::Relaxed);
     }
 
+    /// Marks the table as loaded from a copy of this age.
+    pub(crate) fn restored(&self, age: Duration) {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let lost = self.now_ms().saturating_sub(age_ms).max(CURRENT + 1);
+        self.state.store(lost, Ordering::Relaxed);
+    }
+
+    fn now_ms(&self) -> u64 {
+        START_MS + u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(0)
+    }
+
     /// Records a disconnect or a reconnect.
     pub(crate) fn connected(&self, connected: bool) {
-        let elapsed = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(0);
         let (from, to) = match connected {
             true => (None, CURRENT),
-            false => (Some(CURRENT), elapsed + 1),
+            false => (Some(CURRENT), self.now_ms()),
         };
         let change =
             |state| (state != UNREAD && from.is_none_or(|from| state == from)).then_some(to);
@@ -49,9 +61,9 @@ impl Freshness {
         match self.state.load(Ordering::Relaxed) {
             UNREAD => None,
             CURRENT => Some(Duration::ZERO),
-            lost => {
-                Some((self.started_at.elapsed()).saturating_sub(Duration::from_millis(lost - 1)))
-            }
+            lost => Some(Duration::from_millis(
+                self.now_ms().saturating_sub(lost) + 1,
+            )),
         }
     }
 }
@@ -59,6 +71,15 @@ impl Freshness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_saved_copy_keeps_its_age_until_the_store_is_read() {
+        let freshness = Freshness::new();
+        freshness.restored(Duration::from_secs(60));
+        assert!(freshness.age() > Some(Duration::from_secs(60)));
+        freshness.read();
+        assert_eq!(freshness.age(), Some(Duration::ZERO));
+    }
 
     #[test]
     fn data_age_grows_while_the_store_is_disconnected() {

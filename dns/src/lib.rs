@@ -2,7 +2,7 @@
 //!
 //! Pure: `table` holds the names, `lookup` answers from it, `message` parses queries and encodes responses, `limiter`
 //! limits each client's rate. I/O: `sockets` passes queries to `handler`, `follow` syncs the table with the store,
-//! `forward` and `upstream` query other servers for the clients that
+//! `copy_file` saves it for the next start, `forward` and `upstream` query other servers for the clients that
 //! `isolation` permits, `host` reads the host's addresses, `api` serves the status, `run` starts them
 //! all, and `verb` implements `muster explain`.
 
@@ -10,6 +10,8 @@ mod access;
 mod api;
 mod args;
 mod config;
+mod copy;
+mod copy_file;
 mod counts;
 pub mod explain;
 mod follow;

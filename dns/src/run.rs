@@ -17,7 +17,8 @@ use crate::access::Access;
 use crate::api;
 use crate::args::Args;
 use crate::config::Config;
-use crate::follow::follow;
+use crate::copy_file::CopyFile;
+use crate::follow::{follow, restore};
 use crate::forward::Forwarder;
 use crate::handler::Handler;
 use crate::host::Host;
@@ -37,6 +38,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Agent {
     status: watch::Receiver<Status>,
     tasks: JoinSet<()>,
+    handler: Arc<Handler>,
+    file: Option<Arc<CopyFile>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +79,9 @@ impl Agent {
         );
         let handler = Handler::new(table, access, config.rate, config.stale_max, forwarder);
         let handler = Arc::new(handler);
+        let file = CopyFile::new(&config).map(Arc::new);
+        let saved = file.as_ref().and_then(|file| file.load(&config));
+        let restored = saved.map_or_else(Vec::new, |(copy, age)| restore(&handler, copy, age));
         let mut listeners = Listeners {
             sockets: Sockets::new(config.listen.clone()),
             handler: handler.clone(),
@@ -97,9 +103,29 @@ impl Agent {
         }
         let (feed_sender, feed) = watch::channel(FeedStatus::default());
         let prefix = config.settings.prefix.trim_end_matches('/').to_owned();
-        tasks.spawn(follow(handler, config.store, prefix, feed_sender));
+        tasks.spawn(follow(
+            handler.clone(),
+            config.store,
+            prefix,
+            feed_sender,
+            file.clone(),
+            restored,
+        ));
+        if let Some(file) = file.clone() {
+            let handler = handler.clone();
+            tasks.spawn(async move {
+                loop {
+                    sleep(save(&file, &handler, false).await).await;
+                }
+            });
+        }
         tasks.spawn(listeners.run(feed, publish));
-        Ok(Self { status, tasks })
+        Ok(Self {
+            status,
+            tasks,
+            handler,
+            file,
+        })
     }
 
     /// Subscribes to the status.
@@ -108,10 +134,21 @@ impl Agent {
         self.status.clone()
     }
 
-    /// Returns when the server's tasks have stopped.
+    /// Returns when the server's tasks have stopped and the copy of the registry is saved.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
+        if let Some(file) = &self.file {
+            save(file, &self.handler, true).await;
+        }
     }
+}
+
+/// Runs [`CopyFile::save`] on the blocking pool.
+async fn save(file: &Arc<CopyFile>, handler: &Arc<Handler>, is_last: bool) -> Duration {
+    let (file, handler) = (file.clone(), handler.clone());
+    let saved = tokio::task::spawn_blocking(move || file.save(&handler.freshness, is_last));
+    // Fails only during shutdown.
+    saved.await.unwrap_or(HOST_POLL_INTERVAL)
 }
 
 /// The sockets and their handler.

@@ -258,7 +258,7 @@ impl Settings {
             None => confd,
         };
         let dns = match &args.dns {
-            Some(listen) => Some(dns(args, listen, &connection)?),
+            Some(listen) => Some(dns(args, listen, &data_dir, &connection)?),
             None => None,
         };
         Ok(Self {
@@ -372,12 +372,18 @@ fn confd(
 }
 
 /// Settings that `muster up` has no flag for come from the environment variables of `muster dns`.
-fn dns(args: &Args, listen: &str, connection: &ConnectionArgs) -> Result<dns::Config, Failure> {
+fn dns(
+    args: &Args,
+    listen: &str,
+    data_dir: &Path,
+    connection: &ConnectionArgs,
+) -> Result<dns::Config, Failure> {
     let declared = dns::Args::augment_args(clap::Command::new("dns"));
     let parsed = declared.try_get_matches_from(["dns"]);
     let parsed = parsed.and_then(|parsed| dns::Args::from_arg_matches(&parsed));
     let mut flags = parsed.map_err(|error| Failure::usage_error(&error).maybe_hint(help()))?;
     flags.listen = Some(listen.to_owned());
+    flags.state_dir.get_or_insert_with(|| data_dir.join("dns"));
     flags.registry = dns::RegistryArgs {
         connection: connection.clone(),
         ..flags.registry

@@ -3,6 +3,7 @@
 
 mod forwarding;
 mod resolvers;
+mod restart;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};

@@ -73,7 +73,7 @@ impl Agent {
     pub fn dns(binary: &str, listen: &str, endpoint: &str, forward: &str) -> Self {
         Self::new("dns", binary)
             .with(&["--listen", listen, "--endpoints", endpoint])
-            .with(&["--forward", forward])
+            .with(&["--forward", forward, "--state-dir", "off"])
     }
 
     fn new(name: &'static str, binary: &str) -> Self {

@@ -1,0 +1,160 @@
+//! Keeps a copy of the registry on disk, so that a server can start without the store. `copy.rs` has the format.
+//! The file's modification time is the last time at which the copy was known to be current.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use catalog::instance::{LABEL_BYTES_MAX, label};
+use store_client::mirror::Snapshot;
+
+use crate::config::Config;
+use crate::copy::{Origin, SavedCopy};
+use crate::freshness::Freshness;
+use crate::host::Host;
+
+/// 1 s between two saves, and 1 ms more per key, so that a busy registry writes about 1 MB per second at most.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL_PER_KEY: Duration = Duration::from_millis(1);
+/// 10 s between two updates of an unchanged file's time. After a crash, the copy seems at most that much older.
+const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(crate) struct CopyFile {
+    path: PathBuf,
+    origin: Origin,
+    /// The keys that are not saved yet: the registrations, and the others.
+    unsaved: Mutex<Option<[Snapshot; 2]>>,
+    /// Locked during a save.
+    written: Mutex<Written>,
+}
+
+#[derive(Debug, Default)]
+struct Written {
+    /// The time that this process last gave the file; `None` unless the file has the latest keys.
+    current_at: Option<SystemTime>,
+    /// Whether the last save failed, so that a series of failures is logged once.
+    has_failed: bool,
+}
+
+impl CopyFile {
+    /// The file is named after the listen addresses, which no two servers share.
+    pub(crate) fn new(config: &Config) -> Option<Self> {
+        let listen: Vec<String> = config.listen.iter().map(ToString::to_string).collect();
+        let name = label(&format!("copy {}", listen.join(" ")), LABEL_BYTES_MAX);
+        let endpoints = config.store.endpoints.iter();
+        Some(Self {
+            path: config.state_dir.as_ref()?.join(name),
+            origin: Origin {
+                endpoints: endpoints.map(ToString::to_string).collect(),
+                prefix: config.settings.prefix.trim_end_matches('/').to_owned(),
+                boot: fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
+            },
+            unsaved: Mutex::default(),
+            written: Mutex::default(),
+        })
+    }
+
+    /// Returns a usable copy with its age, and logs why there is none.
+    pub(crate) fn load(&self, config: &Config) -> Option<(SavedCopy, Duration)> {
+        let path = self.path.display();
+        let ignore = |reason: &dyn std::fmt::Display| {
+            tracing::warn!(
+                "ignoring the saved copy {path}: {reason}; names resolve once the store has been read"
+            );
+        };
+        let read =
+            || io::Result::Ok((fs::metadata(&self.path)?.modified()?, fs::read(&self.path)?));
+        let (current_at, bytes) = match read() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            found => found.inspect_err(|error| ignore(error)).ok()?,
+        };
+        // If the clock was set back, the copy is of unknown age. The difference is the best estimate.
+        let age = current_at
+            .elapsed()
+            .unwrap_or_else(|ahead| ahead.duration());
+        let copy = SavedCopy::decode(&bytes, &self.origin, age, config.stale_max);
+        let mut copy = copy.inspect_err(|reason| ignore(reason)).ok()?;
+        if copy.origin.boot != self.origin.boot {
+            let host = Host::read().unwrap_or_default();
+            copy.distrust_containers(&config.settings.node, &host.addresses);
+        }
+        tracing::info!(%path, age_seconds = age.as_secs(), "answering from the saved copy until the store has been read");
+        Some((copy, age))
+    }
+
+    /// Sets the keys for the next save.
+    pub(crate) fn update(&self, snapshots: [Snapshot; 2]) {
+        *lock(&self.unsaved) = Some(snapshots);
+    }
+
+    /// Writes changed keys, or else advances the file's time. Blocks. Returns the pause before the next call.
+    pub(crate) fn save(&self, freshness: &Freshness, is_last: bool) -> Duration {
+        let mut written = lock(&self.written);
+        let age = freshness.age().unwrap_or_default();
+        let current_at = SystemTime::now() - age;
+        let unsaved = lock(&self.unsaved).take();
+        let is_due = |before: SystemTime| {
+            let passed = current_at.duration_since(before);
+            is_last || passed.unwrap_or_else(|back| back.duration()) >= TOUCH_INTERVAL
+        };
+        let result = match &unsaved {
+            Some(snapshots) => self.write(snapshots, current_at),
+            None if written.current_at.is_some_and(is_due) => {
+                File::open(&self.path).and_then(|file| file.set_modified(current_at))
+            }
+            None => return SAVE_INTERVAL,
+        };
+        let keys: usize = unsaved.iter().flatten().map(Snapshot::len).sum();
+        if let Err(error) = &result {
+            if !written.has_failed {
+                tracing::warn!(
+                    "cannot save a copy of the registry in {}: {error}; a start without the store would lack current names. \
+                     Choose another folder with --state-dir, or set it to off",
+                    self.path.display()
+                );
+            }
+            let mut newer = lock(&self.unsaved);
+            *newer = newer.take().or(unsaved);
+        }
+        *written = Written {
+            current_at: result.is_ok().then_some(current_at),
+            has_failed: result.is_err(),
+        };
+        SAVE_INTERVAL + SAVE_INTERVAL_PER_KEY * u32::try_from(keys).unwrap_or(u32::MAX)
+    }
+
+    fn write(&self, snapshots: &[Snapshot; 2], current_at: SystemTime) -> io::Result<()> {
+        // The table ignores keys and values that are not text.
+        let text = |bytes: &[u8]| str::from_utf8(bytes).ok().map(str::to_owned);
+        let entries = snapshots.iter().flat_map(Snapshot::iter);
+        let copy = SavedCopy {
+            origin: self.origin.clone(),
+            revision: snapshots[0].revision(),
+            keys: entries
+                .filter_map(|(key, state)| text(key).zip(text(&state.value)))
+                .collect(),
+        };
+        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let staged = self.path.with_extension("new");
+        // Left by a crash, if it exists. Any other failure recurs in the next step.
+        let _ = fs::remove_file(&staged);
+        // Records contain password hashes.
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&staged)?;
+        file.write_all(&copy.encode())?;
+        file.set_modified(current_at)?;
+        file.sync_all()?;
+        fs::rename(&staged, &self.path)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
