@@ -5,4 +5,5 @@ pub mod agent;
 pub mod latency;
 pub mod plan;
 pub mod status;
+pub mod succession;
 pub mod work;

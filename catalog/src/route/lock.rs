@@ -13,6 +13,10 @@ use crate::layout::{Kind, Layout};
 /// Locks are stored as `<PREFIX><registry>/<host><path>`.
 pub const PREFIX: &str = "/muster/routes/";
 
+/// `<lock><HOST_SEPARATOR><node id>` marks a host that has a container of the owner. Its value is the service as a JSON
+/// string, which no reader takes for a lock.
+pub const HOST_SEPARATOR: char = '#';
+
 /// The owning service of each route, by [`name`].
 pub type Owners = BTreeMap<String, String>;
 

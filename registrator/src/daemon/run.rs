@@ -245,6 +245,7 @@ async fn run(
     let owners = lock::layout(&config.rules.layouts).map(|layout| {
         RouteOwners::new(
             layout.clone(),
+            id,
             config.route_hold,
             publish.subscribe(),
             inputs.clone(),

@@ -32,6 +32,7 @@ pub use input::{Action, Event, Input, Inspected, Now, Restricted, Summary, Token
 
 use crate::decide::latency::Latency;
 use crate::decide::status::Counts;
+use crate::decide::succession::Ledger;
 use crate::rules::container::Health;
 use crate::rules::desired::Rules;
 use inspection::Change;
@@ -114,6 +115,8 @@ pub struct Agent {
     commits_started: u64,
     /// A transaction ended without an outcome in this session or the last.
     has_unknown_outcome: bool,
+    /// The routes of all containers until their removal, including the stopped ones that `containers` forgets.
+    ledger: Ledger,
     /// Active health checks, by instance.
     monitors: BTreeMap<String, Monitor>,
     timers: Timers,
@@ -162,6 +165,7 @@ impl Agent {
             list_keys_mark: None,
             commits_started: 0,
             has_unknown_outcome: false,
+            ledger: Ledger::default(),
             monitors: BTreeMap::new(),
             timers: Timers::default(),
             last_token: 0,
@@ -341,6 +345,9 @@ impl Agent {
         }
         self.last_event_nanos = self.last_event_nanos.max(event.time_nanos);
         let id = event.id.as_str();
+        if event.action == Action::Destroy {
+            self.ledger.removed(now.mono_ms, id, &self.rules.owners);
+        }
         let known = self.containers.contains_key(id);
         if !known && !matches!(event.action, Action::Start | Action::Unpause) {
             return; // The container is neither registered nor starting.

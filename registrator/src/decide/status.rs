@@ -12,6 +12,7 @@ use catalog::route::{Claim, Table};
 use serde::Serialize;
 
 use crate::decide::latency::{Latency, LatencySummary};
+use crate::decide::succession::Tenure;
 use crate::decide::work::Work;
 use crate::rules::routes::ownership::Claimant;
 
@@ -38,6 +39,9 @@ pub struct Status {
     /// The routes that its containers claim, oldest container first.
     #[serde(skip)]
     pub claimants: Vec<Claimant>,
+    /// For this engine's lock keeper; not merged.
+    #[serde(skip)]
+    pub tenure: Tenure,
     /// How many of these belong to another service.
     pub routes_refused: usize,
     /// Containers and ports that run but are not registered, with the reason.

@@ -2,6 +2,7 @@
 //! `etcd/presence.rs` ensures that a node has one active agent at a time.
 
 mod call;
+mod host_marks;
 mod leftovers;
 mod locks;
 mod override_store;

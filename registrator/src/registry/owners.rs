@@ -1,6 +1,7 @@
 //! Tells the agent which service owns each route. `etcd/locks.rs` supplies the locks. Without locks, in Consul's
 //! key-value store or without permission, this module polls the records; `rules/routes/ownership.rs` interprets them.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError};
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
+use crate::decide::succession::Successor;
 use crate::rules::routes::ownership::Observed;
 
 /// 2 s between two reads: much shorter than the life of a container.
@@ -27,6 +29,7 @@ const POLL_MIN: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct RouteOwners {
     pub(super) layout: Layout,
+    pub(super) node_id: String,
     /// How long a route stays with an owner that has no instance.
     pub(super) hold: Duration,
     pub(super) status: watch::Receiver<Status>,
@@ -40,17 +43,21 @@ struct Known {
     /// Wins over `observed`.
     locked: Owners,
     observed: Observed,
+    /// The successors that have had their one attempt.
+    attempted: BTreeSet<u64>,
 }
 
 impl RouteOwners {
     pub(crate) fn new(
         layout: Layout,
+        node_id: &str,
         hold: Duration,
         status: watch::Receiver<Status>,
         inputs: mpsc::UnboundedSender<Input>,
     ) -> Self {
         Self {
             layout,
+            node_id: node_id.to_owned(),
             hold,
             status,
             inputs,
@@ -65,6 +72,17 @@ impl RouteOwners {
 
     pub(super) fn observed(&self) -> Owners {
         self.known().observed.owners()
+    }
+
+    pub(super) fn has_attempted(&self, successor: &Successor) -> bool {
+        self.known().attempted.contains(&successor.serial)
+    }
+
+    /// Records an attempt, and forgets those of successors that are not among `all`.
+    pub(super) fn attempted(&self, successor: &Successor, all: &[Successor]) {
+        let attempted = &mut self.known().attempted;
+        attempted.retain(|serial| all.iter().any(|one| one.serial == *serial));
+        attempted.insert(successor.serial);
     }
 
     pub(super) fn forget_observed(&self) {

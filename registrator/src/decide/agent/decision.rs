@@ -16,7 +16,7 @@ use super::notes::{log_changes, note};
 use super::timers::Timer;
 use super::tracked::Halted;
 use crate::rules::container::{Container, NetworkMode, Run};
-use crate::rules::desired::{Conditions, SkipReason, labelled_ports};
+use crate::rules::desired::{Conditions, Outcome, SkipReason, labelled_ports};
 
 /// 1 s, during the first minute: most servers listen within a second of their start.
 const LISTENER_POLL_MS: u64 = 1_000;
@@ -33,6 +33,7 @@ impl Agent {
     /// Decides again for the containers whose routes have changed their owner.
     pub(super) fn owners_changed(&mut self, now: Now, owners: Owners, effects: &mut Vec<Effect>) {
         let before = std::mem::replace(&mut self.rules.owners, owners);
+        self.ledger.owners_changed(&self.rules.owners);
         let differs =
             |(lock, ..): (&str, &str, bool)| before.get(lock) != self.rules.owners.get(lock);
         let all = self.containers.iter();
@@ -139,6 +140,12 @@ impl Agent {
                             return;
                         }
                     };
+                // Before the gate: a container that is still starting counts too.
+                for verdict in &evaluation.verdicts {
+                    if let Outcome::Registered(record) = &verdict.outcome {
+                        self.ledger.claimed(now.mono_ms, &tracked.id, record);
+                    }
+                }
                 let damping_state = match inspected.run {
                     Run::Running => tracked.damping.update(inspected, now.wall_nanos),
                     _ => DampingState::Stable,

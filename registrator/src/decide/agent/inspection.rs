@@ -67,6 +67,7 @@ impl Agent {
                 self.retry_in(now, id, wait);
             }
             Inspected::NotFound => {
+                self.ledger.removed(now.mono_ms, id, &self.rules.owners);
                 tracked.kept_until_ms = None;
                 tracked.halted = Some(Halted::Removed);
                 tracked.inspected = None;

@@ -107,6 +107,7 @@ impl Agent {
             .flat_map(|one| one.evaluation.unnamed());
         status.notes = projects::merged(unnamed).into_values().collect();
         status.claimants = self.claimants();
+        status.tenure = self.ledger.tenure(&self.rules.owners);
         let is_refused = |one: &&Claimant| {
             self.rules
                 .owners

@@ -1,11 +1,13 @@
 //! Keeps the locks of routes in the store: follows all of them, takes those that this host's services claim, and renews those that
-//! they own. `routes/ownership.rs` decides. Registration never waits for a lock: a free route is served at once.
+//! they own. `routes/ownership.rs` and `decide/succession.rs` decide.
+//! Registration never waits for a lock: a free route is served at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use catalog::layout::Layout;
+use catalog::layout::{Kind, Layout};
+use catalog::record::Record;
 use catalog::route::lock::{self, Lock, Owners};
 use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp};
 use store_client::mirror::{Event, Follow};
@@ -13,8 +15,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::DENIED_RETRY;
 use super::call::{call, follow};
+use super::host_marks::HostMarks;
 use super::override_store::EtcdOverrides;
-use crate::registry::{RegistryError, RouteOwners};
+use crate::decide::succession::{Successor, Tenure};
+use crate::registry::{OverrideStore as _, RegistryError, RouteOwners};
 use crate::rules::routes::ownership::{Claimant, acquisitions};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
@@ -27,6 +31,8 @@ pub(crate) struct LockTable {
     prefix: String,
     revision: i64,
     locks: BTreeMap<String, StoredLock>,
+    /// The service of each host mark, by lock and node id.
+    marks: BTreeMap<(String, String), String>,
 }
 
 struct StoredLock {
@@ -49,6 +55,7 @@ impl LockTable {
             prefix,
             revision: 0,
             locks: BTreeMap::new(),
+            marks: BTreeMap::new(),
         };
         table.apply(&listed);
         Ok((table, changes))
@@ -68,6 +75,15 @@ impl LockTable {
             let Some(name) = key.and_then(|key| key.strip_prefix(&self.prefix)) else {
                 continue;
             };
+            if let Some((name, node)) = name.split_once(lock::HOST_SEPARATOR) {
+                let mark = (name.to_owned(), node.to_owned());
+                let value = change.after.as_ref();
+                match value.and_then(|state| serde_json::from_slice(&state.value).ok()) {
+                    Some(service) => self.marks.insert(mark, service),
+                    None => self.marks.remove(&mark),
+                };
+                continue;
+            }
             let Some(state) = &change.after else {
                 self.locks.remove(name);
                 continue;
@@ -83,6 +99,28 @@ impl LockTable {
         }
     }
 
+    /// The lease of a lock; `None` if the service does not own it, or if it is permanent.
+    async fn lease(
+        &mut self,
+        client: &Client,
+        name: &str,
+        service: &str,
+    ) -> Result<Option<i64>, RegistryError> {
+        let stored = self.locks.get_mut(name);
+        let Some(stored) = stored.filter(|stored| stored.lock.service == service) else {
+            return Ok(None);
+        };
+        if stored.lease.is_none() {
+            let key = format!("{}{name}", self.prefix);
+            let found = call(client.kv_client().get(key, None)).await?;
+            let mut pairs = found.kvs().iter();
+            stored.lease = pairs
+                .find(|pair| pair.mod_revision() == stored.revision)
+                .map(KeyValue::lease);
+        }
+        Ok(stored.lease.filter(|lease| *lease != 0))
+    }
+
     /// Renews the locks that these claimants own.
     async fn renew(
         &mut self,
@@ -90,20 +128,10 @@ impl LockTable {
         claimants: Vec<&Claimant>,
     ) -> Result<(), RegistryError> {
         for claimant in claimants {
-            let stored = self.locks.get_mut(&claimant.lock);
-            let Some(stored) = stored.filter(|stored| stored.lock.service == claimant.service)
-            else {
-                continue;
-            };
-            if stored.lease.is_none() {
-                let key = format!("{}{}", self.prefix, claimant.lock);
-                let found = call(client.kv_client().get(key, None)).await?;
-                let mut pairs = found.kvs().iter();
-                stored.lease = pairs
-                    .find(|pair| pair.mod_revision() == stored.revision)
-                    .map(KeyValue::lease);
-            }
-            if let Some(lease) = stored.lease.filter(|lease| *lease != 0) {
+            if let Some(lease) = self
+                .lease(client, &claimant.lock, &claimant.service)
+                .await?
+            {
                 // Opening the stream sends one renewal and waits for its answer.
                 call(client.lease_client().keep_alive(lease)).await?;
             }
@@ -182,14 +210,18 @@ impl LockKeeper {
         let period = (self.0.hold / 3).min(RENEWAL_MAX);
         let mut renewal = Instant::now() + period;
         let mut claimants: Vec<Claimant> = Vec::new();
+        let mut tenure = Tenure::default();
+        let mut marks = HostMarks::new(&table.prefix, &self.0.node_id, self.0.hold);
         let mut written = 0;
         let mut status = self.0.status.clone();
         loop {
             let other_claims = async {
                 let other = status
-                    .wait_for(|now| now.synced && now.claimants != claimants)
+                    .wait_for(|now| {
+                        now.synced && (now.claimants != claimants || now.tenure != tenure)
+                    })
                     .await;
-                other.map(|now| now.claimants.clone())
+                other.map(|now| (now.claimants.clone(), now.tenure.clone()))
             };
             tokio::select! {
                 // Safe to cancel: each loses no item.
@@ -199,37 +231,111 @@ impl LockKeeper {
                         self.0.set_locked(table.owners());
                     }
                 }
-                Ok(now) = other_claims => {
+                Ok((now, new_tenure)) = other_claims => {
                     // A returning owner's lock may be about to expire; a leaving owner gets the full hold time.
                     let (old, new) = (BTreeSet::from_iter(&claimants), BTreeSet::from_iter(&now));
                     let changed = old.symmetric_difference(&new).copied().collect();
                     table.renew(client, changed).await?;
-                    claimants = now;
+                    (claimants, tenure) = (now, new_tenure);
+                    marks.set(client, &tenure.present).await?;
                 }
                 () = sleep_until(handover), if !self.0.observed().is_empty() => self.0.forget_observed(),
-                () = sleep_until(renewal), if !claimants.is_empty() => {
+                () = sleep_until(renewal), if !claimants.is_empty() || !tenure.present.is_empty() => {
                     renewal = Instant::now() + period;
                     table.renew(client, Vec::from_iter(BTreeSet::from_iter(&claimants))).await?;
+                    marks.renew(client).await?;
                 }
             }
             // The table is behind until the watch has brought this agent's own writes.
             if table.revision >= written {
                 for claimant in acquisitions(&claimants, &table.owners(), &self.0.observed()) {
                     written = self
-                        .acquire(client, &table, claimant)
+                        .acquire(client, &table, claimant, 0)
                         .await?
                         .unwrap_or(written);
+                }
+                for successor in &tenure.successors {
+                    // A container that has not passed its health gate is no claimant yet.
+                    let claimant = claimants
+                        .iter()
+                        .find(|one| one.lock == successor.lock && one.service == successor.service);
+                    if let Some(claimant) = claimant.filter(|_| !self.0.has_attempted(successor)) {
+                        let revision = self
+                            .succeed(client, &mut table, claimant, successor)
+                            .await?;
+                        written = revision.unwrap_or(written);
+                        self.0.attempted(successor, &tenure.successors);
+                    }
                 }
             }
         }
     }
 
-    /// Returns the revision of the write; `None` if another agent was faster.
+    /// Takes the lock from a removed owner, unless it is permanent or the owner exists elsewhere.
+    async fn succeed(
+        &self,
+        client: &Client,
+        table: &mut LockTable,
+        claimant: &Claimant,
+        successor: &Successor,
+    ) -> Result<Option<i64>, RegistryError> {
+        let Successor {
+            lock: name, owner, ..
+        } = successor;
+        let is_marked = table.marks.iter().any(|((lock, node), service)| {
+            lock == name && service == owner && *node != self.0.node_id
+        });
+        if is_marked
+            || successor.gap > self.0.hold
+            || table.lease(client, name, owner).await?.is_none()
+            || self.has_other_record(client, successor).await?
+        {
+            return Ok(None);
+        }
+        let guard = table.locks.get(name).map_or(0, |stored| stored.revision);
+        let written = self.acquire(client, table, claimant, guard).await?;
+        if written.is_some() {
+            tracing::info!(
+                "route {name} passes from the removed service {owner} to {}",
+                claimant.service
+            );
+        }
+        Ok(written)
+    }
+
+    /// Whether the owner has an instance without a host mark: from an older registrator, or registered by hand.
+    async fn has_other_record(
+        &self,
+        client: &Client,
+        successor: &Successor,
+    ) -> Result<bool, RegistryError> {
+        if self.0.layout.kind() != Kind::Native {
+            return Ok(false);
+        }
+        let folder = format!("{}{}/", self.0.layout.root(), successor.owner);
+        let values = match EtcdOverrides(client.clone()).read_prefix(&folder).await {
+            Err(RegistryError::Denied(_)) => return Ok(false),
+            values => values?,
+        };
+        let node = self.0.status.borrow().node.clone();
+        let mut records = values.values().flat_map(|json| Record::from_json(json));
+        // The deletion of the removed container's record may still be in flight.
+        Ok(records.any(|record| {
+            (record.node != node || record.container.is_none())
+                && record
+                    .routes
+                    .iter()
+                    .any(|route| lock::name(route) == successor.lock)
+        }))
+    }
+
+    /// Writes the lock if its revision is `guard`. Returns the revision of the write; `None` if another agent was faster.
     async fn acquire(
         &self,
         client: &Client,
         table: &LockTable,
         claimant: &Claimant,
+        guard: i64,
     ) -> Result<Option<i64>, RegistryError> {
         let seconds = i64::try_from(self.0.hold.as_secs()).unwrap_or(i64::MAX);
         let lease = call(client.lease_client().grant(seconds, None)).await?.id();
@@ -242,7 +348,7 @@ impl LockKeeper {
         })
         .unwrap_or_default();
         let txn = Txn::new()
-            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, 0)])
+            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
             .and_then([TxnOp::put(
                 key,
                 value,

@@ -82,7 +82,8 @@ impl Observed {
     }
 }
 
-/// The first claimant of each route that has no lock and no other known owner. A lock is never taken over.
+/// The first claimant of each route that has no lock and no other known owner. `decide/succession.rs` has the only case in which a lock is
+/// taken over.
 pub(crate) fn acquisitions<'a>(
     claimants: &'a [Claimant],
     locked: &Owners,

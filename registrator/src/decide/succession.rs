@@ -1,0 +1,215 @@
+//! [pure] Recognises a rename: the owner's last container on this engine is removed, and a container that has not claimed
+//! the route before claims it afterwards. A container that was waiting never counts, even after a restart, unless
+//! it replaces the removed one in the same Compose service: Compose 1 starts the new container first.
+//! `registry/etcd/locks.rs` checks the other hosts and moves the lock.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::record::Record;
+use catalog::route::lock::{self, Owners};
+
+/// 10,000 containers with routes, far more than an engine runs. The limit is reached only if removals go unnoticed; the
+/// oldest container is then forgotten.
+const CONTAINERS_MAX: usize = 10_000;
+
+/// The claims of this engine's containers, from their first start to their removal.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// By container id. No list is empty.
+    claims: BTreeMap<Arc<str>, Vec<Claim>>,
+    /// The routes whose owner's last container was removed, by lock.
+    vacancies: BTreeMap<String, Vacancy>,
+    /// The number of claims so far.
+    serial: u64,
+}
+
+#[derive(Debug)]
+struct Claim {
+    lock: Box<str>,
+    service: Box<str>,
+    /// A hash of the container's Compose project and service.
+    compose: Option<u64>,
+    serial: u64,
+    at_ms: u64,
+}
+
+#[derive(Debug)]
+struct Vacancy {
+    owner: String,
+    /// As in the removed container's claim.
+    compose: Option<u64>,
+    /// The last claim before the removal.
+    serial: u64,
+    at_ms: u64,
+}
+
+/// The ledger's conclusions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tenure {
+    /// The locks whose owner has a container on this engine, running or not.
+    pub present: Owners,
+    /// Oldest first.
+    pub successors: Vec<Successor>,
+}
+
+/// A claim that was made after the owner's removal. It gets one attempt; after that it is a waiting claim.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Successor {
+    /// Identifies the claim.
+    pub serial: u64,
+    pub lock: String,
+    pub service: String,
+    /// The removed service.
+    pub owner: String,
+    /// The time from the removal to the claim.
+    pub gap: Duration,
+}
+
+impl Ledger {
+    /// Takes in the routes of one of a container's records.
+    pub(crate) fn claimed(&mut self, now_ms: u64, id: &Arc<str>, record: &Record) {
+        let service = record.name.as_str();
+        for lock in record.routes.iter().map(lock::name) {
+            if self
+                .vacancies
+                .get(&lock)
+                .is_some_and(|vacancy| vacancy.owner == service)
+            {
+                self.vacancies.remove(&lock);
+            }
+            let known = self.claims.entry(Arc::clone(id)).or_default();
+            if known
+                .iter()
+                .any(|one| *one.lock == *lock && *one.service == *service)
+            {
+                continue;
+            }
+            self.serial += 1;
+            known.reserve_exact(1);
+            known.push(Claim {
+                lock: lock.into(),
+                service: service.into(),
+                compose: compose_service(record),
+                serial: self.serial,
+                at_ms: now_ms,
+            });
+        }
+        if self.claims.len() > CONTAINERS_MAX {
+            let oldest = self.claims.values().map(|all| all[0].serial).min();
+            self.claims.retain(|_, all| Some(all[0].serial) != oldest);
+        }
+    }
+
+    pub(crate) fn removed(&mut self, now_ms: u64, id: &str, owners: &Owners) {
+        for claim in self.claims.remove(id).unwrap_or_default() {
+            let mut others = self.claims.values().flatten();
+            if claim.owns(owners)
+                && !others.any(|one| one.lock == claim.lock && one.service == claim.service)
+            {
+                let vacancy = Vacancy {
+                    owner: claim.service.into(),
+                    compose: claim.compose,
+                    serial: self.serial,
+                    at_ms: now_ms,
+                };
+                self.vacancies.insert(claim.lock.into(), vacancy);
+            }
+        }
+    }
+
+    pub(crate) fn owners_changed(&mut self, owners: &Owners) {
+        self.vacancies
+            .retain(|lock, vacancy| owners.get(lock) == Some(&vacancy.owner));
+    }
+
+    pub(crate) fn tenure(&self, owners: &Owners) -> Tenure {
+        let mut tenure = Tenure::default();
+        for claim in self.claims.values().flatten() {
+            if claim.owns(owners) {
+                tenure
+                    .present
+                    .insert(claim.lock.to_string(), claim.service.to_string());
+            } else if let Some(vacancy) = self.vacancies.get(&*claim.lock)
+                && (claim.serial > vacancy.serial
+                    || (claim.compose.is_some() && claim.compose == vacancy.compose))
+            {
+                tenure.successors.push(Successor {
+                    serial: claim.serial,
+                    lock: claim.lock.to_string(),
+                    service: claim.service.to_string(),
+                    owner: vacancy.owner.clone(),
+                    gap: Duration::from_millis(claim.at_ms.saturating_sub(vacancy.at_ms)),
+                });
+            }
+        }
+        tenure.successors.sort();
+        tenure
+    }
+}
+
+impl Claim {
+    fn owns(&self, owners: &Owners) -> bool {
+        owners
+            .get(&*self.lock)
+            .is_some_and(|owner| **owner == *self.service)
+    }
+}
+
+fn compose_service(record: &Record) -> Option<u64> {
+    let container = record.container.as_ref()?;
+    let mut hasher = DefaultHasher::new();
+    (container.project.as_ref()?, container.service.as_ref()?).hash(&mut hasher);
+    Some(hasher.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(event: &str) -> Record {
+        let compose = event.split_once('@').map(|(_, service)| service);
+        let json = serde_json::json!({"version": 1, "id": "", "instance": "", "name": event[..1], "node": "",
+            "address": "::1", "addresses": [], "port": 1, "proto": "tcp", "port_name": "", "weight": 1, "priority": 1,
+            "state": "up", "tags": [], "meta": {}, "updated_at": "", "routes": [{"host": "x.test", "path": "/"}],
+            "container": {"id": "", "name": "", "image": "", "port": 1, "started_at": "", "project": "p", "service": compose}});
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn only_a_first_claim_after_the_last_removal_succeeds() {
+        // `a1` is a start of container 1 of service a, and `-a1` its removal. `@` adds the Compose service. The owner is a.
+        for (events, successors, is_present) in [
+            ("a1 -a1 b1", "b", false),
+            ("a1 -a1 c1 b1", "cb", false),
+            ("a1 b1", "", true),
+            ("a1 b1 -a1", "", false),
+            ("a1 b1 -a1 b1", "", false),
+            ("a1 b1 -a1 -b1 b2", "b", false),
+            ("a1 a2 -a1 b1", "", true),
+            ("a1 a2 -a1 b1 -a2", "", false),
+            ("a1 -a1 a2 b1", "", true),
+            ("a1 -a1 b1 a2 -a2", "", false),
+            ("b1 -b1 c1", "", false),
+            ("a1@web c1@db b1@web -a1", "b", false),
+        ] {
+            let owners = Owners::from([("x.test/".into(), "a".into())]);
+            let mut ledger = Ledger::default();
+            for event in events.split(' ') {
+                match event.strip_prefix('-') {
+                    Some(id) => ledger.removed(0, id, &owners),
+                    None => ledger.claimed(0, &event[..2].into(), &record(event)),
+                }
+            }
+            let tenure = ledger.tenure(&owners);
+            let found: String = tenure.successors.iter().map(|one| &*one.service).collect();
+            assert_eq!(
+                (&*found, !tenure.present.is_empty()),
+                (successors, is_present),
+                "{events}"
+            );
+        }
+    }
+}

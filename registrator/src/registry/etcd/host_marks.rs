@@ -1,0 +1,80 @@
+//! Marks this host next to the lock of each route whose owner has a container here. The marks outlive the host's records
+//! by the hold time, so a rename on another host takes no route from an instance that restarts or is cut off.
+
+use std::time::Duration;
+
+use catalog::route::lock::{HOST_SEPARATOR, Owners};
+use etcd_client::{Client, PutOptions, Txn, TxnOp};
+
+use super::call::call;
+use crate::decide::plan::OPS_MAX;
+use crate::registry::RegistryError;
+
+/// The marks of one session. The next session moves those that it still needs to its own lease; the others expire.
+pub(super) struct HostMarks {
+    prefix: String,
+    node_id: String,
+    hold: Duration,
+    lease: Option<i64>,
+    written: Owners,
+}
+
+impl HostMarks {
+    pub(super) fn new(prefix: &str, node_id: &str, hold: Duration) -> Self {
+        Self {
+            prefix: prefix.to_owned(),
+            node_id: node_id.to_owned(),
+            hold,
+            lease: None,
+            written: Owners::new(),
+        }
+    }
+
+    /// Writes and deletes marks until they equal `wanted`.
+    pub(super) async fn set(
+        &mut self,
+        client: &Client,
+        wanted: &Owners,
+    ) -> Result<(), RegistryError> {
+        if *wanted == self.written {
+            return Ok(());
+        }
+        let lease = match self.lease {
+            Some(lease) => lease,
+            None => {
+                let seconds = i64::try_from(self.hold.as_secs()).unwrap_or(i64::MAX);
+                call(client.lease_client().grant(seconds, None)).await?.id()
+            }
+        };
+        let key = |name| format!("{}{name}{HOST_SEPARATOR}{}", self.prefix, self.node_id);
+        let mut writes = Vec::new();
+        for name in self
+            .written
+            .keys()
+            .filter(|name| !wanted.contains_key(*name))
+        {
+            writes.push(TxnOp::delete(key(name), None));
+        }
+        for (name, service) in wanted {
+            if self.written.get(name) != Some(service) {
+                // Serializing a string cannot fail.
+                let value = serde_json::to_vec(service).unwrap_or_default();
+                let options = PutOptions::new().with_lease(lease);
+                writes.push(TxnOp::put(key(name), value, Some(options)));
+            }
+        }
+        for chunk in writes.chunks(OPS_MAX) {
+            call(client.kv_client().txn(Txn::new().and_then(chunk.to_vec()))).await?;
+        }
+        self.lease = (!wanted.is_empty()).then_some(lease);
+        self.written.clone_from(wanted);
+        Ok(())
+    }
+
+    pub(super) async fn renew(&self, client: &Client) -> Result<(), RegistryError> {
+        if let Some(lease) = self.lease {
+            call(client.lease_client().keep_alive(lease)).await?;
+        }
+        Ok(())
+    }
+}
