@@ -22,6 +22,9 @@ const MESSAGE_CHARS_MAX: usize = 300;
 /// 200: more files than a typical host has, and the value stays below 100 KiB. Failing resources come first.
 pub const RESOURCES_MAX: usize = 200;
 
+/// 100 rejected routes for each proxy, about 40 KiB. Its confd's log and status page have all.
+pub const LEFT_OUT_MAX: usize = 100;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "agent", rename_all = "lowercase")]
 pub enum Agent {
@@ -125,6 +128,9 @@ pub struct Proxy {
     /// Number of requests in flight for each drained instance.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub drained: BTreeMap<SocketAddr, usize>,
+    /// The routes that it rejects, by [`crate::route::lock::name`], each with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_out: BTreeMap<String, String>,
 }
 
 /// A proxy with the state of its configuration.

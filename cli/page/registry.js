@@ -4,7 +4,7 @@
 import { shown, textOf } from "./bytes.js";
 import { age, holds } from "./format.js";
 
-const json = (bytes) => {
+export const json = (bytes) => {
   const text = textOf(bytes);
   if (!text?.startsWith("{")) return null;
   try {
@@ -27,7 +27,7 @@ const RECORD = {
   routes: [ROUTE],
   protected_routes: [ROUTE],
   guarded_routes: [ROUTE],
-  container: parts("name image started_at", ""),
+  container: { ...parts("name image project started_at", ""), port: 0 },
   health: parts("source since", ""),
 };
 const FILE = {

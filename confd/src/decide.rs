@@ -3,6 +3,7 @@
 pub mod agent;
 pub mod bundle;
 pub mod child;
+mod culprits;
 pub mod defaults;
 pub(crate) mod env_file;
 pub mod for_each;

@@ -5,6 +5,7 @@ pub mod engine;
 pub mod explain;
 pub mod glob;
 pub mod hash;
+pub mod left_out;
 pub(crate) mod octets;
 pub mod reads;
 pub mod redact;

@@ -47,6 +47,38 @@ fn overhang(browser: &Browser) -> Value {
     browser.run("return Math.max(0, document.documentElement.scrollWidth - innerWidth)")
 }
 
+/// A held route, a route of two Compose projects, and a route that a front end rejects.
+fn route_problems_are_shown(store: &Store, browser: &Browser) {
+    let [one, two] = ["one", "two"].map(|project| {
+        SHOP.replace("n4-1", project)
+            .replace(r#""name":"shop-1""#, &format!(r#""project":"{project}""#))
+    });
+    let status = r#"{"agent":"confd","node":"n9","resources":[{"name":"proxy",
+        "proxy":{"registry":"/services/","left_out":{"shop.example.com/":"too long"}}}]}"#;
+    let pairs = [
+        (
+            "/muster/routes/services/wiki.example.com/",
+            r#"{"service":"wiki"}"#,
+        ),
+        ("/muster/status/confd/n9/etc", status),
+        ("/services/shop/one", &one),
+        ("/services/shop/two", &two),
+    ];
+    for (key, value) in pairs {
+        run_commands(store, &[&["put", key, value]]);
+    }
+    for text in [
+        "wiki.example.com wiki 0 held",
+        "the Compose projects one, two",
+        "left out by n9/proxy: too long",
+    ] {
+        browser.wait("main table.routes", text);
+    }
+    for (key, _) in pairs {
+        run_commands(store, &[&["del", key]]);
+    }
+}
+
 /// Waits until a service is not in the list.
 fn vanishes(browser: &Browser, service: &str) {
     wait::until("a service to go", wait::LONG, || {
@@ -147,6 +179,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
         "main table.routes",
         "shop.example.com shop 1 copy claimed it later",
     );
+    route_problems_are_shown(&store, &browser);
     browser.run("location.hash = '#/services'");
     browser.wait("main .services", "db 1 up 10.0.0.8:5432");
 

@@ -9,7 +9,10 @@ mod hosts;
 mod life_cycle;
 mod login_service;
 mod options;
+mod outages;
 mod policies;
+mod rejected;
+mod renames;
 mod requests;
 mod service;
 mod spellings;
@@ -30,6 +33,24 @@ use end_to_end::store::{Maker, Store};
 use end_to_end::{http, port, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+
+/// Waits until a command ends with this status and prints all these texts.
+#[track_caller]
+fn prints(store: &str, words: &[&str], status: i32, texts: &[&str]) {
+    wait::until(&format!("{words:?} to print {texts:?}"), wait::LONG, || {
+        let mut command = Command::new(MUSTER);
+        let output = command
+            .args(words)
+            .env("ETCDCTL_ENDPOINTS", store)
+            .output()
+            .expect("it runs");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        let is_it =
+            output.status.code() == Some(status) && texts.iter().all(|text| printed.contains(text));
+        is_it.then_some(()).ok_or(format!("{output:?}"))
+    });
+}
 
 /// `muster up` with a proxy of its own.
 struct Scene {
@@ -79,22 +100,9 @@ impl Scene {
         http::get_from(self.proxy, host, path)
     }
 
-    /// Waits until a command ends with this status and prints all these texts.
     #[track_caller]
     fn prints(&self, words: &[&str], status: i32, texts: &[&str]) {
-        wait::until(&format!("{words:?} to print {texts:?}"), wait::LONG, || {
-            let mut command = Command::new(MUSTER);
-            let output = command
-                .args(words)
-                .env("ETCDCTL_ENDPOINTS", &self.store)
-                .output()
-                .expect("it runs");
-            let printed = String::from_utf8_lossy(&output.stdout);
-            let printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
-            let is_it = output.status.code() == Some(status)
-                && texts.iter().all(|text| printed.contains(text));
-            is_it.then_some(()).ok_or(format!("{output:?}"))
-        });
+        prints(&self.store, words, status, texts);
     }
 
     /// Waits until this container answers, which is asked for that path.

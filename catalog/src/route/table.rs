@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ANY_HOST, Route};
-use crate::record::Record;
+use crate::record::{Container, Record};
 
 /// A record, and when its key was created.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +31,35 @@ pub struct ServedRoute<'a> {
     pub service: &'a str,
     /// Its instances that claim this route, whatever their state. Empty for a route that is only held.
     pub instances: Vec<&'a Record>,
+}
+
+impl ServedRoute<'_> {
+    /// Describes Compose projects that share the route because their service is named after a common image. A service with
+    /// another name is shared on purpose.
+    #[must_use]
+    pub fn shared_by_projects(&self) -> Option<String> {
+        let containers = self
+            .instances
+            .iter()
+            .filter_map(|one| one.container.as_ref());
+        let projects = containers.clone().filter_map(|one| one.project.as_deref());
+        let projects: BTreeSet<&str> = projects.collect();
+        let names_service = |one: &Container| {
+            let image = one.image.split('@').next().unwrap_or_default();
+            let image = image.rsplit('/').next().unwrap_or_default();
+            let image = image.split(':').next().unwrap_or_default();
+            // The registrator may add a prefix and the port.
+            let name = self.service.strip_suffix(&format!("-{}", one.port));
+            let rest = name.unwrap_or(self.service).strip_suffix(image);
+            rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('-'))
+        };
+        (projects.len() > 1 && containers.clone().any(names_service)).then(|| {
+            format!(
+                "requests alternate between the Compose projects {}",
+                Vec::from_iter(projects).join(", ")
+            )
+        })
+    }
 }
 
 /// A claim that is invalid or lost to another service.
@@ -114,6 +143,9 @@ impl<'a> Table<'a> {
 
     /// Adds the routes that have an owner but no instance, so that no wider route gets their requests.
     pub fn hold(&mut self, locks: &'a [(Route, String)]) {
+        if locks.is_empty() {
+            return;
+        }
         let served: BTreeSet<_> = self
             .routes
             .iter()
@@ -198,6 +230,32 @@ mod tests {
         assert_eq!(table(&[(7, &b), (9, &a2), (5, &a1)]), expected, "any order");
         // When the first one has left, the next one has it.
         assert_eq!(table(&[(7, &b)]), ["x.test b b1", "y.test b b1"]);
+    }
+
+    #[test]
+    fn projects_are_reported_if_only_their_image_names_the_service() {
+        for (service, image, projects, is_reported) in [
+            ("ghost", "host:5000/lib/ghost:5@sha256:01", ["a", "b"], true),
+            ("eu-ghost-80", "ghost", ["a", "b"], true),
+            ("ghost", "ghost", ["a", "a"], false),
+            ("blog", "ghost", ["a", "b"], false),
+        ] {
+            let records = projects.map(|project| Record {
+                container: Some(Container {
+                    id: String::new(),
+                    name: String::new(),
+                    image: image.into(),
+                    port: 80,
+                    project: Some(project.into()),
+                    service: None,
+                    started_at: String::new(),
+                }),
+                ..record(service, project, &["x.test"])
+            });
+            let table = Table::new(records.iter().map(|record| Claim { since: 1, record }));
+            let found = table.routes[0].shared_by_projects();
+            assert_eq!(found.is_some(), is_reported, "{service} {projects:?}");
+        }
     }
 
     #[test]

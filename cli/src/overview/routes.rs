@@ -1,11 +1,11 @@
-//! Pure: renders `muster routes`, the service behind each host name and path, and the rejected claims.
+//! Pure: renders `muster routes`, the service behind each host name and path, the held routes and the rejected claims.
 //! The front ends that serve the routes come from the status records of confd.
 
 use std::collections::BTreeMap;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::record::{Record, State};
-use catalog::route::{Claim, Table};
+use catalog::route::{Claim, Route, ServedRoute, Table, lock};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, render_table};
@@ -22,31 +22,90 @@ pub(crate) struct Routes {
 pub(crate) enum Row {
     /// A record that claims routes, and the revision at which its key was created.
     Claim(Box<Record>, i64),
+    /// A route's lock, with the owner.
+    Lock(Box<(Route, String)>),
     /// The front ends of one confd.
     FrontEnds(Vec<FrontEnd>),
 }
 
 impl Routes {
+    fn lock_prefix(&self) -> String {
+        lock::registry_prefix(&self.prefixes().concat())
+    }
+
     fn is_selected(&self, route: &str, service: &str) -> bool {
         let mut texts = self.texts.iter();
         self.texts.is_empty() || texts.any(|text| route.contains(text) || service.contains(text))
     }
 }
 
-fn table(rows: &Rows<Row>) -> Table<'_> {
-    Table::new(rows.values().filter_map(|row| match row {
+fn locks(rows: &Rows<Row>) -> Vec<(Route, String)> {
+    let locks = rows.values().filter_map(|row| match row {
+        Row::Lock(lock) => Some((**lock).clone()),
+        Row::Claim(..) | Row::FrontEnds(_) => None,
+    });
+    locks.collect()
+}
+
+fn table<'a>(rows: &'a Rows<Row>, locks: &'a [(Route, String)]) -> Table<'a> {
+    let mut table = Table::new(rows.values().filter_map(|row| match row {
         Row::Claim(record, since) => Some(Claim {
             since: *since,
             record,
         }),
-        Row::FrontEnds(_) => None,
-    }))
+        Row::Lock(_) | Row::FrontEnds(_) => None,
+    }));
+    table.hold(locks);
+    table
+}
+
+/// The front ends that reject the route, each with the reason.
+fn left_out_by<'a>(front_ends: &[&'a FrontEnd], route: &Route) -> BTreeMap<&'a str, &'a str> {
+    let name = lock::name(route);
+    let all = front_ends.iter();
+    all.filter_map(|one| Some((&*one.name, &**one.proxy.left_out.get(&name)?)))
+        .collect()
+}
+
+fn instances_cell(served: &ServedRoute<'_>) -> Cell {
+    let counts = state_counts(&served.instances);
+    let is_up = served.instances.iter().any(|one| one.state == State::Up);
+    match served.shared_by_projects() {
+        _ if served.instances.is_empty() => Cell::new("none (held)", Tone::Bad),
+        Some(text) => Cell::new(&format!("{counts}; {text}"), Tone::Warn),
+        None => Cell::new(&counts, if is_up { Tone::Good } else { Tone::Bad }),
+    }
+}
+
+fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
+    if let Some(reason) = route.closed_reason() {
+        return Cell::new(&format!("rejects all requests: {reason}"), Tone::Bad);
+    }
+    let left_out = left_out_by(front_ends, route);
+    let serving = front_ends.iter().copied();
+    let serving = front_ends_text(serving.filter(|one| !left_out.contains_key(&*one.name)));
+    let rejecting = left_out
+        .iter()
+        .map(|(name, reason)| format!("{name} (left out: {reason})"));
+    let parts: Vec<String> = (!serving.is_empty())
+        .then_some(serving)
+        .into_iter()
+        .chain(rejecting)
+        .collect();
+    let is_good = left_out.is_empty() && front_ends.iter().all(|one| one.failure.is_none());
+    match parts.is_empty() {
+        true => Cell::new("none known", Tone::Warn),
+        false => Cell::new(
+            &parts.join(", "),
+            if is_good { Tone::Good } else { Tone::Bad },
+        ),
+    }
 }
 
 fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
     rows.values().flat_map(|row| match row {
         Row::FrontEnds(all) => all.as_slice(),
-        Row::Claim(..) => &[],
+        Row::Claim(..) | Row::Lock(_) => &[],
     })
 }
 
@@ -83,7 +142,7 @@ impl View for Routes {
     }
 
     fn optional_prefixes(&self) -> Vec<String> {
-        vec![CONFD_PREFIX.to_owned()]
+        vec![CONFD_PREFIX.to_owned(), self.lock_prefix()]
     }
 
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
@@ -93,33 +152,21 @@ impl View for Routes {
             all.iter_mut().for_each(|one| one.proxy.drained.clear());
             return (!all.is_empty()).then_some(Row::FrontEnds(all));
         }
+        if let Some(name) = key.strip_prefix(&self.lock_prefix()) {
+            return lock::held(name, value).map(|lock| Row::Lock(Box::new(lock)));
+        }
         let record = Record::from_json(value).ok()?;
         (!record.routes.is_empty()).then(|| Row::Claim(Box::new(record), created))
     }
 
     fn page(&self, rows: &Rows<Row>, _: i64, style: Style) -> String {
-        let table = table(rows);
-        let (serving, serving_tone) = match front_ends_text(front_ends(rows)) {
-            names if names.is_empty() => ("none known".to_owned(), Tone::Warn),
-            names if front_ends(rows).any(|one| one.failure.is_some()) => (names, Tone::Bad),
-            names => (names, Tone::Good),
-        };
+        let (locks, all) = (locks(rows), Vec::from_iter(front_ends(rows)));
+        let table = table(rows, &locks);
         let served = table.routes.iter().map(|served| {
-            let is_up = served.instances.iter().any(|one| one.state == State::Up);
-            let instances = Cell::new(
-                &state_counts(&served.instances),
-                if is_up { Tone::Good } else { Tone::Bad },
-            );
             (
                 format!("{}{}", served.route, served.route.notes()),
                 served.service,
-                match served.route.closed_reason() {
-                    Some(reason) => [
-                        instances,
-                        Cell::new(&format!("rejects all requests: {reason}"), Tone::Bad),
-                    ],
-                    None => [instances, Cell::new(&serving, serving_tone)],
-                },
+                [instances_cell(served), front_ends_cell(&all, served.route)],
             )
         });
         let refused = table.rejected.iter().map(|refused| {
@@ -154,6 +201,7 @@ impl View for Routes {
     fn line(&self, row: &Row, _: i64) -> String {
         let record = match row {
             Row::Claim(record, _) => record,
+            Row::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
             Row::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
         };
         let routes = record.routes.iter().map(ToString::to_string);
@@ -167,13 +215,15 @@ impl View for Routes {
     fn json(&self, row: &Row, _: i64) -> Value {
         let record = match row {
             Row::Claim(record, _) => record,
+            Row::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
             Row::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
         };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
     }
 
     fn list(&self, rows: &Rows<Row>, _: i64) -> Value {
-        let table = table(rows);
+        let (locks, all) = (locks(rows), Vec::from_iter(front_ends(rows)));
+        let table = table(rows, &locks);
         let served = table.routes.iter().map(|served| {
             let instances = served.instances.iter();
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
@@ -188,6 +238,9 @@ impl View for Routes {
             value["forward_auth"] = json!(options.forward_auth);
             value["redirect"] = json!(options.redirect);
             value["rate_limit"] = json!(options.rate_limit);
+            value["held"] = served.instances.is_empty().into();
+            value["warning"] = served.shared_by_projects().into();
+            value["left_out"] = json!(left_out_by(&all, served.route));
             (served.route.to_string(), served.service, value)
         });
         let refused = table.rejected.iter().map(|refused| {
@@ -209,7 +262,7 @@ mod tests {
     use crate::overview::view::{Listed, replace};
 
     const CONFD: &str = r#"{"agent":"confd","version":1,"node":"n1","program":"","since":"","confdir":"","revision":9,"resources":[
-        {"name":"a","dest":"","state":"current","revision":9,"proxy":{"registry":"/services/"}},
+        {"name":"a","dest":"","state":"current","revision":9,"proxy":{"registry":"/services/","left_out":{"shop.test/api":"no"}}},
         {"name":"b","dest":"","state":"retrying","revision":2,"proxy":{"registry":"/services/"},"failure":{"step":"check","message":""}},
         {"name":"c","dest":"","state":"current","revision":9,"proxy":{"registry":"/other/"}},
         {"name":"d","dest":"","state":"current","revision":9}]}"#;
@@ -237,6 +290,21 @@ mod tests {
             ("/services/api/d", record("api", "d", "down", api), 6),
             ("/services/db/e", record("db", "e", "up", ""), 7),
             ("/services/db/f", b"10.0.0.1:80".to_vec(), 8),
+            (
+                "/muster/routes/services/shop.test/",
+                br#"{"service":"web"}"#.to_vec(),
+                9,
+            ),
+            (
+                "/muster/routes/services/shop.test/#n1",
+                br#""web""#.to_vec(),
+                9,
+            ),
+            (
+                "/muster/routes/services/wiki.test/",
+                br#"{"service":"wiki"}"#.to_vec(),
+                9,
+            ),
             ("/muster/status/confd/n1/etc", CONFD.as_bytes().to_vec(), 9),
         ];
         let listed: Listed = listed
@@ -255,8 +323,9 @@ mod tests {
             view(&[]).page(&rows, 0, Style::default()),
             "\
 ROUTE          SERVICE  INSTANCES         FRONT ENDS
-shop.test/api  api      1 down            n1/a, n1/b (stale: check fails)
+shop.test/api  api      1 down            n1/b (stale: check fails), n1/a (left out: no)
 shop.test      web      1 up, 1 draining  n1/a, n1/b (stale: check fails)
+wiki.test      wiki     none (held)       n1/a, n1/b (stale: check fails)
 shop.test      thief    1 up              does not count: service web had it before
 "
         );
@@ -275,6 +344,8 @@ shop.test      thief    1 up              does not count: service web had it bef
             (&list[1]["counts"], &list[1]["why"]),
             (&json!(false), &json!("service web had it before"))
         );
+        assert_eq!(list[0]["left_out"], json!({"n1/a": "no"}));
+        assert_eq!(view(&["wiki"]).list(&rows(), 0)[0]["held"], true);
         let change = view(&[]).line(&rows()[&b"/services/api/d"[..]], 0);
         assert_eq!(change, "shop.test/api api down d");
     }

@@ -27,6 +27,7 @@ pub use self::report::{Phase, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
+use crate::render::left_out::LeftOut;
 use crate::render::reads::ReadSet;
 
 /// Most concurrent passes. 8: a first start with hundreds of resources must not fork hundreds of checks.
@@ -77,6 +78,7 @@ pub enum Done {
     /// True if the file on disk already has the desired content, mode and owner. Nothing is staged then.
     Staged(Result<bool, Fault>),
     Checked(Result<(), Fault>),
+    Probed(Result<(), Fault>),
     Replaced(Result<Replaced, Fault>),
     Reloaded(Result<(), Fault>),
     Verified(Result<(), Fault>),
@@ -119,7 +121,7 @@ pub enum Input {
     Tick,
 }
 
-/// An action for the caller to perform on the resource `name`. Except for `SaveCopy`, `Save` and `Discard`, the caller
+/// An action for the caller to perform on the resource `name`. Except for `SaveCopy`, `Save`, `Discard` and `Warn`, the caller
 /// reports the result as [`Input::Done`] with the same `name` and `pass`.
 #[derive(Debug, Clone)]
 pub enum Effect {
@@ -128,7 +130,16 @@ pub enum Effect {
         name: String,
         pass: u64,
         snapshot: Snapshot,
+        left_out: Arc<LeftOut>,
     },
+    /// Render the pass's snapshot without these routes and check the result. No staged file remains.
+    Probe {
+        name: String,
+        pass: u64,
+        left_out: Arc<LeftOut>,
+    },
+    /// Log a warning.
+    Warn { name: String, text: String },
     /// If the text differs from the file, write it next to the destination and sync it.
     Stage {
         name: String,
@@ -380,7 +391,12 @@ impl Machine {
         }
         let outcomes: Option<Vec<Outcome>> =
             self.reconcilers.values().map(Reconciler::outcome).collect();
-        Some(!outcomes?.contains(&Outcome::Failed) && self.broken.is_empty())
+        let is_complete = |one: &Reconciler| one.culprits.left_out().is_empty();
+        Some(
+            !outcomes?.contains(&Outcome::Failed)
+                && self.broken.is_empty()
+                && self.reconcilers.values().all(is_complete),
+        )
     }
 
     /// The keys of the current snapshot that are missing from `listing`, as deletions.
@@ -501,6 +517,10 @@ impl Machine {
             return;
         };
         let next = reconciler.on_step_done(now, done, peers, &mut self.manifest);
+        for text in reconciler.culprits.take_news() {
+            let name = name.clone();
+            effects.push(Effect::Warn { name, text });
+        }
         let must_save = reconciler.record_failures(&mut self.manifest)
             || matches!(next, Next::SaveCopyAndManifest(_) | Next::Save);
         match (next, reconciler.group()) {
@@ -607,6 +627,7 @@ impl Machine {
                 name,
                 pass: self.passes,
                 snapshot: snapshot.clone(),
+                left_out: Arc::new(reconciler.culprits.left_out()),
             });
         }
     }

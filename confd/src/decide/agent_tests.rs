@@ -273,6 +273,7 @@ impl Script {
                     name,
                     pass,
                     snapshot,
+                    ..
                 } => {
                     writeln!(out, "render {name} at revision {}", snapshot.revision()).unwrap();
                     self.passes.insert(name, pass);
@@ -305,6 +306,7 @@ impl Script {
                 Effect::Discard { name } => writeln!(out, "discard {name}").unwrap(),
                 Effect::Save { .. } => writeln!(out, "save").unwrap(),
                 Effect::Start => writeln!(out, "start").unwrap(),
+                Effect::Probe { .. } | Effect::Warn { .. } => panic!("no render has routes"),
             }
         }
         if let Some(due) = self.agent.next_deadline() {
@@ -452,6 +454,7 @@ impl World {
                 name,
                 pass,
                 snapshot,
+                ..
             } => {
                 let mut reads = ReadSet::default();
                 reads.record_key("/a");
@@ -560,7 +563,9 @@ impl World {
             }
             Effect::Save { manifest } => return self.save(&manifest),
             Effect::Discard { .. } => return self.staged = None,
-            Effect::Compare { .. } | Effect::Start => panic!("not in this mode"),
+            Effect::Compare { .. } | Effect::Probe { .. } | Effect::Warn { .. } | Effect::Start => {
+                panic!("not in this mode")
+            }
         };
         self.step(Input::Done { name, pass, done });
     }

@@ -60,7 +60,8 @@ pub fn render(
     let scope = resource.scope();
     let unlisted = scope.unlisted(snapshot);
     let render_with = |vars| {
-        let reader = Reader::new(snapshot.clone(), scope.clone());
+        let reader =
+            Reader::new(snapshot.clone(), scope.clone()).with_left_out(globals.left_out.clone());
         let globals = Globals {
             vars,
             ..globals.clone()

@@ -133,6 +133,17 @@ impl Resource {
         whole.chain(&self.files).any(|one| one.check_cmd.is_some())
     }
 
+    /// The check for a resource that has none, if its file is the whole configuration of the nginx that it reloads. Of
+    /// several `-c`, nginx uses the last.
+    pub(crate) fn implied_check_cmd(&self) -> Option<String> {
+        let Some(Driver::Nginx(settings)) = &self.reload else {
+            return None;
+        };
+        let names_file = settings.command.contains(self.dest.to_str()?);
+        (names_file && !self.is_checked() && !self.is_set())
+            .then(|| format!("{} -t -c {{{{src}}}}", settings.command))
+    }
+
     /// The namespace that holds the keys of its backends, see [`Scope::in_space`].
     pub fn space(&self) -> String {
         if self.layers.is_empty() {

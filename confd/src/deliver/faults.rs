@@ -16,7 +16,10 @@ impl From<FileError> for Fault {
 
 impl From<CommandError> for Fault {
     fn from(error: CommandError) -> Self {
-        Self::new(chain(&error)).maybe_hint(error.hint())
+        Self {
+            is_inconclusive: !matches!(error, CommandError::Failed { .. }),
+            ..Self::new(chain(&error)).maybe_hint(error.hint())
+        }
     }
 }
 
@@ -26,6 +29,7 @@ impl From<TemplateError> for Fault {
             message: chain(&error),
             hint: error.hint(),
             location: Some(Box::new(error.location)),
+            is_inconclusive: false,
         }
     }
 }

@@ -24,12 +24,24 @@ pub(crate) fn write(resource: &Resource, files: &SideFiles) -> Result<(), Fault>
             .flatten()
             .collect();
         update(folder, texts, &String::from_utf8_lossy(&installed))
-            .map_err(|error| Fault::new(format!("write files in {}: {error}", folder.display())))?;
+            .map_err(|error| fault(folder, &error))?;
     }
     Ok(())
 }
 
-fn update(folder: &Path, texts: &BTreeMap<String, String>, installed: &str) -> io::Result<()> {
+/// Writes the files and removes none. The next [`write()`] removes those that are not needed.
+pub(crate) fn add(files: &SideFiles) -> Result<(), Fault> {
+    for (folder, texts) in files.iter().filter(|(_, texts)| !texts.is_empty()) {
+        create(folder, texts).map_err(|error| fault(folder, &error))?;
+    }
+    Ok(())
+}
+
+fn fault(folder: &Path, error: &io::Error) -> Fault {
+    Fault::new(format!("write files in {}: {error}", folder.display()))
+}
+
+fn create(folder: &Path, texts: &BTreeMap<String, String>) -> io::Result<()> {
     // Creating the folder fails if a symlink has its name.
     if !folder.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
         fs::DirBuilder::new().mode(0o700).create(folder)?;
@@ -43,6 +55,11 @@ fn update(folder: &Path, texts: &BTreeMap<String, String>, installed: &str) -> i
         }
         fs::set_permissions(&path, Permissions::from_mode(0o644))?;
     }
+    Ok(())
+}
+
+fn update(folder: &Path, texts: &BTreeMap<String, String>, installed: &str) -> io::Result<()> {
+    create(folder, texts)?;
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let is_own = SideFileKind::ALL

@@ -22,6 +22,7 @@ pub use self::host::{EmptyHost, Host, SrvRecord};
 pub(crate) use self::quote::encoded_forms;
 pub use self::quote::shell_quote;
 pub use self::tera::Tera;
+use crate::render::left_out::LeftOut;
 use crate::render::reads::ReadSet;
 use crate::render::tree::{ReadLog, Reader};
 
@@ -88,6 +89,8 @@ pub struct Globals {
     pub now: ZonedDateTime,
     /// Access to the host's files and to DNS.
     pub host: Arc<dyn Host>,
+    /// The routes that the resource's proxy rejects.
+    pub left_out: Arc<LeftOut>,
 }
 
 impl Default for Globals {
@@ -98,6 +101,7 @@ impl Default for Globals {
             hostname: String::new(),
             now: ZonedDateTime::default(),
             host: Arc::new(EmptyHost),
+            left_out: Arc::default(),
         }
     }
 }

@@ -12,6 +12,7 @@ use store_client::mirror::ChangeKind;
 
 use crate::render::glob::Glob;
 use crate::render::hash::ContentHash;
+use crate::render::left_out::Fingerprints;
 
 /// Reads of one render, as paths of the resource's view.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -68,6 +69,8 @@ pub struct RoutesRead {
     pub drained: BTreeSet<SocketAddr>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
+    /// The routes, including those that were left out.
+    pub(crate) claimed: Fingerprints,
     pub side_files: SideFiles,
 }
 
@@ -142,6 +145,7 @@ impl ReadSet {
         self.registries.extend(other.registries);
         if let (Some(own), Some(other)) = (&mut self.routes, &other.routes) {
             own.has_locks |= other.has_locks;
+            own.claimed.extend(other.claimed.clone());
             for (folder, texts) in other.side_files.clone() {
                 own.side_files.entry(folder).or_default().extend(texts);
             }

@@ -2,13 +2,15 @@
 //! recorded. The functions match those of confd's key store, including edge cases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::record::{Record, State};
-use catalog::route::{Route, lock};
+use catalog::route::{Route, Table, lock};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::render::glob::{Glob, GlobError};
+use crate::render::left_out::{self, LeftOut};
 use crate::render::reads::ReadSet;
 
 /// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
@@ -145,7 +147,7 @@ impl Scope {
 pub(crate) fn lock_path(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key)
         .ok()
-        .filter(|key| key.starts_with(lock::PREFIX))
+        .filter(|key| key.starts_with(lock::PREFIX) && !key.contains(lock::HOST_SEPARATOR))
 }
 
 /// Whether two ranges overlap.
@@ -240,6 +242,7 @@ pub struct Reader {
     default: Option<String>,
     /// The first key that was read, did not exist, and had no default.
     missing_key: Option<String>,
+    left_out: Arc<LeftOut>,
 }
 
 /// The data that a [`Reader`] recorded during a render.
@@ -261,6 +264,7 @@ impl Reader {
             notes: Vec::new(),
             default: None,
             missing_key: None,
+            left_out: Arc::default(),
         }
     }
 
@@ -269,6 +273,24 @@ impl Reader {
     pub fn with_default(mut self, default: Option<&str>) -> Self {
         self.default = default.map(str::to_owned);
         self
+    }
+
+    /// Sets the routes that the proxy rejects.
+    #[must_use]
+    pub fn with_left_out(mut self, left_out: Arc<LeftOut>) -> Self {
+        self.left_out = left_out;
+        self
+    }
+
+    /// Records the table's routes, then applies [`left_out::remove`].
+    pub(crate) fn leave_out(
+        &mut self,
+        table: &mut Table<'_>,
+        fixed: &[(&str, &str)],
+    ) -> Vec<(Route, String)> {
+        let routes = self.reads.routes.get_or_insert_default();
+        routes.claimed.append(&mut left_out::fingerprints(table));
+        left_out::remove(table, &self.left_out, fixed)
     }
 
     /// Returns the recorded reads and notes.

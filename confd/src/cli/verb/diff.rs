@@ -100,6 +100,7 @@ pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault>
                          message,
                          hint,
                          location,
+                         ..
                      }| Outcome::Fault {
             message,
             hint,
@@ -158,9 +159,9 @@ fn print_outcome(config: &Config, name: &str, outcome: &Outcome) {
         } => super::print_error(
             config,
             &Fault {
-                message: format!("{name}: {message}"),
                 hint: hint.clone(),
                 location: location.clone(),
+                ..Fault::new(format!("{name}: {message}"))
             },
         ),
     }

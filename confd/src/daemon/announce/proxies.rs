@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use catalog::agent::Proxy;
+use catalog::agent::{self, LEFT_OUT_MAX, Proxy};
 use store_client::endpoint::Endpoint;
 
 use crate::daemon::status::Status;
@@ -56,6 +56,10 @@ impl Proxies {
                     _ => Proxy::default(),
                 });
             proxy.registry.clone_from(&routing.read.registry);
+            let left_out = routing.left_out.iter().take(LEFT_OUT_MAX);
+            proxy.left_out = left_out
+                .map(|(route, reason)| (route.clone(), agent::line(reason)))
+                .collect();
             let drained = &routing.read.drained;
             proxy.drained.retain(|address, _| drained.contains(address));
             let is_open = |address: &&SocketAddr| {

@@ -50,7 +50,7 @@ pub(super) struct StepResult {
 /// The data of a running pass.
 struct Job {
     compiled: CompiledResource,
-    /// Kept only when diffs are printed, to redact secrets in them.
+    /// Kept after the render only to redact secrets in printed diffs, or to search for rejected routes.
     snapshot: Option<Snapshot>,
     side_files: SideFiles,
     staged: Vec<Staged>,
@@ -191,6 +191,10 @@ impl Jobs {
                 && let Some(routes) = &mut output.reads.routes
             {
                 job.side_files = std::mem::take(&mut routes.side_files);
+            } else if matches!(finished.done, Done::Rendered(_) | Done::RenderedOlder(..))
+                && !self.prints_diffs
+            {
+                job.snapshot = None;
             }
         }
         if !finished.staged.is_empty()
@@ -208,7 +212,14 @@ impl Jobs {
                 name,
                 pass,
                 snapshot,
-            } => self.render(name, pass, snapshot),
+                left_out,
+            } => self.render(name, pass, snapshot, left_out),
+            Effect::Probe {
+                name,
+                pass,
+                left_out,
+            } => self.probe(name, pass, left_out),
+            Effect::Warn { name, text } => tracing::warn!(resource = %name, "{text}"),
             Effect::Compare { name, pass, text } => self.compare(name, pass, text),
             Effect::Stage { name, pass, text } => self.stage(name, pass, text),
             Effect::Check { name, pass } => self.check(name, pass),
@@ -302,7 +313,11 @@ impl Jobs {
                 tracing::warn!(%resource, "the service rejected the new file: restored the last good one");
                 return;
             }
-            Done::Staged(Ok(_)) | Done::Checked(Ok(())) | Done::Compared(Ok(_)) | Done::Started => {
+            Done::Staged(Ok(_))
+            | Done::Checked(Ok(()))
+            | Done::Probed(_)
+            | Done::Compared(Ok(_))
+            | Done::Started => {
                 return;
             }
         };

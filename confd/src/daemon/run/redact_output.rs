@@ -14,9 +14,10 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
         Done::Staged(result) | Done::Restored(result) | Done::Compared(result) => {
             result.as_mut().err()
         }
-        Done::Checked(result) | Done::Reloaded(result) | Done::Verified(result) => {
-            result.as_mut().err()
-        }
+        Done::Checked(result)
+        | Done::Probed(result)
+        | Done::Reloaded(result)
+        | Done::Verified(result) => result.as_mut().err(),
         Done::Replaced(result) => result.as_mut().err(),
         Done::RenderedOlder(_, fault) => Some(fault),
         Done::Started => None,

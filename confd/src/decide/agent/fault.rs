@@ -11,6 +11,8 @@ pub struct Fault {
     pub hint: Option<String>,
     /// Set for an error in a template.
     pub location: Option<Box<Location>>,
+    /// The step timed out or could not run, so the failure says nothing about the content.
+    pub is_inconclusive: bool,
 }
 
 impl Fault {
@@ -19,6 +21,7 @@ impl Fault {
             message: message.into(),
             hint: None,
             location: None,
+            is_inconclusive: false,
         }
     }
 

@@ -89,6 +89,7 @@ impl Shop {
                 name,
                 pass,
                 snapshot,
+                ..
             } => {
                 let key = format!("/{name}");
                 let mut reads = ReadSet::default();
@@ -152,7 +153,9 @@ impl Shop {
                 return;
             }
             Effect::Save { .. } | Effect::Discard { .. } => return,
-            Effect::Compare { .. } | Effect::Start => panic!("not in this mode"),
+            Effect::Compare { .. } | Effect::Probe { .. } | Effect::Warn { .. } | Effect::Start => {
+                panic!("not in this mode")
+            }
         };
         self.step(Input::Done { name, pass, done });
     }

@@ -1,11 +1,12 @@
 //! Reconciles one resource: takes each pass from rendering to a verified reload.
 //!
 //! [`PassState`] holds the data of the pass in progress; the other fields of [`Reconciler`] outlive a pass. `schedule.rs`
-//! decides when a pass is due, and `rollback.rs` handles content that the service rejects.
+//! decides when a pass is due, `search.rs` looks for rejected routes, and `rollback.rs` handles content that the service rejects.
 
 mod group;
 mod rollback;
 mod schedule;
+mod search;
 mod service;
 mod status;
 mod version;
@@ -20,12 +21,14 @@ use store_client::mirror::{Change, ChangeKind};
 pub(super) use self::group::Peers;
 use self::rollback::{Rollback, RollbackPolicy};
 use self::schedule::Schedule;
+use self::search::Occasion;
 use self::service::ExecLink;
 pub(super) use self::status::Outcome;
 use self::status::Status;
 use self::version::Versions;
 use super::report::Step;
 use super::{Done, Effect, Fault, LoadedResource, Options, Output};
+use crate::decide::culprits::{Culprits, Search};
 use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -66,6 +69,9 @@ pub(super) struct Reconciler {
     rollback_policy: RollbackPolicy,
     /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
     isolated: bool,
+    pub(super) culprits: Culprits,
+    /// The last pass ended with a search, whose result the next one applies.
+    has_searched: bool,
     pub(super) exec: ExecLink,
     pub(super) status: Status,
 }
@@ -84,6 +90,7 @@ enum PassState {
     Comparing,
     Staging(ContentHash),
     Checking(ContentHash),
+    Searching(Box<Search>, Occasion),
     Replacing {
         hash: ContentHash,
         /// The content that the service was confirmed to run on before.
@@ -120,6 +127,8 @@ impl Reconciler {
             force_compare: true,
             rollback_policy: RollbackPolicy::Allowed,
             isolated: false,
+            culprits: Culprits::default(),
+            has_searched: false,
             exec: ExecLink::default(),
             status: Status::default(),
         }
@@ -182,7 +191,10 @@ impl Reconciler {
 
     /// Starts a pass; the caller emits [`Effect::Render`].
     pub(super) fn start_pass(&mut self, now: Duration, pass: u64, revision: i64) {
-        self.force_compare |= self.schedule.is_resync_due(now);
+        if self.schedule.is_resync_due(now) {
+            self.force_compare = true;
+            self.culprits.expire();
+        }
         self.status.trigger = match self.exec.read_at_start {
             true => "the service was started".to_owned(),
             false => self.schedule.trigger(now),
@@ -238,7 +250,10 @@ impl Reconciler {
                 self.fail(now, Step::Stage, fault)
             }
             (Checking(hash), Done::Checked(Ok(()))) => self.replace(hash, manifest),
-            (Checking(_), Done::Checked(Err(fault))) => self.fail(now, Step::Check, fault),
+            (Checking(_), Done::Checked(Err(fault))) => self.on_check_failed(now, fault),
+            (Searching(search, occasion), Done::Probed(result)) => {
+                self.on_probed(now, search, occasion, result, manifest)
+            }
             (Replacing { hash, running }, Done::Replaced(Ok(replaced))) => {
                 self.status.notes.extend(replaced.notes);
                 self.status.counts.replaced += 1;
@@ -253,7 +268,7 @@ impl Reconciler {
                 self.verify(now, hash, manifest)
             }
             (Reloading(hash), Done::Reloaded(Err(fault))) => {
-                self.on_rejected(now, hash, Step::Reload, fault, peers, manifest)
+                self.on_reload_failed(now, hash, fault, peers, manifest)
             }
             (Verifying(hash), Done::Verified(Ok(()))) => self.settle(now, hash, manifest),
             (Verifying(hash), Done::Verified(Err(fault))) => {
@@ -305,6 +320,10 @@ impl Reconciler {
         {
             self.schedule.debounce(now);
         }
+        let claimed = reads
+            .routes
+            .as_mut()
+            .map(|routes| mem::take(&mut routes.claimed));
         self.status.notes = output.notes;
         if let Some(key) = output.waits_for {
             let note = format!("key {key} does not exist: the file stays as it is");
@@ -319,11 +338,15 @@ impl Reconciler {
                 return self.fail(now, Step::Render, fault);
             }
         };
+        self.culprits.rendered(claimed.unwrap_or_default());
         let hash = ContentHash::of(&text);
         self.schedule.attempt(Some(hash));
         if self.options.noop {
             let (name, pass) = self.enter(PassState::Comparing);
             return Next::Perform(Effect::Compare { name, pass, text });
+        }
+        if let Some(next) = self.search_ahead(now) {
+            return next;
         }
         if manifest.is_bad(&self.resource().dest, hash) {
             return self.keep_rolled_back(now, hash, manifest);
@@ -471,6 +494,7 @@ impl Reconciler {
     fn end_without_failure(&mut self, now: Duration) {
         self.isolated = false;
         self.status.stale = None;
+        self.culprits.accepted();
         self.schedule.reset_backoff();
         self.schedule.plan_resync(now, &self.options);
     }

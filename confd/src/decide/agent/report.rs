@@ -1,6 +1,7 @@
 //! The status of one resource.
 //! The daemon turns it into `/status` and metrics.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -88,6 +89,8 @@ impl serde::Serialize for Phase {
 pub struct Routing {
     /// The routes of the last render.
     pub read: RoutesRead,
+    /// The routes that the proxy rejects, each with the reason.
+    pub left_out: BTreeMap<String, String>,
     /// Whether the proxy runs on that render.
     pub is_applied: bool,
     /// The proxy's reload driver.

@@ -118,6 +118,9 @@ pub(super) fn routes(
     };
     let mut table = Table::new(claims);
     table.hold(&locks);
+    let fixed_places = Vec::from_iter(fixed.iter().map(|one| (&*one.host, &*one.path)));
+    let stand_ins = reader.leave_out(&mut table, &fixed_places);
+    table.hold(&stand_ins);
     for refused in &table.rejected {
         reader.note(format!(
             "route {} of {} is ignored: {}",

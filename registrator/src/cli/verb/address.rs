@@ -172,7 +172,7 @@ async fn trace_route(
         )?,
     };
     for front_end in &front_ends {
-        if trace.configuration(front_end).is_some()
+        if trace.configuration(front_end, served.route).is_some()
             && trace.enforces(front_end, served.route).is_some()
         {
             let response = response(

@@ -8,6 +8,9 @@ use catalog::agent::FrontEnd;
 use catalog::record::{Record, State};
 use catalog::route::{HASH_KINDS, Options, Route, RouteError, ServedRoute, Table, lock};
 
+/// The ways in which a held route passes on.
+const RELEASE: &str = "create the new container on the same engine, wait for --route-hold, or run";
+
 /// Parses the host and path of an address, typed or copied from a browser.
 pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
     match Route::parse(&format!(
@@ -85,14 +88,14 @@ impl Trace {
                 format!("service {} claims {}", refused.record.name, refused.route),
             );
             let hint = format!(
-                "choose another route; or stop the owner, then wait for --route-hold or run `muster ctl del '{locks}{}'`",
+                "choose another route; or remove the owner's containers, then {RELEASE} `muster ctl del '{locks}{}'`",
                 lock::name(refused.route)
             );
             return self.fail("owner", &refused.reason, hint);
         };
         if served.instances.is_empty() {
             let hint = format!(
-                "start one; or wait for --route-hold, or run `muster ctl del '{locks}{}'` to release the route",
+                "start one; or, to give the route to another service, remove the owner's containers, then {RELEASE} `muster ctl del '{locks}{}'`",
                 lock::name(served.route)
             );
             let text = format!(
@@ -118,6 +121,10 @@ impl Trace {
                     one.record.name, one.reason
                 ),
             );
+        }
+        if let Some(text) = served.shared_by_projects() {
+            let hint = "give each its own route, or the same muster.name if that is intended";
+            self.note("owner", format!("{text}; {hint}"));
         }
         self.options(
             served,
@@ -324,9 +331,17 @@ impl Trace {
         Some(())
     }
 
-    /// Whether a front end runs on a current configuration.
-    pub(crate) fn configuration(&mut self, front_end: &FrontEnd) -> Option<()> {
+    /// Whether a front end runs on a current configuration that contains the route.
+    pub(crate) fn configuration(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
         let FrontEnd { name, dest, .. } = front_end;
+        if let Some(reason) = front_end.proxy.left_out.get(&lock::name(route)) {
+            let hint = "the proxy rejects this route and serves the others; correct its labels or the template";
+            return self.fail(
+                "front end",
+                format!("{name} leaves out {route}: {reason}"),
+                hint,
+            );
+        }
         if let Some(failure) = &front_end.failure {
             let hint =
                 "the proxy runs on its last good file; the log of that confd has the whole message";
@@ -372,7 +387,10 @@ mod tests {
             ..FrontEnd::default()
         };
         let mut trace = Trace::default();
-        assert_eq!(trace.configuration(&front_end), None);
+        assert_eq!(
+            trace.configuration(&front_end, &request("a.test").unwrap()),
+            None
+        );
         assert!(
             trace.has_failed
                 && trace

@@ -17,16 +17,24 @@ use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
 use crate::deliver::side_files;
+use crate::render::engine::Globals;
 use crate::render::hash::ContentHash;
+use crate::render::left_out::LeftOut;
 
 impl Jobs {
-    pub(super) fn render(&mut self, name: String, pass: u64, snapshot: Snapshot) {
+    pub(super) fn render(
+        &mut self,
+        name: String,
+        pass: u64,
+        snapshot: Snapshot,
+        left_out: Arc<LeftOut>,
+    ) {
         let Some(compiled) = self.versions.newest(&name).cloned() else {
             return self.fail_without_pass(name, pass, rendered);
         };
         let job = Job {
             compiled: compiled.clone(),
-            snapshot: self.prints_diffs.then(|| snapshot.clone()),
+            snapshot: Some(snapshot.clone()),
             side_files: Default::default(),
             staged: Vec::new(),
         };
@@ -34,7 +42,7 @@ impl Jobs {
         if compiled.resource.deleted {
             return self.run_inline(name, pass, || (rendered(Ok(Arc::default())), Vec::new()));
         }
-        let (globals, times) = (self.globals.clone(), self.times.clone());
+        let (globals, times) = (self.globals_with(left_out), self.times.clone());
         let older = self.versions.older(&name).cloned();
         let disk = self.storage.disk.clone();
         let render = move || {
@@ -47,6 +55,59 @@ impl Jobs {
         } else {
             self.spawn_blocking(name, pass, render);
         }
+    }
+
+    fn globals_with(&self, left_out: Arc<LeftOut>) -> Arc<Globals> {
+        match left_out.is_empty() {
+            true => self.globals.clone(),
+            false => Arc::new(Globals {
+                left_out,
+                ..Globals::clone(&self.globals)
+            }),
+        }
+    }
+
+    /// The file is never installed, so no guard applies and no side file is removed.
+    pub(super) fn probe(&mut self, name: String, pass: u64, left_out: Arc<LeftOut>) {
+        self.discard(&name);
+        let job = self.jobs.get(&name);
+        let job = job.and_then(|job| Some((job.compiled.clone(), job.snapshot.clone()?)));
+        let Some((compiled, snapshot)) = job else {
+            return self.fail_without_pass(name, pass, Done::Probed);
+        };
+        let mut resource = Resource::clone(&compiled.resource);
+        resource.check_cmd = resource.implied_check_cmd().or(resource.check_cmd.take());
+        let (globals, disk) = (self.globals_with(left_out), self.storage.disk.clone());
+        let storage = self.storage.clone();
+        let inconclusive = |fault| Fault {
+            is_inconclusive: true,
+            ..fault
+        };
+        let stage = move || {
+            let output = staging::render_all(&compiled, &snapshot, &globals);
+            let text = output.result?;
+            if let Some(routes) = &output.reads.routes {
+                side_files::add(&routes.side_files).map_err(inconclusive)?;
+            }
+            staging::stage(&*disk, &compiled.resource, &text, false).map_err(inconclusive)
+        };
+        self.spawn(name, pass, Done::Probed, async move {
+            let staged = match tokio::task::spawn_blocking(stage).await {
+                Ok(Ok(staged)) => staged,
+                Ok(Err(fault)) => return (Err(fault), String::new()),
+                Err(error) => {
+                    return (
+                        Err(inconclusive(Fault::new(error.to_string()))),
+                        String::new(),
+                    );
+                }
+            };
+            let outcome = services::check(&resource, &staged).await;
+            for one in &staged {
+                files::discard(&*storage.disk, one);
+            }
+            outcome
+        });
     }
 
     pub(super) fn compare(&mut self, name: String, pass: u64, text: Arc<[u8]>) {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::PassState::*;
-use super::Reconciler;
+use super::{Occasion, Reconciler};
 
 /// The part that the other members of the group had in a failed reload or verification, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,17 +42,23 @@ impl Reconciler {
             | Checking(_)
             | Replacing { .. }
             | Restoring(_) => true,
-            Reloading(_) | Verifying(_) | ReloadingRestored(_) | VerifyingRestored(_) => false,
+            Searching(..) | Reloading(_) | Verifying(_) | ReloadingRestored(_)
+            | VerifyingRestored(_) => false,
         }
     }
 
     /// This resource's part in a failure of another member of its group.
     pub(in crate::decide::agent) fn involvement(&self) -> Peers {
         match self.state {
-            Replacing { .. } | Reloading(_) | Verifying(_) => Peers::Applying,
+            Replacing { .. }
+            | Reloading(_)
+            | Verifying(_)
+            | Searching(_, Occasion::ReloadFailed(..)) => Peers::Applying,
             Restoring(_) | ReloadingRestored(_) | VerifyingRestored(_) => Peers::Involved,
             _ if self.isolated => Peers::Involved,
-            Idle | Rendering { .. } | Comparing | Staging(_) | Checking(_) => Peers::Uninvolved,
+            Idle | Rendering { .. } | Comparing | Staging(_) | Checking(_) | Searching(..) => {
+                Peers::Uninvolved
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Reconciler;
 use crate::decide::agent::Fault;
 use crate::decide::agent::report::{Counts, Phase, Report, Routing, Step};
+use crate::decide::culprits::describe;
 use crate::decide::plan::Manifest;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +72,8 @@ impl Reconciler {
             .reads
             .as_ref()
             .and_then(|reads| reads.routes.as_deref().cloned());
+        let left_out = self.culprits.reasons();
+        let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         Report {
             phase,
             dest: Some(self.resource().dest.clone()),
@@ -85,10 +88,11 @@ impl Reconciler {
             reloaded: record.and_then(|record| Some(record.reloaded?.to_string())),
             generation: record.map_or(0, |record| record.generation),
             counts: status.counts,
-            notes: status.notes.clone(),
+            notes: status.notes.iter().cloned().chain(rejections).collect(),
             routing: routes.map(|read| Routing {
                 read,
-                is_applied: !self.is_busy() && status.stale.is_none(),
+                left_out,
+                is_applied: !self.is_busy() && !self.has_searched && status.stale.is_none(),
                 driver: self.resource().reload.clone(),
             }),
             would_change: status.would_change,

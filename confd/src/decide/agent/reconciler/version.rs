@@ -106,5 +106,6 @@ impl Reconciler {
         versions.active = loaded;
         self.settled = None;
         self.force_compare = true;
+        self.culprits.edited();
     }
 }

@@ -22,6 +22,7 @@ impl Renderer {
                 name,
                 pass,
                 snapshot,
+                ..
             } => {
                 let done = self.render(context, &name, &snapshot)?;
                 (name, pass, done)
@@ -84,6 +85,8 @@ impl Renderer {
             | Effect::Save { .. }
             | Effect::SaveCopy { .. }
             | Effect::Discard { .. }
+            | Effect::Probe { .. }
+            | Effect::Warn { .. }
             | Effect::Start => return Ok(()),
         };
         if self.disk.is_dead() {

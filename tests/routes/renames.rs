@@ -1,0 +1,145 @@
+//! A route passes at once to the renamed service of a removed owner, and to no other claim.
+
+use std::time::Duration;
+
+use end_to_end::agents::Agent;
+use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::etcdctl::{Etcdctl, Release};
+use end_to_end::{wait, web};
+
+use super::{MUSTER, Scene};
+
+/// A front end, and a host name that no other test uses.
+struct Site {
+    scene: Scene,
+    host: String,
+}
+
+impl Site {
+    fn new() -> Self {
+        let scene = Scene::start("nginx");
+        let host = format!("renamed-{}.localhost", scene.proxy.port());
+        Self { scene, host }
+    }
+
+    fn service(&self, name: &str) -> String {
+        format!("{name}-{}", self.scene.proxy.port())
+    }
+
+    /// Starts a container of the Compose service `compose`.
+    fn start(&self, name: &str, compose: &str) -> Container {
+        let spec = Spec::web(&self.service(name))
+            .label("muster.route", &self.host)
+            .label("com.docker.compose.project", &self.service("project"))
+            .label("com.docker.compose.service", compose);
+        web::start_with(&Engine::of_machine(), &spec)
+    }
+
+    /// The keys and values that start with the name of the route's lock.
+    fn lock(&self) -> String {
+        let key = format!("/muster/routes/services/{}/", self.host);
+        Etcdctl::new(Release::V3_5, &self.scene.store).run(&["get", "--prefix", &key])
+    }
+
+    fn is_owner(&self, name: &str) -> Result<(), String> {
+        let (lock, value) = (
+            self.lock(),
+            format!(r#"{{"service":"{}""#, self.service(name)),
+        );
+        lock.contains(&value).then_some(()).ok_or(lock)
+    }
+
+    #[track_caller]
+    fn serves(&self, name: &str, container: &Container) {
+        self.scene.answers(&self.host, "/", container, "/");
+        wait::until("its lock", wait::LONG, || self.is_owner(name));
+    }
+
+    #[track_caller]
+    fn waits(&self, name: &str, owner: &str) {
+        let row = format!("{} 1 up does not count", self.service(name));
+        self.scene.prints(&["routes", &self.host], 0, &[&row]);
+        wait::stays("the owner", Duration::from_secs(1), || self.is_owner(owner));
+    }
+}
+
+#[test]
+fn a_new_claim_succeeds_a_removed_owner_and_a_waiting_claim_does_not() {
+    let site = Site::new();
+    let old = site.start("old", "old");
+    site.serves("old", &old);
+    old.does(&["kill"]);
+    let waiting = site.start("waiting", "waiting");
+    site.waits("waiting", "old");
+    drop(old);
+    waiting.does(&["restart", "--time", "0"]);
+    site.waits("waiting", "old");
+    site.scene
+        .prints(&["routes", &site.host], 0, &["none (held)"]);
+    assert_eq!(
+        site.scene.get(&site.host, "/").expect("a response").status,
+        503
+    );
+
+    let new = site.start("new", "web");
+    site.serves("new", &new);
+
+    // Compose 1 starts a service's new container before it removes the old one.
+    new.does(&["kill"]);
+    let other_image = site.start("other-image", "web");
+    site.waits("other-image", "new");
+    drop(new);
+    site.serves("other-image", &other_image);
+    site.scene.stop();
+}
+
+#[test]
+fn an_owner_on_another_host_keeps_its_route_even_without_a_record() {
+    let site = Site::new();
+    let old = site.start("old", "old");
+    site.serves("old", &old);
+    let folder = tempfile::tempdir().expect("a folder");
+    let (name, host) = (site.service("old"), &site.host);
+    let text = format!("services: [{{name: {name}, address: 127.0.0.1, port: 1, route: {host}}}]");
+    let mut other =
+        Agent::registrator_of_file(MUSTER, folder.path(), &site.scene.store, &text).started();
+    wait::until("the other host's mark", wait::LONG, || {
+        let lock = site.lock();
+        lock.contains("/#n1\n").then_some(()).ok_or(lock)
+    });
+    other.stop();
+    drop(old);
+    let _new = site.start("new", "new");
+    site.waits("new", "old");
+    site.scene.stop();
+}
+
+#[test]
+fn a_reserved_route_never_passes() {
+    let site = Site::new();
+    let key = format!("/muster/routes/services/{}/", site.host);
+    let value = format!(r#"{{"service":"{}"}}"#, site.service("old"));
+    site.scene.prints(&["ctl", "put", &key, &value], 0, &["OK"]);
+    let old = site.start("old", "old");
+    site.serves("old", &old);
+    drop(old);
+    let _new = site.start("new", "new");
+    site.waits("new", "old");
+    site.scene.stop();
+}
+
+#[test]
+fn compose_projects_that_share_an_image_and_a_host_are_reported() {
+    let Site { scene, host } = Site::new();
+    let _containers = ["blog", "shop"].map(|project| {
+        let spec = Spec::of("muster-demo-web")
+            .label("com.docker.compose.project", project)
+            .label("muster.route", &host);
+        web::start_with(&Engine::of_machine(), &spec)
+    });
+    let text = "requests alternate between the Compose projects blog, shop";
+    scene.prints(&["routes", &host], 0, &["2 up", text]);
+    scene.prints(&["routes", &host, "--json"], 0, &[text]);
+    scene.prints(&["explain", &host], 0, &["note owner", text]);
+    scene.stop();
+}
