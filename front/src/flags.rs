@@ -127,9 +127,8 @@ impl RequestArgs {
         let file = |path: &Option<PathBuf>| std::path::absolute(path.as_ref()?).ok();
         let access_log = file(&self.proxy_access_log);
         if let Some(path) = &access_log
-            && requests::create_log(path).is_err()
+            && let Err(problem) = requests::create_log(path)
         {
-            let problem = "cannot be opened for appending";
             return Err(bad("--proxy-access-log", &path.to_string_lossy(), problem));
         }
         let page = file(&self.proxy_503_page).map(|path| {

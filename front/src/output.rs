@@ -14,6 +14,8 @@ pub(crate) const STDOUT: &str = "stdout";
 pub(crate) const STDERR: &str = "stderr";
 /// The largest pipe that the kernel gives any user by default.
 const PIPE_BYTES: usize = 1 << 20;
+/// haproxy prints such a line twice for each route at each reload, and has no setting against it.
+const BACKEND_STOPPED: &str = " stopped (cumulated conns: ";
 
 /// Opens a pipe for the proxy.
 pub(crate) fn writer(folder: &Path, name: &str) -> io::Result<File> {
@@ -34,8 +36,10 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
     let work = move || {
         let mut line = Vec::new();
         while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
-            // muster's own output may be closed.
-            let _ = target.write_all(&line);
+            if !String::from_utf8_lossy(&line).contains(BACKEND_STOPPED) {
+                // muster's own output may be closed.
+                let _ = target.write_all(&line);
+            }
             line.clear();
         }
     };

@@ -19,6 +19,8 @@ use crate::proxy::{Front, Proxy, STOP_TIMEOUT};
 const NAME: &str = "process.json";
 /// A proxy closes its ports within milliseconds of its stop signal. One that takes this long is stuck, and is killed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the stop signal is sent in that time.
+const STOP_SIGNALS: u32 = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Poll interval for the end of an adopted master on kernels before 5.3, which cannot report it.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -145,12 +147,16 @@ impl Process {
             Proxy::Nginx => Signal::QUIT,
             Proxy::Haproxy => Signal::USR1,
         };
-        match self.has_master() {
-            true => self.signal(signal),
-            false => self.signal_group(signal),
-        }
         let is_released = || self.sockets.iter().all(is_free) || self.is_gone();
-        if wait_until(RELEASE_TIMEOUT, is_released) {
+        // haproxy's master ignores the signal while it reloads.
+        let stops = |_| {
+            match self.has_master() {
+                true => self.signal(signal),
+                false => self.signal_group(signal),
+            }
+            wait_until(RELEASE_TIMEOUT / STOP_SIGNALS, is_released)
+        };
+        if (0..STOP_SIGNALS).any(stops) {
             let rest = STOP_TIMEOUT.saturating_sub(wait);
             if wait_until(wait, || self.is_gone())
                 || (!rest.is_zero() && self.kill_after(rest).is_ok())

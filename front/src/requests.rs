@@ -165,14 +165,19 @@ fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
 }
 
 /// Creates the access log. Its lines hold addresses and queries, so other users may not read it.
-pub(crate) fn create_log(path: &Path) -> io::Result<()> {
+pub(crate) fn create_log(path: &Path) -> Result<(), &'static str> {
+    // The proxy's workers would wait for a pipe while muster is away, and `/dev/stdout` is one for them.
+    if path.starts_with("/dev") && !path.starts_with("/dev/shm")
+        || path.starts_with("/proc")
+        || path.metadata().is_ok_and(|meta| !meta.is_file())
+    {
+        return Err("must be a regular file");
+    }
     let mut options = std::fs::OpenOptions::new();
-    options
-        .append(true)
-        .create(true)
-        .mode(0o640)
-        .open(path)
+    let opened = options.append(true).create(true).mode(0o640).open(path);
+    opened
         .map(drop)
+        .map_err(|_| "cannot be opened for appending")
 }
 
 pub(crate) fn read_page(path: &Path) -> Result<Vec<u8>, &'static str> {
@@ -210,6 +215,15 @@ mod tests {
             let mut vars = json!({});
             requests.set_vars(&mut vars, Path::new("/"));
             assert_eq!(vars["http2"], expected, "{build}");
+        }
+    }
+
+    #[test]
+    fn an_access_log_must_be_a_regular_file() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(create_log(&folder.path().join("log")), Ok(()));
+        for path in [Path::new("/dev/stdout"), folder.path()] {
+            assert_eq!(create_log(path), Err("must be a regular file"));
         }
     }
 

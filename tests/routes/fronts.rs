@@ -63,6 +63,9 @@ impl Front {
             echo::service("last"),
             &["last.test/"],
         );
+        if kind == Kind::NewNginx {
+            use_sha1(&store);
+        }
         let home = folder.path();
         // nginx's workers read password files and the page.
         std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -184,6 +187,15 @@ impl Answer {
                 .trim()
                 .to_owned(),
         }
+    }
+}
+
+/// Replaces the password's hash in all records, for a build of nginx that cannot check bcrypt.
+fn use_sha1(store: &Store) {
+    let listed = store.client().run(&["get", "--prefix", "/services/"]);
+    for pair in listed.lines().collect::<Vec<_>>().chunks(2) {
+        let record = pair[1].replace(echo::HASH, "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
+        let _ = store.client().run(&["put", pair[0], &record]);
     }
 }
 
