@@ -45,6 +45,10 @@ fn start(kind: Kind, is_configured: bool) -> (Front, Service) {
             "open.test/dav",
             &json!({"redirect": {"to": "//other.test/a%20b?c#d"}}),
         ),
+        route(
+            "open.test/moved",
+            &json!({"redirect": {"to": "https://other.test/", "keep": "rest"}}),
+        ),
         route("limited.test/", &json!({"rate_limit": limit})),
         route("packed.test/", &json!({"compress": true})),
         route(
@@ -126,6 +130,7 @@ fn options_hold_for(kind: Kind) {
         ("the same for a POST", &|| get("www.test/a", &["--data", "x"]).summary(), "308 https://bare.test/a"),
         ("a redirect that keeps the rest", &|| get("open.test/old/a?b", &[]).summary(), "302 http://open.test/new/a?b"),
         ("the same without a rest", &|| get("open.test/old/", &["--data", "x"]).summary(), "307 http://open.test/new/"),
+        ("a rest that begins with a slash", &|| get("open.test/moved/a", &[]).summary(), "302 https://other.test/a | = | -"),
         ("a fixed redirect", &|| get("open.test/dav/a", &[]).summary(), "302 http://other.test/a%20b?c#d"),
         ("a burst, and then another client", &|| {
             let clients = [&[][..], &[], &[], &[], &STRANGER];
@@ -153,6 +158,10 @@ fn options_hold_for(kind: Kind) {
             let asked = ["method", "proto", "host", "uri", "for"].map(|name| answer.received(&format!("x-forwarded-{name}")));
             format!("{} {} {} asked {}", answer.summary(), answer.header("set-cookie"), asked.join(" "), login.count("GET /verify") - before)
         }, "302 https://login.test/?next=1 a=1|b=2 PUT http members.test /a?b 127.0.0.1 asked 1 | - | 302 https://login.test/?next=1 a=1|b=2 PUT http members.test /a?b 127.0.0.1 asked 1"),
+        ("a stranger's upload is refused before it has arrived", &|| {
+            let options = ["--max-time", "10", "--header", "Content-Length: 1000000000", "--header", "Expect:", "--data", "x"];
+            get("members.test/", &options).status()
+        }, "302 | 403 | -"),
         ("a refusal's body", &|| { let answer = get("members.test/", &["--cookie", "session=banned"]); answer.status() + " " + answer.body.lines().next().unwrap() }, "403 login | - | 403 login"),
         ("a challenge", &|| get("members.test/", &["--cookie", "session=basic"]).header("www-authenticate"), "Basic realm=login | - | Basic realm=login"),
         ("a member without and with the password", &|| [&[][..], &["--header", LOGIN]].map(|more| get("twice.test/", &[&ann, more].concat()).status()).join(" "), "401 200 | 403 403 | 401 200"),
@@ -212,6 +221,7 @@ fn settings_hold_for(kind: Kind) {
     assert_rows(kind, &[
         ("a listed client behind a trusted proxy", &|| behind("203.0.113.1, 192.0.2.1, 127.0.0.1"), "200"),
         ("another client that claims a listed address", &|| behind("192.0.2.1, 203.0.113.1"), "403"),
+        ("the same behind an entry that is no address", &|| get("open.test/inner", &["--header", "X-Forwarded-For: 10.0.0.1, unknown"]).status(), "403"),
         ("the same without the proxy", &|| get("near.test/", &[&STRANGER[..], &["--header", "X-Forwarded-For: 192.0.2.1"]].concat()).status(), "403"),
         ("a listed client by the PROXY protocol", &|| balanced(front.balanced, "192.0.2.1", "near.test"), "200 192.0.2.1"),
         ("another client by the PROXY protocol", &|| balanced(front.balanced, "203.0.113.1", "near.test"), "403"),
