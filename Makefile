@@ -143,8 +143,8 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 .PHONY: bench-proxies
 bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load and the tools of `make peers`; writes docs/benchmarks.md
 	scripts/peers.sh
-	$(BENCH) --rounds 3 --seconds 2 --document docs/benchmarks.md \
-		$(addprefix --case proxy-,http https routes change sockets-9k sockets-10k)
+	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https routes change)
+	$(BENCH) --rounds 1 --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 
 .PHONY: instructions
 instructions: deps ## compare the instruction counts of the hot paths with dev/bench/instructions/counts.json (KEEP=1: record them)
