@@ -33,6 +33,10 @@ impl Scene {
         let registrator = Agent::registrator(MUSTER, &engine, &store.endpoint())
             .with(&["--layout", "native,traefik", "--routes", &hosts])
             .started();
+        wait::until("the layout's permanent key", wait::LONG, || {
+            let value = store.client().value("traefik/muster")?;
+            value.ok_or_else(String::new)
+        });
         let file = confdir.path().join("dynamic.yaml");
         confdir.write("dynamic.yaml", "");
         confdir.write(
@@ -174,4 +178,66 @@ fn the_layout_passes_on_what_traefik_can_resolve() {
     gets(web, "secure.passed.test/", "", 404);
     let log = scene.traefiks[0].lines().concat();
     assert!(!log.contains("retrying in"), "{log}");
+}
+
+#[test]
+#[ignore = "run by `make peers`"]
+fn both_providers_apply_the_options_of_a_route() {
+    let scene = Scene::start("options.test");
+    let start = |route: &str, options: &[(&str, &str)]| {
+        let name = route.split('.').next().expect("a host");
+        let spec = Spec::web(name).label("muster.route", route);
+        let spec = options.iter().fold(spec, |spec, (option, value)| {
+            spec.label(&format!("muster.route.{option}"), value)
+        });
+        web::start_with(&scene.engine, &spec)
+    };
+    // Nothing listens on the second address.
+    let (_login, port) = web::process("login");
+    let logins = [port, port::free()].map(|port| format!("http://127.0.0.1:{port}/verify"));
+    let sticky = [("sticky", "id"), ("compress", "true")];
+    let containers = [
+        start("sticky.options.test", &sticky),
+        start("sticky.options.test", &sticky),
+        start("near.options.test", &[("allow", "10.0.0.0/8,127.0.0.1")]),
+        start("far.options.test", &[("allow", "10.0.0.0/8,192.0.2.1")]),
+        start("known.options.test", &[("forward-auth", &logins[0])]),
+        start("lost.options.test", &[("forward-auth", &logins[1])]),
+        start("slow.options.test", &[("rate-limit", "1/h")]),
+        start(
+            "old.options.test/a/",
+            &[("redirect", "https://new.test/b/*")],
+        ),
+    ];
+    for [proxy, _] in scene.proxies {
+        for (name, status) in [
+            ("near", 200),
+            ("far", 403),
+            ("known", 200),
+            ("lost", 500),
+            ("slow", 429),
+        ] {
+            gets(proxy, &format!("{name}.options.test/"), "", status);
+        }
+        let moved = gets(proxy, "old.options.test/a/x?y=1", "", 302);
+        assert_eq!(moved.header("location"), Some("https://new.test/b/x?y=1"));
+        gets(proxy, "old.options.test/%61/x", "", 302);
+        let ask = |headers: &str| gets(proxy, "sticky.options.test/", headers, 200);
+        for container in &containers[..2] {
+            let first = wait::until("an answer from each instance", wait::LONG, || {
+                match ask("") {
+                    response if response.body.starts_with(container.short_id()) => Ok(response),
+                    response => Err(response.body),
+                }
+            });
+            let cookie = first.header("set-cookie").expect("a cookie");
+            let cookie = format!("Cookie: {}\r\n", cookie.split(';').next().unwrap());
+            assert!(cookie.starts_with("Cookie: id="), "{cookie}");
+            assert!((0..4).all(|_| ask(&cookie).body == first.body));
+        }
+        // The answer repeats the path, and Traefik compresses from 1 KiB.
+        let long = format!("sticky.options.test/{}", "x".repeat(2000));
+        let packed = gets(proxy, &long, "Accept-Encoding: gzip\r\n", 200);
+        assert_eq!(packed.header("content-encoding"), Some("gzip"));
+    }
 }
