@@ -53,7 +53,7 @@ pub(crate) struct Folder {
 impl Folder {
     /// Creates and locks the folder that belongs to this state directory.
     pub(crate) fn lock(state_dir: Option<&Path>) -> Result<Self, FolderError> {
-        let state_dir = std::path::absolute(state_dir.unwrap_or(Path::new(""))).unwrap_or_default();
+        let state_dir = resolved(state_dir.unwrap_or(Path::new("")));
         let mut failure = (state_dir.clone(), ErrorKind::NotFound.into());
         for path in candidates(&state_dir) {
             match lock(&path) {
@@ -88,6 +88,16 @@ impl Drop for Folder {
         let _ = fs::remove_file(self.path.join(LOCK_NAME));
         let _ = fs::remove_dir(&self.path);
     }
+}
+
+/// One spelling for each folder, also for one that does not exist yet.
+fn resolved(folder: &Path) -> PathBuf {
+    let folder = std::path::absolute(folder).unwrap_or_default();
+    let found = folder.ancestors().find_map(|start| {
+        let rest = folder.strip_prefix(start).ok()?;
+        Some(start.canonicalize().ok()?.join(rest).components().collect())
+    });
+    found.unwrap_or(folder)
 }
 
 /// The folders for this state directory, in order of preference.
@@ -157,5 +167,17 @@ mod tests {
         assert_ne!(paths[0], paths[1]);
         drop(folders);
         assert!(!paths[0].exists() && !paths[1].exists());
+    }
+
+    #[test]
+    fn every_spelling_of_a_state_folder_names_one_proxy() {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path().canonicalize().unwrap();
+        fs::create_dir(home.join("real")).unwrap();
+        std::os::unix::fs::symlink("real", home.join("link")).unwrap();
+        for spelling in ["real/new", "link/new/", "real/../link/./new"] {
+            let found = resolved(&home.join(spelling));
+            assert_eq!(found.as_os_str(), home.join("real/new").as_os_str());
+        }
     }
 }

@@ -118,13 +118,17 @@ impl<'a> Supervisor<'a> {
             while !process.is_ready() {
                 tokio::time::sleep(READY_POLL_INTERVAL).await;
             }
-            let file = self.front.master_file();
-            if let Err(error) = process::replace(&file, &format!("{}\n", process.pid)) {
-                tracing::error!(%error, file = %file.display(), "cannot write the proxy's PID file");
-            }
+            let mut recorded = self.record(process);
             if let Some(change) = unanswered.take() {
                 // Fails only if confd has stopped waiting.
                 let _ = change.send(Ok(()));
+            }
+            if let Err(error) = &recorded {
+                tracing::error!(%error, "cannot record the proxy's process, so it can be neither reloaded nor adopted; retrying");
+            }
+            while recorded.is_err() {
+                tokio::time::sleep(RESTART.0).await;
+                recorded = self.record(process);
             }
             std::future::pending().await
         };
@@ -133,6 +137,11 @@ impl<'a> Supervisor<'a> {
             ended = exit => ended.unwrap_or_default(),
             never = announce => never,
         }
+    }
+
+    fn record(&self, process: &Process) -> io::Result<()> {
+        process.record(&self.front.folder)?;
+        process::replace(&self.front.master_file(), &format!("{}\n", process.pid))
     }
 
     /// Retires the last proxy and starts a new one on the file that is in place.
@@ -149,9 +158,8 @@ impl<'a> Supervisor<'a> {
         let process = Process::new(self.front, child.id());
         self.set_current(Some(process.clone()));
         tracing::info!(pid = process.pid, "service started");
-        if let Err(error) = process.record(folder) {
-            tracing::warn!(%error, "cannot record the proxy's process, so the next start cannot adopt it");
-        }
+        // At once, in case muster is killed now. `watch` repeats it and reports a failure.
+        let _ = process.record(folder);
         let exit = in_thread(move || match child.wait() {
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),

@@ -22,6 +22,8 @@ const STOP_ORDER: [Kind; 3] = [Kind::Confd, Kind::Registrator, Kind::Store];
 const STORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the proxy waits for a connected registrator's first writes. A write that takes longer is being refused.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a new proxy's ports stay closed for them. They usually take a few milliseconds.
+const FIRST_REGISTRATION_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Parts {
     store: Option<(Server, String)>,
@@ -88,6 +90,15 @@ impl Parts {
             let mut config = config.clone();
             let registrator = self.registrator.as_ref();
             config.registered = registrator.map(|(_, status, _)| registered(status.clone()));
+            let starts_proxy = config
+                .built_in
+                .as_ref()
+                .is_some_and(|one| !one.is_adopted());
+            if let (true, Some((_, status, _)), Some(node)) =
+                (starts_proxy, registrator, &config.registered)
+            {
+                first_registration(status.clone(), node.clone()).await;
+            }
             let agent = confd::Agent::start(config)
                 .await
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
@@ -207,6 +218,25 @@ fn is_first_start_of_boot(data_dir: &Path) -> bool {
     // Without the file, the next registrator only starts later.
     let _ = std::fs::write(&file, &boot);
     last.is_ok_and(|last| last != boot)
+}
+
+/// Waits until the records are current, unless the engine or the store is away. An address in an older record may belong
+/// to another container by now.
+async fn first_registration(
+    mut status: watch::Receiver<RegistratorStatus>,
+    mut node: watch::Receiver<Option<String>>,
+) {
+    let is_cut_off = |status: &RegistratorStatus| {
+        [&status.engine, &status.store]
+            .iter()
+            .any(|link| link.has_failed())
+    };
+    tokio::select! {
+        // All arms only observe.
+        _ = node.wait_for(Option::is_some) => {}
+        _ = status.wait_for(is_cut_off) => {}
+        () = tokio::time::sleep(FIRST_REGISTRATION_WAIT) => {}
+    }
 }
 
 /// Reports the registrator's node once the running containers are registered.

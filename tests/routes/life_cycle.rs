@@ -234,6 +234,42 @@ fn after_a_power_cut_up_does_not_wait_for_the_lease_of_its_last_registrator() {
     assert!(started.elapsed() < OUTAGE_MAX);
 }
 
+/// A state folder that was full or read-only lags behind the running proxy.
+#[test]
+fn an_outdated_state_folder_undoes_no_protection() {
+    let mut site = Site::new(Shape::Confd, "haproxy");
+    let store = site.store.as_ref().expect("a store").endpoint();
+    let service = site.service;
+    let allow = |network: &str| {
+        let route = serde_json::json!({"host": "list.test", "options": {"allow": [network]}});
+        echo::put(&store, ("list", "a"), service, &[route]);
+    };
+    let (state, copy) = (site.state(), site.state().with_extension("old"));
+    allow("10.0.0.0/8");
+    site.start(&[KEEP]);
+    site.answers("list.test", 403);
+    site.end(Signal::TERM);
+    let copied = std::process::Command::new("cp")
+        .arg("-a")
+        .args([&state, &copy])
+        .status();
+    assert!(copied.expect("cp runs").success());
+
+    // The saved keys cannot be replaced.
+    std::fs::create_dir(state.join("proxy-keys.json.new")).expect("a folder");
+    allow("127.0.0.0/8");
+    site.start(&[KEEP]);
+    site.answers("list.test", 200);
+    site.end(Signal::TERM);
+    assert!(!state.join("proxy-keys.json").exists());
+
+    std::fs::remove_dir_all(&state).expect("removed");
+    std::fs::rename(&copy, &state).expect("restored");
+    allow("10.0.0.0/8");
+    site.start(&[]);
+    site.answers("list.test", 403);
+}
+
 #[test]
 fn a_second_start_fails_and_leaves_the_first_alone() {
     let mut site = Site::new(Shape::UpBesideStore, "nginx");

@@ -49,6 +49,14 @@ fn start(kind: Kind, is_configured: bool) -> (Front, Service) {
             "open.test/moved",
             &json!({"redirect": {"to": "https://other.test/", "keep": "rest"}}),
         ),
+        route(
+            "six.test/",
+            &json!({"allow": ["::/0", "255.255.255.255/32"]}),
+        ),
+        route(
+            "grouped.test/",
+            &json!({"forward_auth": {"host": "127.0.0.1", "port": login.port, "uri": "/verify", "request_headers": {"x-group": "staff"}}, "request_headers": {"x-group": "staff"}}),
+        ),
         route("limited.test/", &json!({"rate_limit": limit})),
         route("packed.test/", &json!({"compress": true})),
         route(
@@ -124,6 +132,7 @@ fn options_hold_for(kind: Kind) {
     assert_rows(kind, &[
         ("a listed address", &|| get("near.test/", &[]).summary(), "one GET /"),
         ("another address", &|| get("near.test/", &STRANGER).summary(), "403"),
+        ("a list of the other family", &|| get("six.test/", &[]).summary(), "403"),
         ("a forged address", &|| get("open.test/inner", &["--header", "X-Forwarded-For: 10.0.0.1"]).summary(), "403"),
         ("another spelling of a restricted path", &|| get("open.test/INNER", &[]).summary(), "400 | = | one GET /INNER"),
         ("a redirect that keeps the path", &|| get("www.test/a%2Fb?c", &[]).summary(), "301 https://bare.test/a%2Fb?c"),
@@ -162,6 +171,7 @@ fn options_hold_for(kind: Kind) {
             let options = ["--max-time", "10", "--header", "Content-Length: 1000000000", "--header", "Expect:", "--data", "x"];
             get("members.test/", &options).status()
         }, "302 | 403 | -"),
+        ("a header that is set for the login service", &|| get("grouped.test/", &["--header", "X-Group: admin"]).received("x-group"), "staff | - | staff"),
         ("a refusal's body", &|| { let answer = get("members.test/", &["--cookie", "session=banned"]); answer.status() + " " + answer.body.lines().next().unwrap() }, "403 login | - | 403 login"),
         ("a challenge", &|| get("members.test/", &["--cookie", "session=basic"]).header("www-authenticate"), "Basic realm=login | - | Basic realm=login"),
         ("a member without and with the password", &|| [&[][..], &["--header", LOGIN]].map(|more| get("twice.test/", &[&ann, more].concat()).status()).join(" "), "401 200 | 403 403 | 401 200"),

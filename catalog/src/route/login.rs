@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::options::check_header_name;
 use super::redirect::check_url_text;
-use super::{Table, canonical_host, is_default};
+use super::{Headers, Table, canonical_host, is_default};
 use crate::record::Record;
 
 /// 32, as for the other headers of a route.
@@ -26,6 +26,9 @@ pub struct ForwardAuth {
     /// Lower-case names of the headers that are copied from a 2xx answer into the request. A client's own are removed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeSet<String>,
+    /// Headers that the proxy sets, or removes if empty, in its request to the login service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub request_headers: Headers,
 }
 
 /// The registered instances of a login service.

@@ -163,7 +163,8 @@ impl Options {
 
     /// Checks that every value is valid and canonical.
     pub fn check(&self) -> Result<(), RouteError> {
-        for headers in [&self.request_headers, &self.response_headers] {
+        let of_login = self.forward_auth.iter().map(|login| &login.request_headers);
+        for headers in of_login.chain([&self.request_headers, &self.response_headers]) {
             for (count, (name, value)) in headers.iter().enumerate() {
                 check_header(count, name, value)?;
             }

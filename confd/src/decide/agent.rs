@@ -444,6 +444,7 @@ impl Machine {
                     let mut reconciler =
                         Reconciler::new(now, name.clone(), loaded, &self.options, failures);
                     reconciler.exec.state = self.exec.state_for(&name);
+                    reconciler.exec.is_adopted = reconciler.exec.state == exec::ExecState::Started;
                     self.reconcilers.insert(name, reconciler);
                 }
                 (Err(fault), Some(reconciler)) => reconciler.load_failed(fault),

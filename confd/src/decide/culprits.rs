@@ -79,7 +79,12 @@ pub(crate) enum Verdict {
 impl Culprits {
     /// Takes in the routes of a render.
     pub(crate) fn rendered(&mut self, claimed: Fingerprints) {
+        let before = self.known.len();
         self.known.retain(|name, _| claimed.contains_key(name));
+        // An omitted route may have failed only because the one that is gone had to be held beside it.
+        if self.known.len() < before && self.known.values().any(|one| one.form == Form::Omitted) {
+            self.expire();
+        }
         self.claimed = Arc::new(claimed);
     }
 
@@ -269,7 +274,9 @@ impl Search {
         let is_served = |name: &&String| served.binary_search(name).is_ok();
         let lost = self.rejected_or_untested().filter(is_served).count();
         let none_passes = self.rejected_or_untested().count() == self.suspects.len();
+        let new_ones_fail = self.found.len() > lost;
         if lost * 2 > served.len()
+            || (lost > 0 && new_ones_fail && self.form == Form::Omitted)
             || self.waiting.iter().flatten().any(|name| is_served(&name))
             || (self.has_unknown_file && none_passes && self.suspects.len() > 1)
         {

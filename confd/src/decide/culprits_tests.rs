@@ -139,3 +139,20 @@ fn many_bad_routes_take_several_bounded_searches_and_never_stop_the_served_ones(
     }
     assert_eq!(left_out(&culprits), bad);
 }
+
+#[test]
+fn a_served_route_is_not_omitted_for_the_sake_of_a_new_one_below_it() {
+    // Route 3 is rejected even as a held one, and must be held while route 0 is served.
+    let passes = |out: &LeftOut| {
+        ["00000", "00003"]
+            .iter()
+            .all(|name| out.get(*name) == Some(&Form::Omitted))
+    };
+    assert_eq!(run(&mut grown(3, 4), passes).0, Verdict::Template);
+
+    let mut first_start = grown(0, 4);
+    run(&mut first_start, passes);
+    assert_eq!(left_out(&first_start), [0, 3]);
+    first_start.rendered(routes(3));
+    assert!(first_start.is_retry_due());
+}

@@ -31,7 +31,7 @@ pub use effect::{Effect, Level, Note, RegistryRequest};
 pub use input::{Action, Event, Input, Inspected, Now, Restricted, Summary, Token};
 
 use crate::decide::latency::Latency;
-use crate::decide::status::Counts;
+use crate::decide::status::{Counts, Link};
 use crate::decide::succession::Ledger;
 use crate::rules::container::Health;
 use crate::rules::desired::Rules;
@@ -135,7 +135,7 @@ impl Agent {
             rules,
             settings,
             containers: BTreeMap::new(),
-            engine_down: Some("not connected yet".to_owned()),
+            engine_down: Some(Link::UNTRIED.to_owned()),
             gap_since_ms: None,
             last_event_nanos: 0,
             replay_due: false,
@@ -147,7 +147,7 @@ impl Agent {
             to_inspect: VecDeque::new(),
             inspections_in_flight: 0,
             lease: None,
-            store_down: "not connected yet".to_owned(),
+            store_down: Link::UNTRIED.to_owned(),
             standby: false,
             denied: BTreeMap::new(),
             overrides_loaded: false,

@@ -134,6 +134,15 @@ pub struct Link {
 }
 
 impl Link {
+    /// The detail before the first attempt has ended.
+    pub(crate) const UNTRIED: &str = "not connected yet";
+
+    /// Whether an attempt to connect has failed.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        !self.up && !["", Self::UNTRIED].contains(&self.detail.as_str())
+    }
+
     /// Merges two links. If only one is down, its detail wins.
     fn merge(self, other: Self) -> Self {
         let detail = match (self.up, other.up) {

@@ -1,5 +1,5 @@
 //! [pure] Recognises a rename: the owner's last container on this engine is removed, and a container that has not claimed
-//! the route before claims it afterwards. A container that was waiting never counts, even after a restart, unless
+//! the route before claims it afterwards. A service with a waiting container never counts, even after a restart, unless
 //! it replaces the removed one in the same Compose service: Compose 1 starts the new container first.
 //! `registry/etcd/locks.rs` checks the other hosts and moves the lock.
 
@@ -133,7 +133,7 @@ impl Ledger {
                     .present
                     .insert(claim.lock.to_string(), claim.service.to_string());
             } else if let Some(vacancy) = self.vacancies.get(&*claim.lock)
-                && (claim.serial > vacancy.serial
+                && (self.is_new(claim, vacancy)
                     || (claim.compose.is_some() && claim.compose == vacancy.compose))
             {
                 tenure.successors.push(Successor {
@@ -147,6 +147,14 @@ impl Ledger {
         }
         tenure.successors.sort();
         tenure
+    }
+
+    /// Whether the claim came after the removal, and no container of its service has been waiting since before.
+    fn is_new(&self, claim: &Claim, vacancy: &Vacancy) -> bool {
+        let mut all = self.claims.values().flatten();
+        !all.any(|one| {
+            one.lock == claim.lock && one.service == claim.service && one.serial <= vacancy.serial
+        })
     }
 }
 
@@ -187,6 +195,8 @@ mod tests {
             ("a1 b1", "", true),
             ("a1 b1 -a1", "", false),
             ("a1 b1 -a1 b1", "", false),
+            ("a1 b1 -a1 b2", "", false),
+            ("a1 b1 -a1 b2 -b1", "b", false),
             ("a1 b1 -a1 -b1 b2", "b", false),
             ("a1 a2 -a1 b1", "", true),
             ("a1 a2 -a1 b1 -a2", "", false),

@@ -92,7 +92,7 @@ enum PortSelector {
     OnlyOr80,
     /// The lowest port, as in Traefik.
     Lowest,
-    /// Any port: the route only redirects.
+    /// Any port: the route only redirects, or is closed.
     Any,
 }
 

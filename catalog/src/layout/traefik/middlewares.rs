@@ -35,6 +35,14 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
         ("headers", headers(route)),
         ("compress", Vec::from_iter(compress)),
     ];
+    // The login service expects some of the route's headers.
+    if options
+        .forward_auth
+        .as_ref()
+        .is_some_and(|login| !login.request_headers.is_empty())
+    {
+        all.sort_by_key(|(kind, _)| *kind != "headers");
+    }
     all.retain(|(_, fields)| !fields.is_empty());
     all
 }

@@ -60,6 +60,11 @@ impl Saved {
             node: node.map_or_else(hostname, |found| found.origin.node.clone()),
             prefix,
         };
+        let is_current = config
+            .registered
+            .as_ref()
+            .is_some_and(|node| node.borrow().is_some());
+        let found = found.filter(|_| !is_current);
         Some(Self {
             name,
             waits_until: Some(Instant::now() + STORE_WAIT),
@@ -195,6 +200,10 @@ impl Writer {
                     tracing::warn!(path = %path.display(), %error, "cannot save the proxy's routes for a start without the store");
                 }
                 has_failed = written.is_err();
+                if has_failed {
+                    // An outdated copy could undo a protection. If this fails too, the folder takes no change.
+                    let _ = std::fs::remove_file(&path);
+                }
             }
         };
         let thread = std::thread::Builder::new().name("saved keys".to_owned());

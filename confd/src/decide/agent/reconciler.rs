@@ -412,11 +412,12 @@ impl Reconciler {
         if !self.has_reload() || self.exec.read_at_start {
             return self.verify(now, hash, manifest);
         }
+        let is_adopted = std::mem::take(&mut self.exec.is_adopted);
         let (name, pass) = self.enter(PassState::Reloading(hash));
         Next::Perform(Effect::Reload {
             name,
             pass,
-            running,
+            running: running.filter(|_| !is_adopted),
         })
     }
 

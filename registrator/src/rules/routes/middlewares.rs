@@ -179,7 +179,15 @@ impl Chain<'_> {
                 }
                 "basicauth" => basic_auth(one, self.found),
                 "ipallowlist" | "ipwhitelist" => allow_list(one, kind, self.found),
-                "forwardauth" => forward_auth(one, self.found),
+                "forwardauth" => forward_auth(one, self.found).map(|mut options| {
+                    // The login service sees the headers of earlier middlewares, and may trust them.
+                    if let Some(login) = &mut options.forward_auth {
+                        login
+                            .request_headers
+                            .clone_from(&self.effects.options.request_headers);
+                    }
+                    options
+                }),
                 "ratelimit" => rate_limit(one, self.found),
                 "redirectregex" => redirect_regex(one).map(|rule| {
                     self.effects.redirects.push(rule);

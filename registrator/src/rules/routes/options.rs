@@ -145,6 +145,7 @@ pub(super) fn forward_auth(url: &str, headers: &str) -> Result<Options, String> 
             port,
             uri: format!("{slash}{uri}"),
             headers: items(headers).map(str::to_ascii_lowercase).collect(),
+            ..ForwardAuth::default()
         }),
         ..Options::default()
     })

@@ -585,3 +585,29 @@ proptest::proptest! {
         let _ = parse(&text, Format::Caddyfile);
     }
 }
+
+#[test]
+fn a_protection_holds_against_wider_and_narrower_routes() {
+    let list = "M.m.ipallowlist.sourcerange=10.0.0.0/8";
+    check(&format!(
+        "R.a.rule=Host(`a.test`) && PathPrefix(`/p`); R.b.rule=Host(`a.test`) || Host(`a-very-long-name.test`); R.b.middlewares=m; {list} -> a-very-long-name.test 10.0.0.0/8, a.test 10.0.0.0/8
+        R.a.rule=Host(`x.a.test`); R.b.rule=HostRegexp(`^.+\\.a\\.test$`); R.b.middlewares=m; {list} -> *.a.test 10.0.0.0/8
+        R.a.rule=Host(`a.test`) && PathPrefix(`/p`); R.b.rule=Host(`a.test`); R.b.middlewares=m; {list} -> a.test 10.0.0.0/8, a.test/p
+        R.a.rule=Host(`a.test`) && PathPrefix(`/admin`); R.a.service=other@docker; R.a.middlewares=m; {list} -> a.test/admin closed
+        R.a.rule=Host(`a.test`) && PathPrefix(`/admin`) && !Method(`GET`); R.a.middlewares=m; {list} -> a.test/admin closed
+        muster.route=a.test/admin; m.allow=10.0.0.0/8; m.timeout=48h -> a.test/admin closed"
+    ));
+}
+
+#[test]
+fn a_login_service_gets_the_headers_of_earlier_middlewares_only() {
+    for (order, expected) in [("h,f", 1), ("f,h", 0)] {
+        let text = format!(
+            "R.a.rule=Host(`a.test`); R.a.middlewares={order}; M.h.headers.customrequestheaders.x-group=staff; \
+             M.f.forwardauth.address=http://login/"
+        );
+        let claims = Claims::new(&labels(&text), &[]);
+        let login = claims.claims[0].route.options.forward_auth.as_ref();
+        assert_eq!(login.unwrap().request_headers.len(), expected, "{order}");
+    }
+}

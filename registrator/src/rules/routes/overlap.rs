@@ -4,7 +4,7 @@
 
 use catalog::route::{Auth, Route, covers};
 
-use super::{Claim, Claims, options};
+use super::{Claim, Claims, PortSelector, options};
 
 impl Claims {
     pub(super) fn resolve_overlaps(&mut self) {
@@ -15,24 +15,36 @@ impl Claims {
         self.remove_outranked();
     }
 
-    /// Keeps requests for a skipped route from reaching the container through a wider one.
+    /// Keeps requests for a skipped route from reaching a service through a wider one.
     pub(super) fn close_restricted(&mut self) {
         for skipped in std::mem::take(&mut self.restricted) {
             let wanted = &skipped.options;
             let is_weaker = |claim: &&Claim| {
                 !wanted.is_protected() || !claim.route.options.is_as_strict_as(wanted)
             };
+            let reason = format!("the route {skipped} may restrict access and cannot be served");
             let closed = self.claims.iter().filter(is_weaker).filter_map(|claim| {
-                let mut route = within(&skipped, &claim.route)?;
-                let reason =
-                    format!("the route {skipped} may restrict access and cannot be served");
-                route.options.auth = Some(Auth::closed(&reason));
+                let route = within(&skipped, &claim.route)?;
                 Some(Claim {
                     route,
                     ..claim.clone()
                 })
             });
-            for claim in closed.collect::<Vec<_>>() {
+            let mut closed: Vec<Claim> = closed.collect();
+            // The wider route may be another container's.
+            let covers_it = |claim: &Claim| claim.route.matches(&skipped.host, &skipped.path);
+            if wanted.is_protected()
+                && (skipped.exact || skipped.path != "/")
+                && !self.claims.iter().any(covers_it)
+            {
+                closed.push(Claim {
+                    route: skipped.clone(),
+                    port: PortSelector::Any,
+                    label: "a protected route".to_owned(),
+                });
+            }
+            for mut claim in closed {
+                claim.route.options.auth = Some(Auth::closed(&reason));
                 self.add(claim);
             }
         }
@@ -92,6 +104,13 @@ impl Claims {
             self.claims.push(claim);
         }
     }
+}
+
+/// Whether `high` must take requests from `low` for the sake of a protection, if it has the higher priority.
+pub(super) fn would_protect(high: &Route, low: &Route) -> bool {
+    high.match_key() != low.match_key()
+        && contains(high, low)
+        && !low.options.is_as_strict_as(&high.options)
 }
 
 /// A priority never removes a protection.

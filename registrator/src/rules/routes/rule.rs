@@ -20,7 +20,15 @@ struct Matcher {
 
 /// Parses a rule into routes.
 pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
-    let mut rest = Parser(rule.trim());
+    parse(Parser(rule.trim(), Unknown::Fails))
+}
+
+/// Routes that match at least the requests of a rule that has unsupported matchers.
+pub(super) fn widened(rule: &str) -> Vec<Route> {
+    parse(Parser(rule.trim(), Unknown::MatchesAll)).unwrap_or_default()
+}
+
+fn parse(mut rest: Parser<'_>) -> Result<Vec<Route>, String> {
     if rest.0.is_empty() {
         return Err("the rule is empty".to_owned());
     }
@@ -39,7 +47,14 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
 }
 
 /// Holds the unparsed rest of a rule.
-struct Parser<'a>(&'a str);
+struct Parser<'a>(&'a str, Unknown);
+
+/// How a parser treats an unsupported matcher or a negation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unknown {
+    Fails,
+    MatchesAll,
+}
 
 impl Parser<'_> {
     /// Consumes `sign` and the whitespace after it, if it comes next.
@@ -78,7 +93,10 @@ impl Parser<'_> {
             return Err("it has too many parentheses".to_owned());
         }
         if self.eat("!") {
-            return Err("! is not supported".to_owned());
+            return match self.1 {
+                Unknown::Fails => Err("! is not supported".to_owned()),
+                Unknown::MatchesAll => self.parse_term(depth + 1).map(|_| vec![Matcher::default()]),
+            };
         }
         if self.eat("(") {
             let all = self.parse_or(depth + 1)?;
@@ -102,7 +120,10 @@ impl Parser<'_> {
         let known = ["host", "hostregexp", "pathprefix", "path", "pathregexp"];
         let lower = name.to_ascii_lowercase();
         if !known.contains(&lower.as_str()) {
-            return Err(format!("{name}(…) is not supported"));
+            return match self.1 {
+                Unknown::Fails => Err(format!("{name}(…) is not supported")),
+                Unknown::MatchesAll => self.values(name).map(|_| vec![Matcher::default()]),
+            };
         }
         let values = self.values(name)?;
         let mut all = Vec::new();

@@ -8,9 +8,10 @@ use catalog::route::{ANY_HOST, Options, Route, SameSite, Sticky, Tls};
 use super::effects::{BOTH_SCHEMES, Effects};
 use super::entry_points::Kind;
 use super::middlewares::{Chain, Scope, local_name};
+use super::overlap::would_protect;
 use super::policy::{DEFAULT_TLS, ENTRY_POINT, Policy};
 use super::settings::Settings;
-use super::{Claims, Context, PLAIN_HTTP, PortSelector, number, options, rule};
+use super::{Claim, Claims, Context, PLAIN_HTTP, PortSelector, number, options, rule};
 
 const PREFIX: &str = "traefik.";
 /// Beginnings of router settings that cannot restrict access.
@@ -26,6 +27,9 @@ const FALSE: [&str; 6] = ["0", "f", "F", "false", "False", "FALSE"];
 
 const NOTE: &str = "Traefik's own configuration counts only after `muster policy apply`: without it, middlewares on its entry \
     points do not apply. Its constraints never do; for exposedByDefault=false, see --require-traefik-enable";
+
+const PRIORITY_NOTE: &str = "a router's priority counts only among the routes of this container: its protection does not cover \
+    another container's route for the same or a more specific address";
 
 /// Traefik's labels are case-insensitive.
 fn settings(labels: &BTreeMap<String, String>) -> Settings<'_> {
@@ -88,6 +92,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         }
         _ => {}
     }
+    let earlier = found.claims.len();
     for name in &routers {
         found.notes.insert(NOTE);
         let router = Router {
@@ -97,6 +102,13 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
             context,
         };
         router.claim(found);
+    }
+    if routers.iter().all(|name| {
+        settings
+            .peek(&format!("http.routers.{name}.priority"))
+            .is_none()
+    }) {
+        rank_by_length(&mut found.claims[earlier..], &settings);
     }
     for key in ["swarm.network", "docker.network"] {
         if let Some(name) = settings.take(key).filter(|_| !routers.is_empty()) {
@@ -115,6 +127,27 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         found.reject(setting.name, reason);
     }
     settings.report_unread(found);
+}
+
+/// Gives the routes Traefik's default priority, the length of their rule, if a protection depends on it. Otherwise the most
+/// specific route wins, which is what people mean.
+fn rank_by_length(claims: &mut [Claim], settings: &Settings<'_>) {
+    let length = |claim: &Claim| {
+        let rule = claim
+            .label
+            .strip_prefix(PREFIX)
+            .and_then(|key| settings.peek(key));
+        i64::try_from(rule.map_or(0, str::len)).unwrap_or(i64::MAX)
+    };
+    let protects = |high: &Claim| {
+        let mut lower = claims.iter().filter(|low| length(low) < length(high));
+        lower.any(|low| would_protect(&high.route, &low.route))
+    };
+    if claims.iter().any(protects) {
+        for claim in claims {
+            claim.route.options.priority = length(claim);
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -166,6 +199,9 @@ impl<'s> Router<'s> {
         if let Some(reason) = restriction {
             effects.options.auth = Some(found.closed(&label, reason));
         }
+        if effects.options.is_protected() && self.peek("priority").is_some() {
+            found.notes.insert(PRIORITY_NOTE);
+        }
         let known = addresses.as_deref().unwrap_or_default();
         let only_upgrades = self.only_upgrades(&effects, known, is_foreign);
         if only_upgrades && addresses.is_err() {
@@ -216,6 +252,12 @@ impl<'s> Router<'s> {
                 true => found.defaults.auth = closed,
                 false => found.default_auth = closed,
             }
+            found
+                .restricted
+                .extend(rule::widened(rule).into_iter().map(|route| Route {
+                    options: effects.options.clone(),
+                    ..route
+                }));
         } else if effects.options.is_protected() || diverts {
             // No route of the container is as strict as a router that leads elsewhere.
             for route in &mut skipped {

@@ -16,6 +16,8 @@ pub(in crate::decide::agent) struct ExecLink {
     pub(super) file_ready: bool,
     /// The service read the current file when it started, so the file needs verification but no reload.
     pub(super) read_at_start: bool,
+    /// The service ran before this process and has not been reloaded since, so the manifest may be wrong about it.
+    pub(in crate::decide::agent) is_adopted: bool,
 }
 
 impl Reconciler {

@@ -168,6 +168,6 @@ pub(super) fn login_fields<'a>(
         (_, port) => format!("{}:{port}", login.host),
     };
     json!({"https": login.https, "host": login.host, "port": login.port, "uri": login.uri, "headers": login.headers,
-        "authority": authority, "servers": servers, "scheme": if https { "https" } else { "http" },
+        "request_headers": login.request_headers, "authority": authority, "servers": servers, "scheme": if https { "https" } else { "http" },
         "external": is_external})
 }
