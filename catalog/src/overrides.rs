@@ -211,7 +211,7 @@ mod tests {
             format!(r#"{{"state":"draining","until":"{at}"}}"#).into_bytes()
         };
         let (soon, late) = (until(10), until(20));
-        let said = [
+        let stored = [
             (
                 "/muster/overrides/node/never",
                 &br#"{"state":"draining"}"#[..],
@@ -226,7 +226,7 @@ mod tests {
             (10_000, 3, Some(10_000)),
             (20_000, 2, None),
         ] {
-            let (left, ends) = Overrides::read(said).active_at(now_ms);
+            let (left, ends) = Overrides::read(stored).active_at(now_ms);
             assert_eq!((left.iter().count(), ends), (count, next), "{now_ms}");
         }
     }
@@ -269,8 +269,8 @@ mod tests {
 
     #[test]
     fn a_state_override_ends_with_its_container_and_a_weight_persists() {
-        let said = br#"{"state":"draining","weight":7,"container":"first"}"#;
-        let overrides = Overrides::read([("/muster/overrides/container/n/a", &said[..])]);
+        let stored = br#"{"state":"draining","weight":7,"container":"first"}"#;
+        let overrides = Overrides::read([("/muster/overrides/container/n/a", &stored[..])]);
         for (id, state) in [("first", Some(State::Draining)), ("second", None)] {
             let (sum, _) = overrides.for_instance("n", ("a", id), "web");
             assert_eq!((sum.state, sum.weight), (state, Some(7)), "{id}");

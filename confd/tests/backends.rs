@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 use zookeeper::{Acl, Client, CreateMode, Options};
 
 /// A running confd and its folder.
-struct Scene {
+struct Fixture {
     confdir: Confdir,
     runtime: Runtime,
     agent: Option<Agent>,
@@ -35,7 +35,7 @@ struct Program {
     args: Args,
 }
 
-impl Scene {
+impl Fixture {
     /// Renders `template` from `keys` into `out`, from the backend that the flags name.
     fn new(keys: &str, template: &str, flags: &str) -> Self {
         Self::with(Confdir::new(), keys, template, flags)
@@ -68,7 +68,7 @@ impl Scene {
 
     /// Waits until the source reports an error.
     #[track_caller]
-    fn complains(&self, word: &str) {
+    fn wait_for_fault(&self, word: &str) {
         let status = self.agent.as_ref().unwrap().status();
         wait::until("the source to report the error", wait::LONG, || {
             let source = &status.borrow().source;
@@ -80,7 +80,7 @@ impl Scene {
     }
 }
 
-impl Scene {
+impl Fixture {
     /// Waits until the source has this hint.
     #[track_caller]
     fn advises(&self, word: &str) {
@@ -99,14 +99,14 @@ impl Scene {
         let status = self.agent.as_ref().unwrap().status();
         wait::until("the agent's warning", wait::LONG, || {
             match status.borrow().problems.join("; ") {
-                said if said.contains(word) && said.is_empty() == word.is_empty() => Ok(()),
-                said => Err(said),
+                actual if actual.contains(word) && actual.is_empty() == word.is_empty() => Ok(()),
+                actual => Err(actual),
             }
         });
     }
 }
 
-impl Drop for Scene {
+impl Drop for Fixture {
     fn drop(&mut self) {
         if let Some(agent) = self.agent.take() {
             self.runtime.block_on(agent.stop());
@@ -155,40 +155,40 @@ const ALL: &str = "{% for pair in gets(pattern='/app/*') %}{{ pair.key }}={{ pai
 #[test]
 fn redis_strings_and_hashes_are_read_and_watched() {
     let mut redis = Redis::start(&["--notify-keyspace-events", "KA", "--requirepass", "word"]);
-    redis.tell(&["SET", "/app/name", "first"]);
-    redis.tell(&["HSET", "/app/db", "user", "u", "port", "5432"]);
-    redis.tell(&["SET", "/apple", "not ours"]);
-    redis.tell(&["RPUSH", "/app/list", "neither text nor hash"]);
+    redis.execute(&["SET", "/app/name", "first"]);
+    redis.execute(&["HSET", "/app/db", "user", "u", "port", "5432"]);
+    redis.execute(&["SET", "/apple", "not ours"]);
+    redis.execute(&["RPUSH", "/app/list", "neither text nor hash"]);
     let node = redis.address();
     // The original takes the password there.
     let flags = format!("-backend redis -node {node} -client-key word -watch");
-    let scene = Scene::new("/app", ALL, &flags);
+    let fixture = Fixture::new("/app", ALL, &flags);
     let db = "/app/db/port=5432\n/app/db/user=u\n";
-    scene.becomes(&format!("/app/name=first\n{db}"));
+    fixture.becomes(&format!("/app/name=first\n{db}"));
     // Long before anything is read unasked.
-    redis.tell(&["SET", "/app/name", "second"]);
-    scene.becomes(&format!("/app/name=second\n{db}"));
-    redis.tell(&["HDEL", "/app/db", "port"]);
-    redis.tell(&["SET", "/app/short", "lived", "PX", "1"]);
-    redis.tell(&["DEL", "/app/name"]);
-    scene.becomes("/app/db/user=u\n");
+    redis.execute(&["SET", "/app/name", "second"]);
+    fixture.becomes(&format!("/app/name=second\n{db}"));
+    redis.execute(&["HDEL", "/app/db", "port"]);
+    redis.execute(&["SET", "/app/short", "lived", "PX", "1"]);
+    redis.execute(&["DEL", "/app/name"]);
+    fixture.becomes("/app/db/user=u\n");
     redis.kill();
-    scene.complains("Redis at");
+    fixture.wait_for_fault("Redis at");
     redis.restart();
-    redis.tell(&["RENAME", "/app/db", "/app/other"]);
-    scene.becomes("/app/other/user=u\n");
+    redis.execute(&["RENAME", "/app/db", "/app/other"]);
+    fixture.becomes("/app/other/user=u\n");
 }
 
 #[test]
 fn redis_that_is_flushed_is_empty_soon() {
     let redis = Redis::start(&["--notify-keyspace-events", "KA"]);
-    redis.tell(&["SET", "/app/name", "first"]);
+    redis.execute(&["SET", "/app/name", "first"]);
     let flags = format!("-backend redis -node {} -watch", redis.address());
-    let scene = Scene::new("/app", ALL, &flags);
-    scene.becomes("/app/name=first\n");
+    let fixture = Fixture::new("/app", ALL, &flags);
+    fixture.becomes("/app/name=first\n");
     let since = Instant::now();
-    redis.tell(&["FLUSHALL"]);
-    scene.becomes("");
+    redis.execute(&["FLUSHALL"]);
+    fixture.becomes("");
     // All keys are read again after 60 s, even without notifications.
     assert!(since.elapsed() < Duration::from_secs(40));
 }
@@ -205,18 +205,18 @@ fn redis_cluster() -> Vec<Redis> {
         .collect();
     let slots = [("0", "5000"), ("5001", "10000"), ("10001", "16383")];
     for ((server, _), (first, last)) in servers.iter().zip(slots) {
-        server.tell(&["CLUSTER", "ADDSLOTSRANGE", first, last]);
+        server.execute(&["CLUSTER", "ADDSLOTSRANGE", first, last]);
     }
     for (server, bus) in &servers[1..] {
         let port = server.address().port().to_string();
         let meet = ["CLUSTER", "MEET", "127.0.0.1", &port, bus];
-        servers[0].0.tell(&meet);
+        servers[0].0.execute(&meet);
     }
     for (server, _) in &servers {
         wait::until("the cluster to be whole", wait::LONG, || {
             match server.ask(&["CLUSTER", "INFO"]) {
-                said if said.contains("cluster_state:ok") => Ok(()),
-                said => Err(said),
+                actual if actual.contains("cluster_state:ok") => Ok(()),
+                actual => Err(actual),
             }
         });
     }
@@ -227,12 +227,12 @@ fn redis_cluster() -> Vec<Redis> {
 fn redis_cluster_is_read_from_all_its_nodes() {
     let servers = redis_cluster();
     let put = |name: &str, value: &str| {
-        servers[0].tell(&["-c", "SET", &format!("/app/{name}"), value]);
+        servers[0].execute(&["-c", "SET", &format!("/app/{name}"), value]);
     };
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
     names.iter().for_each(|name| put(name, "1"));
     let flags = format!("-backend redis -node {} -watch", servers[1].address());
-    let scene = Scene::new("/app", ALL, &flags);
+    let fixture = Fixture::new("/app", ALL, &flags);
     let text = |last: &str| {
         let lines = names.map(|name| match name {
             "h" => format!("/app/h={last}\n"),
@@ -240,31 +240,31 @@ fn redis_cluster_is_read_from_all_its_nodes() {
         });
         lines.concat()
     };
-    scene.becomes(&text("1"));
+    fixture.becomes(&text("1"));
     put("h", "2");
-    scene.becomes(&text("2"));
+    fixture.becomes(&text("2"));
     // A slot on its way may be seen by neither side.
     let (own, other) = (&servers[0], servers[1].ask(&["CLUSTER", "MYID"]));
-    own.tell(&["CLUSTER", "SETSLOT", "7", "MIGRATING", &other]);
-    let late = Scene::new("/app", ALL, &flags);
-    late.complains("slots are moving");
+    own.execute(&["CLUSTER", "SETSLOT", "7", "MIGRATING", &other]);
+    let late = Fixture::new("/app", ALL, &flags);
+    late.wait_for_fault("slots are moving");
     assert_eq!(late.confdir.rendered("out"), None);
-    own.tell(&["CLUSTER", "SETSLOT", "7", "STABLE"]);
+    own.execute(&["CLUSTER", "SETSLOT", "7", "STABLE"]);
     late.becomes(&text("2"));
 }
 
 #[test]
 fn redis_without_notifications_is_polled_with_a_custom_separator() {
     let redis = Redis::start(&[]);
-    redis.tell(&["-n", "2", "SET", "app:name", "first"]);
-    redis.tell(&["-n", "2", "SET", "app:db:user", "u"]);
-    redis.tell(&["SET", "app:name", "in another database"]);
+    redis.execute(&["-n", "2", "SET", "app:name", "first"]);
+    redis.execute(&["-n", "2", "SET", "app:db:user", "u"]);
+    redis.execute(&["SET", "app:name", "in another database"]);
     let node = redis.address();
     let flags = format!("redis --node {node}/2 --separator : --poll-interval 100ms");
-    let scene = Scene::new("/app", ALL, &flags);
-    scene.becomes("/app/name=first\n/app/db/user=u\n");
-    redis.tell(&["-n", "2", "SET", "app:name", "second"]);
-    scene.becomes("/app/name=second\n/app/db/user=u\n");
+    let fixture = Fixture::new("/app", ALL, &flags);
+    fixture.becomes("/app/name=first\n/app/db/user=u\n");
+    redis.execute(&["-n", "2", "SET", "app:name", "second"]);
+    fixture.becomes("/app/name=second\n/app/db/user=u\n");
 }
 
 #[test]
@@ -275,18 +275,18 @@ fn consul_answers_when_something_changed() {
     consul.put("/v1/kv/apple", "not ours");
     let node = consul.address();
     let flags = format!("-backend consul -node 127.0.0.1:1 -node {node} -watch");
-    let scene = Scene::new("/app", ALL, &flags);
-    scene.becomes("/app/name=first\n/app/db/user=u\n");
+    let fixture = Fixture::new("/app", ALL, &flags);
+    fixture.becomes("/app/name=first\n/app/db/user=u\n");
     for name in ["second", "third"] {
         consul.put("/v1/kv/app/name", name);
-        scene.becomes(&format!("/app/name={name}\n/app/db/user=u\n"));
+        fixture.becomes(&format!("/app/name={name}\n/app/db/user=u\n"));
     }
     // It forgets everything, its index as well.
     consul.kill();
-    scene.complains("Consul at");
+    fixture.wait_for_fault("Consul at");
     consul.restart();
     consul.put("/v1/kv/app/name", "anew");
-    scene.becomes("/app/name=anew\n");
+    fixture.becomes("/app/name=anew\n");
 }
 
 #[test]
@@ -310,11 +310,11 @@ fn consul_that_hides_keys_empties_no_file() {
     put("/v1/kv/app/name", "first");
     put("/v1/kv/app/db/user", "u");
     let flags = format!("-backend consul -node {}", consul.address());
-    let scene = Scene::new("/app", ALL, &format!("{flags} -auth-token {token}"));
-    scene.becomes("/app/name=first\n/app/db/user=u\n");
+    let fixture = Fixture::new("/app", ALL, &format!("{flags} -auth-token {token}"));
+    fixture.becomes("/app/name=first\n/app/db/user=u\n");
     // Without its token it is shown nothing, with status 404.
-    let nameless = Scene::new("/app", ALL, &flags);
-    nameless.complains("the token may not read /app/");
+    let nameless = Fixture::new("/app", ALL, &flags);
+    nameless.wait_for_fault("the token may not read /app/");
     assert_eq!(nameless.confdir.rendered("out"), None);
     // The policy of a running one's token changes.
     let found = consul.get("/v1/acl/policies");
@@ -325,19 +325,19 @@ fn consul_that_hides_keys_empties_no_file() {
     put(&reader, &policy("other"));
     // A query that waits already is answered with the rights it began with.
     put("/v1/kv/app/name", "second");
-    scene.becomes("/app/name=second\n/app/db/user=u\n");
+    fixture.becomes("/app/name=second\n/app/db/user=u\n");
     put("/v1/kv/app/name", "third");
-    scene.complains("the token may not read /app/");
+    fixture.wait_for_fault("the token may not read /app/");
     assert_eq!(
-        scene.confdir.rendered("out").unwrap(),
+        fixture.confdir.rendered("out").unwrap(),
         "/app/name=second\n/app/db/user=u\n"
     );
     put(&reader, &policy("app"));
-    scene.becomes("/app/name=third\n/app/db/user=u\n");
+    fixture.becomes("/app/name=third\n/app/db/user=u\n");
     // The only readable key is deleted.
     consul.delete("/v1/kv/app/name?token=the-token");
     consul.delete("/v1/kv/app/db/user?token=the-token");
-    scene.becomes("");
+    fixture.becomes("");
 }
 
 #[test]
@@ -350,12 +350,12 @@ fn consul_has_connections_left_for_others() {
     let flags = format!("-backend consul -node {} -watch", consul.address());
     let keys = folders.join(", ");
     let template = "{{ getv(key='/app00/name') }} {{ getv(key='/app19/name') }}\n";
-    let scene = Scene::new(&keys, template, &flags);
-    scene.becomes("0 0\n");
+    let fixture = Fixture::new(&keys, template, &flags);
+    fixture.becomes("0 0\n");
     // Each dropped query would keep its connection, of which Consul grants 200.
     for number in 1..=15 {
         consul.put("/v1/kv/app00/name", &number.to_string());
-        scene.becomes(&format!("{number} 0\n"));
+        fixture.becomes(&format!("{number} 0\n"));
     }
     assert!(consul.get("/v1/status/leader").contains("127.0.0.1"));
 }
@@ -383,26 +383,26 @@ fn zookeeper_leaf_nodes_are_read_and_watched() {
     make("/app/db/user", "u");
     make("/apple", "not ours");
     let flags = format!("-backend zookeeper -node {} -watch", server.address());
-    let scene = Scene::new("/app", ALL, &flags);
-    scene.becomes("/app/name=first\n/app/db/user=u\n");
+    let fixture = Fixture::new("/app", ALL, &flags);
+    fixture.becomes("/app/name=first\n/app/db/user=u\n");
     runtime
         .block_on(client.set_data("/app/name", b"second", None))
         .unwrap();
     make("/app/new", "n");
-    scene.becomes("/app/name=second\n/app/new=n\n/app/db/user=u\n");
+    fixture.becomes("/app/name=second\n/app/new=n\n/app/db/user=u\n");
     for path in ["/app/new", "/app/db/user"] {
         runtime.block_on(client.delete(path, None)).unwrap();
     }
     // The former folder is now a leaf.
-    scene.becomes("/app/db=a folder\n/app/name=second\n");
+    fixture.becomes("/app/db=a folder\n/app/name=second\n");
     drop(client);
     server.kill();
-    scene.complains("ZooKeeper: ");
+    fixture.wait_for_fault("ZooKeeper: ");
     server.restart();
     runtime
         .block_on(connect().set_data("/app/name", b"third", None))
         .unwrap();
-    scene.becomes("/app/db=a folder\n/app/name=third\n");
+    fixture.becomes("/app/db=a folder\n/app/name=third\n");
 }
 
 #[test]
@@ -418,12 +418,12 @@ fn vault_is_read_in_both_versions_and_its_token_kept_alive() {
     );
     let template = "{{ getv(key='/kv/app/name') }} {{ getv(key='/secret/app/db/user', default='-') }} \
                     {{ getv(key='/secret/app/new', default='-') }}\n";
-    let scene = Scene::new("/kv/app, /secret/app", template, &flags);
-    scene.becomes("first u -\n");
+    let fixture = Fixture::new("/kv/app, /secret/app", template, &flags);
+    fixture.becomes("first u -\n");
     server.put("kv/app/name", json!({"value": "second"}));
     server.put("secret/app/new", json!({"value": "n"}));
     server.delete("secret/app/db");
-    scene.becomes("second - n\n");
+    fixture.becomes("second - n\n");
     wait::until("the token to be renewed", wait::LONG, || {
         match server.renewals() {
             0 => Err("not yet".to_owned()),
@@ -433,16 +433,16 @@ fn vault_is_read_in_both_versions_and_its_token_kept_alive() {
     let logins = server.logins();
     server.revoke();
     server.put("kv/app/name", json!({"value": "third"}));
-    scene.becomes("third - n\n");
+    fixture.becomes("third - n\n");
     assert!(
         server.logins() > logins,
         "confd logs in again after its token was revoked"
     );
     server.seal(true);
-    scene.complains("Vault is sealed");
+    fixture.wait_for_fault("Vault is sealed");
     server.put("kv/app/name", json!({"value": "fourth"}));
     server.seal(false);
-    scene.becomes("fourth - n\n");
+    fixture.becomes("fourth - n\n");
 }
 
 #[test]
@@ -450,7 +450,7 @@ fn vault_accepts_each_login_method_and_a_refused_login_is_reported() {
     let server = Vault::start(Duration::from_secs(60));
     server.put("kv/app", json!({"value": "text"}));
     let node = server.address();
-    let (name, password) = vault::PERSON;
+    let (name, password) = vault::USERPASS;
     let (app, user) = vault::APPLICATION;
     for login in [
         format!("-auth-token {}", vault::ROOT),
@@ -458,13 +458,13 @@ fn vault_accepts_each_login_method_and_a_refused_login_is_reported() {
         format!("-auth-type app-id -app-id {app} -user-id {user}"),
     ] {
         let flags = format!("-backend vault -node {node} {login}");
-        let scene = Scene::new("/kv/app", "{{ getv(key='/kv/app') }}\n", &flags);
-        scene.becomes("text\n");
+        let fixture = Fixture::new("/kv/app", "{{ getv(key='/kv/app') }}\n", &flags);
+        fixture.becomes("text\n");
     }
     let login = "-auth-type userpass -username nora -password wrong";
     let flags = format!("-backend vault -node {node} {login}");
-    let scene = Scene::new("/kv/app", "{{ getv(key='/kv/app') }}\n", &flags);
-    scene.complains("invalid role or secret ID");
+    let fixture = Fixture::new("/kv/app", "{{ getv(key='/kv/app') }}\n", &flags);
+    fixture.wait_for_fault("invalid role or secret ID");
 }
 
 #[test]
@@ -493,24 +493,24 @@ fn redis_over_tls_accepts_a_user_with_a_client_certificate() {
     settings.extend(rules.split(' '));
     settings.extend("--user ned on >word ~/app* &* +@read +@pubsub +@connection".split(' '));
     let redis = Redis::start(&settings);
-    redis.tell(&["SET", "/app/name", "first"]);
+    redis.execute(&["SET", "/app/name", "first"]);
     let flags = |name: &str, password: &str| {
         format!(
             "-backend redis -node rediss://127.0.0.1:{tls} {} -username {name} -password {password}",
             certificates.flags()
         )
     };
-    let scene = Scene::new("/app", ALL, &flags("nora", "word"));
-    scene.becomes("/app/name=first\n");
-    redis.tell(&["SET", "/app/name", "second"]);
-    scene.becomes("/app/name=second\n");
-    Scene::new("/app", ALL, &flags("nora", "wrong")).complains("Redis at");
-    let scene = Scene::new("/app", ALL, &flags("ned", "word"));
-    scene.complains("no permissions");
-    scene.advises("~/app* &__keyspace@0__:/app*");
+    let fixture = Fixture::new("/app", ALL, &flags("nora", "word"));
+    fixture.becomes("/app/name=first\n");
+    redis.execute(&["SET", "/app/name", "second"]);
+    fixture.becomes("/app/name=second\n");
+    Fixture::new("/app", ALL, &flags("nora", "wrong")).wait_for_fault("Redis at");
+    let fixture = Fixture::new("/app", ALL, &flags("ned", "word"));
+    fixture.wait_for_fault("no permissions");
+    fixture.advises("~/app* &__keyspace@0__:/app*");
     let nameless =
         format!("-backend redis -node rediss://127.0.0.1:{tls} -username nora -password word");
-    Scene::new("/app", ALL, &nameless).complains("Redis at");
+    Fixture::new("/app", ALL, &nameless).wait_for_fault("Redis at");
 }
 
 #[test]
@@ -530,11 +530,11 @@ fn consul_over_tls_accepts_a_token() {
         let certificates = certificates.flags();
         format!("-backend consul -scheme https -node {node} {certificates} {token}")
     };
-    let scene = Scene::new("/app", ALL, &flags("-auth-token the-token"));
-    scene.becomes("/app/name=first\n");
+    let fixture = Fixture::new("/app", ALL, &flags("-auth-token the-token"));
+    fixture.becomes("/app/name=first\n");
     put("second");
-    scene.becomes("/app/name=second\n");
-    Scene::new("/app", ALL, &flags("-auth-token wrong")).complains("status 403");
+    fixture.becomes("/app/name=second\n");
+    Fixture::new("/app", ALL, &flags("-auth-token wrong")).wait_for_fault("status 403");
 }
 
 #[test]
@@ -556,13 +556,13 @@ fn zookeeper_shows_guarded_nodes_to_their_owner() {
     let flags = |password: &str| {
         format!("-backend zookeeper -node {node} -username nora -password {password}")
     };
-    let scene = Scene::new("/app", ALL, &flags("word"));
-    scene.becomes("/app/name=first\n");
+    let fixture = Fixture::new("/app", ALL, &flags("word"));
+    fixture.becomes("/app/name=first\n");
     runtime
         .block_on(client.set_data("/app/name", b"second", None))
         .unwrap();
-    scene.becomes("/app/name=second\n");
-    Scene::new("/app", ALL, &flags("wrong")).complains("ZooKeeper: ");
+    fixture.becomes("/app/name=second\n");
+    Fixture::new("/app", ALL, &flags("wrong")).wait_for_fault("ZooKeeper: ");
 }
 
 /// nginx terminates TLS for the server, as is common, and requires a client certificate.
@@ -587,12 +587,12 @@ fn vault_over_tls_accepts_a_certificate_login() {
         vault::ROOT
     );
     let flags = format!("{node} --poll-interval 100ms {}", certificates.flags());
-    let scene = Scene::new("/kv/app", "{{ getv(key='/kv/app/name') }}\n", &flags);
-    scene.becomes("first\n");
+    let fixture = Fixture::new("/kv/app", "{{ getv(key='/kv/app/name') }}\n", &flags);
+    fixture.becomes("first\n");
     server.put("kv/app/name", json!({"value": "second"}));
-    scene.becomes("second\n");
+    fixture.becomes("second\n");
     let nameless = format!("{node} -client-ca-keys {}", certificates.authority());
-    Scene::new("/kv/app", "x\n", &nameless).complains("status 400");
+    Fixture::new("/kv/app", "x\n", &nameless).wait_for_fault("status 400");
 }
 
 #[test]
@@ -626,16 +626,16 @@ fn a_certificate_that_has_expired_changes_nothing() {
         vault::ROOT,
         folder.path().join("ca.pem").display()
     );
-    let scene = Scene::new("/kv/app", "{{ getv(key='/kv/app/name') }}\n", &flags);
-    scene.becomes("first\n");
+    let fixture = Fixture::new("/kv/app", "{{ getv(key='/kv/app/name') }}\n", &flags);
+    fixture.becomes("first\n");
     drop(nginx);
     server.put("kv/app/name", json!({"value": "second"}));
     let nginx = serve(&expired);
-    scene.complains("certificate");
-    assert_eq!(scene.confdir.rendered("out").unwrap(), "first\n");
+    fixture.wait_for_fault("certificate");
+    assert_eq!(fixture.confdir.rendered("out").unwrap(), "first\n");
     drop(nginx);
     let _nginx = serve(&good);
-    scene.becomes("second\n");
+    fixture.becomes("second\n");
 }
 
 #[test]
@@ -651,15 +651,15 @@ fn servers_are_found_by_their_records_and_followed_when_they_move() {
     };
     let (mut old, new) = (Redis::start(&[]), Redis::start(&[]));
     let dns = Dns::start(&[record(&old)]);
-    old.tell(&["SET", "/app/name", "old"]);
-    new.tell(&["SET", "/app/name", "new"]);
+    old.execute(&["SET", "/app/name", "old"]);
+    new.execute(&["SET", "/app/name", "new"]);
     let server = dns.address();
     let flags = format!("-backend redis -srv-domain shop.test --srv-server {server}");
-    let scene = Scene::new("/app", ALL, &flags);
-    scene.becomes("/app/name=old\n");
+    let fixture = Fixture::new("/app", ALL, &flags);
+    fixture.becomes("/app/name=old\n");
     dns.change(&[record(&new)]);
     old.kill();
-    scene.becomes("/app/name=new\n");
+    fixture.becomes("/app/name=new\n");
 }
 
 #[test]
@@ -675,11 +675,11 @@ fn changed_settings_apply_at_once_and_invalid_ones_are_ignored() {
         confdir.write(&format!("{name}.yaml"), &format!("app: {{name: {name}}}\n"));
     }
     confdir.write("confd.toml", &settings("one", ""));
-    let scene = Scene::with(confdir, "/app]\nbackends: [live", ALL, "");
-    scene.becomes("/app/name=one\n");
-    let write = |text: &str| scene.confdir.write("confd.toml", text);
+    let fixture = Fixture::with(confdir, "/app]\nbackends: [live", ALL, "");
+    fixture.becomes("/app/name=one\n");
+    let write = |text: &str| fixture.confdir.write("confd.toml", text);
     // A file that does not parse, one with an unknown key, and one without a setting that a resource needs.
-    for (text, said) in [
+    for (text, expected) in [
         ("backend = ", "not TOML"),
         (
             &*settings("two", "interva = 5"),
@@ -688,12 +688,12 @@ fn changed_settings_apply_at_once_and_invalid_ones_are_ignored() {
         ("backend = \"env\"\n", "live: is not defined in confd.toml"),
     ] {
         write(text);
-        scene.warns(said);
+        fixture.warns(expected);
     }
-    scene.becomes("/app/name=one\n");
+    fixture.becomes("/app/name=one\n");
     write(&settings("two", ""));
-    scene.becomes("/app/name=two\n");
-    scene.warns("");
+    fixture.becomes("/app/name=two\n");
+    fixture.warns("");
     write(&settings("two", "interval = 60"));
-    scene.warns("need a restart: interval");
+    fixture.warns("need a restart: interval");
 }

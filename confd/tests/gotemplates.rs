@@ -167,12 +167,12 @@ async fn a_missing_key_fails_the_run_and_keeps_the_old_file() {
     assert!(!held);
     assert_eq!(std::fs::read_to_string(&dest).unwrap(), "old");
     assert!(!setup.path("log").exists());
-    let told = status.to_json();
+    let actual = status.to_json();
     for wanted in [
         "template app.conf.tmpl:2:3: executing",
         "error calling getv: key does not exist: /app/none",
     ] {
-        assert!(told.contains(wanted), "{told}");
+        assert!(actual.contains(wanted), "{actual}");
     }
 }
 

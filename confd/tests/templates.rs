@@ -307,10 +307,10 @@ fn accepts(command: &mut Command) {
     let output = command
         .output()
         .unwrap_or_else(|error| panic!("{command:?}: {error} (make deps installs it)"));
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.success(),
-        "{command:?}\n{said}\n{}",
+        "{command:?}\n{stderr}\n{}",
         String::from_utf8_lossy(&output.stdout)
     );
 }
@@ -568,18 +568,21 @@ fn pgbouncer_comes_up_with_the_databases() {
         .spawn()
         .unwrap_or_else(|error| panic!("pgbouncer: {error} (make deps installs it)"));
     let until = Instant::now() + Duration::from_secs(60);
-    let said = loop {
-        let said = std::fs::read_to_string(&log).unwrap();
+    let actual = loop {
+        let actual = std::fs::read_to_string(&log).unwrap();
         let ended = pgbouncer.try_wait().unwrap();
-        if said.contains("process up") || ended.is_some() || Instant::now() > until {
-            break said;
+        if actual.contains("process up") || ended.is_some() || Instant::now() > until {
+            break actual;
         }
         std::thread::sleep(Duration::from_millis(20));
     };
     let _ = pgbouncer.kill();
     pgbouncer.wait().unwrap();
-    assert!(said.contains("process up"), "{said}");
-    assert!(!said.contains("ERROR") && !said.contains("FATAL"), "{said}");
+    assert!(actual.contains("process up"), "{actual}");
+    assert!(
+        !actual.contains("ERROR") && !actual.contains("FATAL"),
+        "{actual}"
+    );
 }
 
 /// Any text in an untrusted record stays a value.

@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn proxy_options_are_parsed_and_invalid_ones_refused() {
-        let wish = |proxy: &str, listen: &str, onetime| {
+        let parse = |proxy: &str, listen: &str, onetime| {
             let args = FrontArgs {
                 proxy: Some(proxy.to_owned()),
                 proxy_listen: Some(listen.to_owned()),
@@ -196,11 +196,11 @@ mod tests {
             };
             args.proxy_options(onetime)
         };
-        assert_eq!(wish("", "", false).unwrap(), None);
-        let any = wish("any", ":8080", false).unwrap().unwrap();
+        assert_eq!(parse("", "", false).unwrap(), None);
+        let any = parse("any", ":8080", false).unwrap().unwrap();
         assert_eq!(any.proxy, None);
         assert_eq!(any.listen, Some(Wanted::Port(8080)));
-        let one = wish("haproxy", "127.0.0.1:81, :444", false)
+        let one = parse("haproxy", "127.0.0.1:81, :444", false)
             .unwrap()
             .unwrap();
         assert_eq!(one.listen, "127.0.0.1:81".parse().ok().map(Wanted::Address));
@@ -212,7 +212,7 @@ mod tests {
             ("nginx", ":1,:2,:3", false),
             ("nginx", "", true),
         ] {
-            assert!(wish(proxy, listen, onetime).is_err(), "{proxy} {listen}");
+            assert!(parse(proxy, listen, onetime).is_err(), "{proxy} {listen}");
         }
     }
 }

@@ -7,7 +7,7 @@ use end_to_end::authority::{Authority, Holder};
 use end_to_end::confdir::Confdir;
 use end_to_end::fake_engine::{FakeEngine, container};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -239,7 +239,7 @@ fn an_endpoint_without_a_scheme_uses_tls_when_it_is_asked_for() {
         let output = fixture.output(line, &[("MUSTER_ENDPOINTS", bare)]);
         assert!(output.status.success(), "{line}: {output:?}");
     }
-    let plain = Store::start(Maker::Muster(MUSTER.into()));
+    let plain = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = plain.endpoint();
     for (flag, is_reached) in [("true", true), ("false", false)] {
         let mut command = Command::new(MUSTER);

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::fake_engine::FakeEngine;
 use end_to_end::small_disk::SmallDisk;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use serde_json::Value;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -55,8 +55,8 @@ fn status_of(found: &[Value]) -> i32 {
 
 #[test]
 fn doctor_checks_both_muster_and_etcd() {
-    for maker in [Maker::Muster(MUSTER.into()), Maker::Etcd] {
-        let store = Store::start(maker);
+    for store_kind in [StoreKind::Muster(MUSTER.into()), StoreKind::Etcd] {
+        let store = Store::start(store_kind);
         let client = store.client();
         for (key, value) in [
             ("/big/one", "x".repeat(5000)),
@@ -114,7 +114,7 @@ fn doctor_checks_both_muster_and_etcd() {
 
 #[test]
 fn an_unreachable_store_and_an_unknown_flag_are_errors() {
-    let store = Store::prepare(Maker::Muster(MUSTER.into()));
+    let store = Store::prepare(StoreKind::Muster(MUSTER.into()));
     let output = doctor(&store.endpoint(), &["--command-timeout=1s"]);
     assert_eq!(output.status.code(), Some(3));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -139,7 +139,7 @@ fn an_expiring_certificate_is_reported_from_file_and_handshake() {
         ..Holder::default()
     };
     let pair = authority.issue("server", soon);
-    let store = Store::prepare(Maker::Muster(MUSTER.into()));
+    let store = Store::prepare(StoreKind::Muster(MUSTER.into()));
     let url = format!("https://127.0.0.1:{}", store.port());
     let certificate = pair.certificate.display().to_string();
     let mut store = store
@@ -188,7 +188,7 @@ fn upgrade(endpoint: &str, words: &[&str]) -> (Option<i32>, String) {
 #[test]
 fn upgrade_check_queries_the_members() {
     let own = env!("CARGO_PKG_VERSION");
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     // One voter alone: it can, but nothing is served meanwhile.
     let (status, output) = upgrade(&store.endpoint(), &["--check"]);
     assert_eq!(status, Some(1), "{output}");
@@ -200,7 +200,7 @@ fn upgrade_check_queries_the_members() {
     let (status, output) = upgrade(&store.endpoint(), &["--check", "--to", "9.0.0"]);
     assert_eq!(status, Some(3), "{output}");
     assert!(output.contains("one minor version at a time"), "{output}");
-    let etcd = Store::start(Maker::Etcd);
+    let etcd = Store::start(StoreKind::Etcd);
     let (status, output) = upgrade(&etcd.endpoint(), &["--check", "--json"]);
     assert_eq!(status, Some(3), "{output}");
     assert!(output.contains("cannot share a cluster"), "{output}");
@@ -308,7 +308,7 @@ fn an_old_engine_and_an_inaccessible_socket_are_found() {
     let host = format!("--docker-host={}", engine.address());
     let look = |command: &mut Command| found_here(command, "engine", std::slice::from_ref(&host));
     assert_finding(&look(&mut Command::new(MUSTER)), "ok", "version 29", "");
-    engine.grow_old();
+    engine.report_old_version();
     let found = look(&mut Command::new(MUSTER));
     assert_finding(
         &found,
@@ -364,7 +364,7 @@ fn misdated(mut from: TcpStream, mut to: TcpStream) {
 
 #[test]
 fn a_clock_that_is_off_is_found() {
-    let store = Store::prepare(Maker::Muster(MUSTER.into()));
+    let store = Store::prepare(StoreKind::Muster(MUSTER.into()));
     let url = format!("http://127.0.0.1:{}", through_another_time(store.port()));
     // Each member is queried at its advertised address.
     let mut store = store.with_option(format!("--advertise-client-urls={url}"));
@@ -390,7 +390,7 @@ fn own_build() -> String {
 fn version_and_upgrade_check_name_the_build() {
     let build = own_build();
     assert_eq!(build.len(), 12, "{build}");
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let (_, output) = upgrade(&store.endpoint(), &["--check"]);
     let line = format!("{build}, the same as this program");
     assert!(output.contains(&line), "{output}");

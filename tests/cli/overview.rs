@@ -7,7 +7,7 @@ use std::time::Duration;
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::{Process, Signal, on_terminal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 use serde_json::Value;
 
@@ -53,8 +53,8 @@ fn registrator(folder: &std::path::Path, endpoint: &str) -> Agent {
 
 #[test]
 fn services_agents_and_status_are_shown_for_muster_and_etcd() {
-    for maker in [Maker::Muster(MUSTER.into()), Maker::Etcd] {
-        let store = Store::start(maker);
+    for store_kind in [StoreKind::Muster(MUSTER.into()), StoreKind::Etcd] {
+        let store = Store::start(store_kind);
         let endpoint = store.endpoint();
         let confdir = Confdir::new();
         confdir.add("good", "/app", "{{ getv(key='/app/a') }}", "");
@@ -146,7 +146,7 @@ fn services_agents_and_status_are_shown_for_muster_and_etcd() {
 
 #[test]
 fn agents_with_publish_status_off_are_not_listed() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let confdir = Confdir::new();
     confdir.add("one", "/app", "x", "");
@@ -175,7 +175,7 @@ fn record(state: &str) -> String {
 /// On a terminal (that of script(1)) the page is drawn over the one before, in the lines there are.
 #[test]
 fn a_watched_page_is_redrawn_on_a_terminal() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let shown = |name: &str| {
         on_terminal(&format!(
@@ -217,7 +217,7 @@ fn a_watched_page_is_redrawn_on_a_terminal() {
 /// As a store in a container is seen from its host: the name it advertises means something to other containers only.
 #[test]
 fn a_member_is_found_where_it_was_asked() {
-    let mut store = Store::prepare(Maker::Muster(MUSTER.into()))
+    let mut store = Store::prepare(StoreKind::Muster(MUSTER.into()))
         .with_option("--advertise-client-urls=http://nowhere.invalid:2379");
     store.restart();
     let printed = json(&store.endpoint(), &["status"]);
@@ -231,7 +231,7 @@ fn a_member_is_found_where_it_was_asked() {
 
 #[test]
 fn an_unreachable_store_is_reported_in_one_line() {
-    let mut store = Store::start(Maker::Muster(MUSTER.into()));
+    let mut store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let mut live = Process::spawn(
         "muster services --watch",

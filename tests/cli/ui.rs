@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::Command;
 
 use end_to_end::agents::Agent;
-use end_to_end::browser::{Browser, DESK, PHONE, key};
+use end_to_end::browser::{Browser, DESKTOP, PHONE, key};
 use end_to_end::cluster::Cluster;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, wait};
 use serde_json::Value;
 
@@ -101,7 +101,7 @@ fn hide(browser: &Browser, hidden: bool) {
 
 #[test]
 fn services_agents_and_keys_are_shown_and_stay_live() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let confdir = Confdir::new();
     confdir.add("good", "/config", "{{ getv(key='/config/app') }}", "");
@@ -211,7 +211,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     assert_eq!(browser.text("main button[data-do=edit]"), "");
     assert_eq!(browser.run("return window.mark"), "here");
 
-    for (scheme, size) in [("light", DESK), ("dark", DESK), ("light", PHONE)] {
+    for (scheme, size) in [("light", DESKTOP), ("dark", DESKTOP), ("light", PHONE)] {
         browser.prefer(scheme);
         browser.resize(size);
         for (view, seen) in VIEWS {
@@ -223,15 +223,15 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
                         cell.offsetHeight > 2 * cell.offsetWidth).length";
             assert_eq!(browser.run(high), 0, "{view} {size:?}");
             let name = view.split('/').next().unwrap_or(view);
-            browser.picture(&format!("{name}-{scheme}-{}", size.0));
+            browser.screenshot(&format!("{name}-{scheme}-{}", size.0));
         }
     }
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
 
     // The policy is in force: a picture from elsewhere does not belong to the page.
     browser.run("new Image().src = 'data:image/png;base64,AA=='");
     wait::until("a complaint", wait::LONG, || {
-        let complaints = browser.complaints().join("\n");
+        let complaints = browser.console_errors().join("\n");
         match complaints.contains("Content Security Policy") {
             true => Ok(()),
             false => Err(complaints),
@@ -243,7 +243,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
 
 #[test]
 fn only_users_with_write_permission_can_edit() {
-    let store = Store::prepare(Maker::Muster(MUSTER.into()));
+    let store = Store::prepare(StoreKind::Muster(MUSTER.into()));
     // Strong password hashing is slow, and is not under test here.
     let mut store = store.with_option("--bcrypt-cost=4");
     store.restart();
@@ -357,7 +357,7 @@ fn only_users_with_write_permission_can_edit() {
     // Its logins outlive it.
     browser.wait("#link", "live");
     assert_eq!(browser.text("#banner"), "");
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
 
 /// As the writer, who may change the key that is open.
@@ -430,7 +430,7 @@ fn the_page_shows_that_a_member_has_no_leader() {
 
 #[test]
 fn the_page_reloads_its_data_from_a_recreated_store() {
-    let mut store = Store::start(Maker::Muster(MUSTER.into()));
+    let mut store = Store::start(StoreKind::Muster(MUSTER.into()));
     let old: &[&str] = &["put", "/services/db/n2:db:5432", "10.0.0.7:5432"];
     run_commands(&store, &[old, old]);
     let browser = Browser::start();
@@ -451,13 +451,13 @@ fn the_page_reloads_its_data_from_a_recreated_store() {
 #[test]
 fn an_etcd_is_shown_to_the_browser_that_has_the_key() {
     let browser = Browser::start();
-    shown_by_muster_ui(&browser, Maker::Etcd, "3.5.1");
-    shown_by_muster_ui(&browser, Maker::EtcdOfDistribution, "3.4.");
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    shown_by_muster_ui(&browser, StoreKind::Etcd, "3.5.1");
+    shown_by_muster_ui(&browser, StoreKind::EtcdOfDistribution, "3.4.");
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
 
-fn shown_by_muster_ui(browser: &Browser, maker: Maker, version: &str) {
-    let mut store = Store::start(maker);
+fn shown_by_muster_ui(browser: &Browser, store_kind: StoreKind, version: &str) {
+    let mut store = Store::start(store_kind);
     run_commands(
         &store,
         &[
@@ -498,7 +498,7 @@ fn shown_by_muster_ui(browser: &Browser, maker: Maker, version: &str) {
 
 #[test]
 fn a_member_that_hangs_is_passed_over() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let hangs = std::net::TcpListener::bind("127.0.0.1:0").expect("it takes connections");
     let address = hangs.local_addr().expect("its address");
     let mut command = Command::new(MUSTER);
@@ -518,7 +518,7 @@ fn flags_can_disable_the_page() {
         ("--enable-ui=false", 404),
         ("--enable-grpc-gateway=false", 404),
     ] {
-        let mut store = Store::prepare(Maker::Muster(MUSTER.into())).with_option(option);
+        let mut store = Store::prepare(StoreKind::Muster(MUSTER.into())).with_option(option);
         store.restart();
         let address = SocketAddr::from(([127, 0, 0, 1], store.port()));
         let page = http::get(address, "/ui/").expect("an answer");

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use end_to_end::complaint::Complaint;
 use end_to_end::confdir::Confdir;
 use end_to_end::docker::Engine;
+use end_to_end::error_output::ErrorOutput;
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::{Process, Signal};
 use end_to_end::registry::Service;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -82,7 +82,7 @@ fn up_registers_renders_prints_its_status_and_stops_in_order() {
         &format!("service {}: 1 instance(s), + {address}", service.name()),
         wait::LONG,
     );
-    container.does(&["kill"]);
+    container.docker(&["kill"]);
     fixture.confdir.becomes("list", "");
     process.wait_line(&format!("service {}: gone", service.name()), wait::LONG);
     let output = stop(process);
@@ -150,8 +150,8 @@ fn without_an_engine_up_runs_reports_the_fault_and_recovers() {
 
 #[test]
 fn a_part_can_be_left_out_and_the_store_be_elsewhere() {
-    for maker in [Maker::Etcd, Maker::Muster(PathBuf::from(MUSTER))] {
-        let store = Store::start(maker);
+    for store_kind in [StoreKind::Etcd, StoreKind::Muster(PathBuf::from(MUSTER))] {
+        let store = Store::start(store_kind);
         let service = Service::new(store.client());
         let fixture = Fixture::new();
         let mut command = fixture.command();
@@ -195,19 +195,19 @@ fn a_second_signal_forces_the_exit() {
 #[test]
 fn invalid_options_are_refused() {
     let fixture = Fixture::new();
-    let refused = |more: &[&str]| Complaint::of(fixture.command().args(more));
+    let refused = |more: &[&str]| ErrorOutput::of(fixture.command().args(more));
     refused(&["--without", "store"]).names(&["--without store"]);
     refused(&["--without", "nginx"]).names(&["nginx"]);
     refused(&["--endpoints", "nonsense://x"]).names(&["nonsense"]);
-    let complaint = refused(&["--confdri"]);
-    assert!(complaint.hint.contains("--confdir"), "{complaint:?}");
-    let refused = |more: &[&str]| Complaint::of(Command::new(MUSTER).arg("up").args(more));
+    let error_output = refused(&["--confdri"]);
+    assert!(error_output.hint.contains("--confdir"), "{error_output:?}");
+    let refused = |more: &[&str]| ErrorOutput::of(Command::new(MUSTER).arg("up").args(more));
     refused(&["--confdir", "/no/such/folder"]).names(&["/no/such/folder"]);
     refused(&["--ttl", "soon"]).names(&["soon"]);
     // With one running: neither its port nor its folder can be had again.
     let running = fixture.start();
     let taken = fixture.endpoint.trim_start_matches("http://").to_owned();
-    Complaint::of(&mut fixture.command()).names(&[&taken]);
+    ErrorOutput::of(&mut fixture.command()).names(&[&taken]);
     let elsewhere = format!("http://127.0.0.1:{}", port::free());
     let mut same_folder = Command::new(MUSTER);
     same_folder.args([
@@ -219,6 +219,6 @@ fn invalid_options_are_refused() {
         "--data-dir",
     ]);
     let folder = fixture.data.path().display().to_string();
-    Complaint::of(same_folder.arg(fixture.data.path())).names(&[&folder]);
+    ErrorOutput::of(same_folder.arg(fixture.data.path())).names(&[&folder]);
     stop(running);
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use end_to_end::dns::Dns;
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 use tempfile::TempDir;
 
@@ -146,8 +146,8 @@ fn a_domain_s_records_make_a_cluster() {
 
 #[test]
 fn members_find_each_other_over_another_cluster() {
-    for maker in [Maker::Muster(MUSTER.into()), Maker::Etcd] {
-        let helper = Store::start(maker);
+    for store_kind in [StoreKind::Muster(MUSTER.into()), StoreKind::Etcd] {
+        let helper = Store::start(store_kind);
         let (endpoint, registry) = (helper.endpoint(), helper.client());
         let members = three();
         let flags = ["--discovery-token=t1", "--discovery-endpoints", &endpoint];
@@ -216,8 +216,11 @@ fn put(store: &Store, path: &str, value: &str) {
 
 #[test]
 fn members_find_each_other_below_a_url() {
-    for maker in [Maker::Muster(MUSTER.into()), Maker::EtcdOfDistribution] {
-        let mut helper = Store::prepare(maker).with_option("--enable-v2");
+    for store_kind in [
+        StoreKind::Muster(MUSTER.into()),
+        StoreKind::EtcdOfDistribution,
+    ] {
+        let mut helper = Store::prepare(store_kind).with_option("--enable-v2");
         helper.restart();
         let url = format!("{}/v2/keys/t2", helper.endpoint());
         let flags = ["--discovery", &url];
@@ -299,7 +302,7 @@ fn invalid_settings_are_refused_and_transient_errors_are_retried() {
         assert!(lines.contains(expected), "{text}: {lines}");
         assert!(!Path::new(&member.data()).exists(), "{text} made a folder");
     }
-    let mut helper = Store::prepare(Maker::Muster(MUSTER.into()));
+    let mut helper = Store::prepare(StoreKind::Muster(MUSTER.into()));
     let endpoint = helper.endpoint();
     let mut waiting = member.spawn(&["--discovery-token=t", "--discovery-endpoints", &endpoint]);
     waiting.wait_line("cannot be reached", wait::LONG);

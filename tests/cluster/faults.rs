@@ -110,9 +110,9 @@ impl Scenario {
         self.traffic.more(WRITES_BETWEEN_FAULTS);
     }
 
-    fn judge(self, scenario: &str) {
+    fn check_history(self, scenario: &str) {
         let gap = self.traffic.history().longest_gap();
-        let account = self.traffic.judge();
+        let account = self.traffic.check_history();
         eprintln!("{scenario}: longest time without an acknowledged write {gap:?}; {account:?}");
         assert!(account.acknowledged > 0 && account.reads > 0 && account.shown > 0);
     }
@@ -125,7 +125,7 @@ fn scenario(name: &str, run: impl Fn() -> Scenario) {
         .map_or(0, |text| text.parse().expect("FAULT_MINUTES is a number"));
     let (began, long) = (Instant::now(), Duration::from_secs(60 * minutes));
     loop {
-        run().judge(name);
+        run().check_history(name);
         if began.elapsed() >= long {
             return;
         }
@@ -270,7 +270,7 @@ fn reports_full_disk(cluster: &Cluster, member: usize) -> Result<bool, String> {
 fn until_full(run: &Scenario, member: usize, disk: &SmallDisk) {
     wait::until("a full disk", wait::LONG * 3, || {
         disk.fill();
-        run.traffic.burn(8);
+        run.traffic.pad_log(8);
         match reports_full_disk(&run.cluster, member)? {
             true => Ok(()),
             false => Err("room".to_owned()),

@@ -296,7 +296,7 @@ fn a_learner_serves_serializable_reads_and_refuses_other_client_requests() {
 fn an_invalid_join_is_refused_and_changes_nothing() {
     let mut cluster = one_of_five();
     let existing = ["--initial-cluster-state", "existing"];
-    let complaint = |cluster: &Cluster, member: usize, more: &[&str]| {
+    let error_output = |cluster: &Cluster, member: usize, more: &[&str]| {
         let mut command = cluster.command(member);
         let output = command.args(existing).args(more).output().unwrap();
         assert!(!output.status.success(), "{more:?}");
@@ -304,7 +304,7 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
     };
     // The member has not been added.
     cluster.list(1, true);
-    let printed = complaint(&cluster, 1, &[]);
+    let printed = error_output(&cluster, 1, &[]);
     assert!(printed.contains("has no member at"), "{printed}");
     assert!(
         printed.contains("hint: add this member first: member add m1"),
@@ -318,7 +318,7 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
         &["member", "add", "m1", &url(1), "--learner"],
     );
     cluster.list(2, true);
-    let printed = complaint(&cluster, 1, &[]);
+    let printed = error_output(&cluster, 1, &[]);
     assert!(
         printed.contains("--initial-cluster is") && printed.contains("hint: "),
         "{printed}"
@@ -333,7 +333,7 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
     cluster.kill(1);
     let kept = cluster.data(1).with_extension("kept");
     std::fs::rename(cluster.data(1), &kept).unwrap();
-    let printed = complaint(&cluster, 1, &[]);
+    let printed = error_output(&cluster, 1, &[]);
     assert!(printed.contains("started before, as m1"), "{printed}");
     assert!(
         printed.contains(&format!("member remove {id}")),
@@ -345,7 +345,7 @@ fn an_invalid_join_is_refused_and_changes_nothing() {
     cluster.kill(0);
     for (member, other) in [(0, 1), (1, 0)] {
         let data = cluster.data(other).into_os_string().into_string().unwrap();
-        let printed = complaint(&cluster, member, &["--data-dir", &data]);
+        let printed = error_output(&cluster, member, &["--data-dir", &data]);
         // Its name is not known before its log is applied.
         let owners = [
             format!("m{other}"),

@@ -431,7 +431,7 @@ fn five_members_tolerate_two_failures_and_a_minority_refuses_requests() {
 fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
     let cluster = Cluster::prepare(Path::new(MUSTER), 3);
     let list = cluster.initial_cluster();
-    let complaint = |member: usize, arguments: &[&str]| {
+    let error_output = |member: usize, arguments: &[&str]| {
         let output = cluster.command(member).args(arguments).output().unwrap();
         assert!(!output.status.success(), "{arguments:?}");
         String::from_utf8(output.stderr).unwrap()
@@ -450,7 +450,7 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
         ),
     ] {
         let member = if expected == "m2" { 2 } else { 0 };
-        let text = complaint(member, &arguments);
+        let text = error_output(member, &arguments);
         assert!(text.contains(expected) && text.contains("hint: "), "{text}");
         assert!(!cluster.data(member).exists(), "{arguments:?}");
     }
@@ -464,7 +464,7 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
     for member in [0, 1] {
         cluster.kill(member);
     }
-    let complaint = |arguments: &[&str]| {
+    let error_output = |arguments: &[&str]| {
         let before = snapshot(&cluster.data(1));
         let output = cluster.command(0).args(arguments).output().unwrap();
         assert!(!output.status.success(), "{arguments:?}");
@@ -479,7 +479,7 @@ fn inconsistent_cluster_settings_are_refused_and_change_nothing() {
             "belongs to cluster",
         ),
     ] {
-        let text = complaint(arguments);
+        let text = error_output(arguments);
         assert!(text.contains(expected) && text.contains("hint: "), "{text}");
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use end_to_end::confdir::Confdir;
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::vault::{self, Vault};
 use end_to_end::{programs, wait};
 
@@ -20,7 +20,7 @@ struct Setup {
 
 impl Setup {
     fn new(keys: &[(&str, &str)]) -> Self {
-        let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+        let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
         let client = store.client();
         for (key, value) in keys {
             assert_eq!(client.run(&["put", "--", key, value]), "OK\n");
@@ -233,8 +233,8 @@ fn exit_codes_are_the_original_s() {
     // An unsupported feature is refused before anything is written, with a hint to the alternative.
     let output = setup.confd("etcd --onetime --mock-data DIR/keys.json --node NODE --confdir DIR");
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("--backend file --file"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(stderr.contains("--backend file --file"), "{stderr}");
     assert_eq!(setup.rendered(), None);
 }
 
@@ -281,16 +281,16 @@ fn as_pid_1_confd_supervises_a_service_and_reaps_orphans() {
         .args(["--confdir", &path(""), "--state-dir", &path("state")])
         .args(["--exec", &format!("/bin/sh {}", path("service"))]);
     let mut process = Process::spawn("confd", &mut command);
-    let says = |text: &str| {
+    let mentions = |text: &str| {
         wait::until("the service to log the expected lines", wait::LONG, || {
-            let said = std::fs::read_to_string(&log).unwrap_or_default();
-            if said == text { Ok(()) } else { Err(said) }
+            let logged = std::fs::read_to_string(&log).unwrap_or_default();
+            if logged == text { Ok(()) } else { Err(logged) }
         });
     };
-    says("start\n");
+    mentions("start\n");
     assert_eq!(confdir.rendered("name").as_deref(), Some("first\n"));
     confdir.write("keys.yaml", "name: second\n");
-    says("start\ntold of second\n");
+    mentions("start\ntold of second\n");
     // Where sudo is needed, it is an intermediate process.
     let mut first = process.pid().to_string();
     loop {
@@ -307,8 +307,8 @@ fn as_pid_1_confd_supervises_a_service_and_reaps_orphans() {
             other => Err(format!("{other:?}")),
         }
     });
-    let told = programs::as_root("kill").arg(&first).status();
-    assert!(told.expect("kill runs").success());
+    let output = programs::as_root("kill").arg(&first).status();
+    assert!(output.expect("kill runs").success());
     assert!(process.wait_exit(wait::LONG).success());
-    says("start\ntold of second\nend\n");
+    mentions("start\ntold of second\nend\n");
 }

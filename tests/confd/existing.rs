@@ -112,12 +112,16 @@ fn input_that_the_original_accepts_is_rendered() {
         let rendered = folder.rendered(name).unwrap_or_default();
         assert_eq!(rendered, *expected, "{name}");
     }
-    for told in [
+    for printed in [
         "\"interval\" is not known",
         "template is not known",
         "no such user",
     ] {
-        assert!(text(&output).contains(told), "{told}: {}", text(&output));
+        assert!(
+            text(&output).contains(printed),
+            "{printed}: {}",
+            text(&output)
+        );
     }
     // Keys of variables by their names.
     let output = folder.run("-onetime -backend env -confdir DIR -resource haproxy.cfg");
@@ -190,10 +194,10 @@ fn a_folder_is_checked_before_switching() {
     folder.write("out/same", "1");
     folder.write("out/changes", "port 2");
     let output = folder.run("check-migration DIR -backend file -file DIR/keys.yaml");
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(2), "{told}");
+    let printed = text(&output);
+    assert_eq!(output.status.code(), Some(2), "{printed}");
     let line = |name: &str| {
-        let mut lines = told.lines();
+        let mut lines = printed.lines();
         let line = lines.find(|line| line.starts_with(&format!("{name} ")));
         line.unwrap_or_default().to_owned()
     };
@@ -210,10 +214,13 @@ fn a_folder_is_checked_before_switching() {
         ("fails", &["fails", "/none"]),
     ] {
         for part in parts {
-            assert!(line(name).contains(part), "{part}: {told}");
+            assert!(line(name).contains(part), "{part}: {printed}");
         }
     }
-    assert!(told.contains("1 of 4 files stay as they are"), "{told}");
+    assert!(
+        printed.contains("1 of 4 files stay as they are"),
+        "{printed}"
+    );
     assert_eq!(folder.rendered("changes").as_deref(), Some(&b"port 2"[..]));
     assert!(folder.rendered("new").is_none() && !folder.path("ran").exists());
     assert!(!folder.path("state").exists());
@@ -264,7 +271,7 @@ fn a_template_that_is_plainly_tera_is_rendered_as_tera_under_both_names() {
             true => folder.run(FILE),
             false => folder.run_as(Path::new(MUSTER), &format!("confd {FILE}")),
         };
-        let told = text(&output);
+        let printed = text(&output);
         for (name, expected) in [
             ("tags", "on"),
             ("fields", "1"),
@@ -280,11 +287,15 @@ fn a_template_that_is_plainly_tera_is_rendered_as_tera_under_both_names() {
         ] {
             let rendered = folder.rendered(name).unwrap_or_default();
             let rendered = String::from_utf8_lossy(&rendered);
-            assert_eq!(rendered, expected, "{name}: {told}");
+            assert_eq!(rendered, expected, "{name}: {printed}");
         }
-        assert!(output.status.success(), "{told}");
+        assert!(output.status.success(), "{printed}");
         // tags, fields, comment, includes, each and set.
-        assert_eq!(told.matches("is rendered as Tera").count(), 6, "{told}");
+        assert_eq!(
+            printed.matches("is rendered as Tera").count(),
+            6,
+            "{printed}"
+        );
     }
 }
 
@@ -304,8 +315,11 @@ fn verbs_read_a_tera_template_as_the_agent_does() {
     assert_eq!(run("render tags").stdout, b"on");
     assert!(!text(&run("diff")).contains("{%"));
     for verb in ["lint", "doctor", "-check-config", "check-migration DIR"] {
-        let told = text(&run(verb));
-        assert!(told.contains("set engine = \"tera\""), "{verb}: {told}");
+        let printed = text(&run(verb));
+        assert!(
+            printed.contains("set engine = \"tera\""),
+            "{verb}: {printed}"
+        );
     }
 }
 
@@ -324,16 +338,19 @@ fn a_template_of_doubtful_language_changes_no_file() {
         folder.resource("good", "{{getv \"/a\"}}", "");
         folder.write("out/doubt", "live");
         let output = folder.run(FILE);
-        let told = text(&output);
+        let printed = text(&output);
         assert_eq!(folder.rendered("doubt").as_deref(), Some(&b"live"[..]));
         assert!(!folder.path("ran").exists(), "{template}");
-        assert_eq!(output.status.code(), Some(1), "{template}: {told}");
-        assert!(told.contains("set engine = "), "{template}: {told}");
+        assert_eq!(output.status.code(), Some(1), "{template}: {printed}");
+        assert!(printed.contains("set engine = "), "{template}: {printed}");
         assert_eq!(folder.rendered("good").as_deref(), Some(&b"1"[..]));
         for verb in ["lint", "doctor", "diff", "render doubt"] {
             let line = format!("{verb} -backend file -file DIR/keys.yaml -confdir DIR");
-            let told = text(&folder.run(&line));
-            assert!(told.contains("set engine = "), "{verb}: {template}: {told}");
+            let printed = text(&folder.run(&line));
+            assert!(
+                printed.contains("set engine = "),
+                "{verb}: {template}: {printed}"
+            );
         }
     }
 }

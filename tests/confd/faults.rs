@@ -10,13 +10,13 @@ use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::Signal;
 use end_to_end::small_disk::SmallDisk;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// A store, a folder with one resource, and its agent.
-struct Scene {
+struct Fixture {
     store: Store,
     confdir: Confdir,
     dest: PathBuf,
@@ -24,10 +24,10 @@ struct Scene {
     agent: Agent,
 }
 
-impl Scene {
+impl Fixture {
     /// `/name` is shown by the file `dest`; `more` are further lines of the resource.
     fn new(dest: &Path, more: &str) -> Self {
-        let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+        let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
         let confdir = Confdir::new();
         let resource = format!(
             "src: out.tera\ndest: {}\nkeys: [/name]\nquiet_min: 0s\n{more}\n",
@@ -71,8 +71,8 @@ impl Scene {
         };
         wait::until("the reason in the status", wait::LONG, || {
             match page("/status") {
-                said if said.contains(why) && said.contains("hint") => Ok(()),
-                said => Err(said),
+                output if output.contains(why) && output.contains("hint") => Ok(()),
+                output => Err(output),
             }
         });
         let metric = format!("confd_resource_stale_step{{resource=\"out\",step=\"{step}\"}} 1");
@@ -89,12 +89,12 @@ fn folder() -> tempfile::TempDir {
 #[test]
 fn a_non_utf8_value_fails_the_render_and_a_huge_one_is_rendered() {
     let home = folder();
-    let scene = Scene::new(&home.path().join("out"), "");
-    scene.put("one");
-    scene.becomes("one\n");
+    let fixture = Fixture::new(&home.path().join("out"), "");
+    fixture.put("one");
+    fixture.becomes("one\n");
     // Bytes that a shell argument cannot hold, sent over the JSON gateway: 0xff 0x00 0xfe.
     let body = r#"{"key": "L25hbWU=", "value": "/wD+"}"#;
-    let address = scene.store.endpoint();
+    let address = fixture.store.endpoint();
     let address: SocketAddr = address
         .trim_start_matches("http://")
         .parse()
@@ -105,7 +105,7 @@ fn a_non_utf8_value_fails_the_render_and_a_huge_one_is_rendered() {
     );
     let answer = http::request(address, &request).expect("an answer");
     assert_eq!(answer.status, 200, "{}", answer.body);
-    scene.is_stale("render", "is not UTF-8 text", "one\n");
+    fixture.is_stale("render", "is not UTF-8 text", "one\n");
     // As much as a store takes in one request.
     let huge = "x".repeat(1 << 20);
     let file = home.path().join("value");
@@ -113,27 +113,27 @@ fn a_non_utf8_value_fails_the_render_and_a_huge_one_is_rendered() {
     let put = format!(
         "{} ctl --endpoints {} put /name < {}",
         MUSTER,
-        scene.store.endpoint(),
+        fixture.store.endpoint(),
         file.display()
     );
     let status = Command::new("sh").args(["-c", &put]).status();
     assert!(status.expect("the command runs").success());
-    scene.becomes(&format!("{huge}\n"));
+    fixture.becomes(&format!("{huge}\n"));
 }
 
 #[test]
 fn a_full_disk_keeps_the_old_file() {
     let disk = SmallDisk::new(8);
-    let scene = Scene::new(&disk.mount().join("out"), "");
-    scene.put("one");
-    scene.becomes("one\n");
+    let fixture = Fixture::new(&disk.mount().join("out"), "");
+    fixture.put("one");
+    fixture.becomes("one\n");
     disk.fill();
     // More than the block that a small file may still have.
     let large = "two ".repeat(5000);
-    scene.put(&large);
-    scene.is_stale("stage", "the disk is full", "one\n");
+    fixture.put(&large);
+    fixture.is_stale("stage", "the disk is full", "one\n");
     disk.empty();
-    scene.becomes(&format!("{large}\n"));
+    fixture.becomes(&format!("{large}\n"));
 }
 
 #[test]
@@ -142,50 +142,50 @@ fn a_link_that_leads_nowhere_and_a_folder_that_is_a_file() {
     let link = home.path().join("link");
     let target = home.path().join("there/target");
     symlink(&target, &link).expect("a link");
-    let scene = Scene::new(&link, "");
-    scene.put("one");
-    let status = || http::get(scene.status, "/status").map(|answer| answer.body);
+    let fixture = Fixture::new(&link, "");
+    fixture.put("one");
+    let status = || http::get(fixture.status, "/status").map(|answer| answer.body);
     wait::until("the reason", wait::LONG, || match status() {
-        Ok(said) if said.contains("dangling symlink") => Ok(()),
-        said => Err(format!("{said:?}")),
+        Ok(output) if output.contains("dangling symlink") => Ok(()),
+        output => Err(format!("{output:?}")),
     });
     std::fs::create_dir(home.path().join("there")).expect("a folder");
     std::fs::write(&target, "").expect("a file");
-    scene.becomes("one\n");
+    fixture.becomes("one\n");
     assert!(link.is_symlink(), "the link stays one");
     // The folder is gone, and a file has its name.
     std::fs::remove_dir_all(home.path().join("there")).expect("remove it");
     std::fs::write(home.path().join("there"), "").expect("a file");
-    scene.put("two");
+    fixture.put("two");
     wait::until("the reason", wait::LONG, || match status() {
-        Ok(said) if said.contains("\"step\": \"stage\"") => Ok(()),
-        said => Err(format!("{said:?}")),
+        Ok(output) if output.contains("\"step\": \"stage\"") => Ok(()),
+        output => Err(format!("{output:?}")),
     });
     std::fs::remove_file(home.path().join("there")).expect("remove it");
     std::fs::create_dir(home.path().join("there")).expect("a folder");
     std::fs::write(&target, "").expect("a file");
-    scene.becomes("two\n");
+    fixture.becomes("two\n");
 }
 
 #[test]
 fn an_unknown_owner_fails_the_resource_until_it_is_corrected() {
     let home = folder();
-    let scene = Scene::new(&home.path().join("out"), "");
-    scene.put("one");
-    scene.becomes("one\n");
-    let resource = std::fs::read_to_string(scene.confdir.path().join("conf.d/out.yaml"));
+    let fixture = Fixture::new(&home.path().join("out"), "");
+    fixture.put("one");
+    fixture.becomes("one\n");
+    let resource = std::fs::read_to_string(fixture.confdir.path().join("conf.d/out.yaml"));
     let resource = resource.expect("a resource");
-    scene.confdir.write(
+    fixture.confdir.write(
         "conf.d/out.yaml",
         &format!("{resource}owner: nobody-like-this\n"),
     );
-    scene.is_stale("stage", "nobody-like-this", "one\n");
-    scene.put("two");
-    scene
+    fixture.is_stale("stage", "nobody-like-this", "one\n");
+    fixture.put("two");
+    fixture
         .confdir
         .write("conf.d/out.yaml", &format!("{resource}mode: \"0600\"\n"));
-    scene.becomes("two\n");
-    let mode = std::fs::metadata(&scene.dest)
+    fixture.becomes("two\n");
+    let mode = std::fs::metadata(&fixture.dest)
         .expect("a file")
         .permissions()
         .mode();
@@ -203,52 +203,52 @@ fn a_check_that_floods_forks_and_hangs_is_killed() {
     );
     std::fs::write(&flag, "").expect("a file");
     let more = format!("check_cmd: \"{check}\"\ncheck_cmd_timeout: 500ms");
-    let mut scene = Scene::new(&home.path().join("out"), &more);
-    scene.put("one");
-    scene.becomes("one\n");
+    let mut fixture = Fixture::new(&home.path().join("out"), &more);
+    fixture.put("one");
+    fixture.becomes("one\n");
     std::fs::remove_file(&flag).expect("remove it");
-    scene.put("two");
-    scene.is_stale("check", "was killed after 500ms", "one\n");
-    let resident = scene.agent.process().resident_kib();
+    fixture.put("two");
+    fixture.is_stale("check", "was killed after 500ms", "one\n");
+    let resident = fixture.agent.process().resident_kib();
     assert!(resident < 300 << 10, "{resident} KiB");
     std::fs::write(&flag, "").expect("a file");
-    scene.becomes("two\n");
+    fixture.becomes("two\n");
 }
 
 /// A check that prints its input, and a template that fails on a value: neither reveals the password.
 #[test]
 fn fault_reports_contain_no_secrets() {
     let home = folder();
-    let mut scene = Scene::new(
+    let mut fixture = Fixture::new(
         &home.path().join("out"),
         "check_cmd: \"cat {{src}}; exit 1\"",
     );
-    scene.confdir.write(
+    fixture.confdir.write(
         "templates/out.tera",
         "user nora {{ getv(key='/name/password') }}\n",
     );
-    let client = scene.store.client();
+    let client = fixture.store.client();
     assert_eq!(
         client.run(&["put", "--", "/name/password", "s3cret-word"]),
         "OK\n"
     );
-    let status = scene.status;
+    let status = fixture.status;
     let page = || http::get(status, "/status").map_or_else(|error| error, |answer| answer.body);
     wait::until("the fault", wait::LONG, || match page() {
-        said if said.contains("check_cmd failed") && said.contains("user nora") => Ok(()),
-        said => Err(said),
+        output if output.contains("check_cmd failed") && output.contains("user nora") => Ok(()),
+        output => Err(output),
     });
     let template = "{{ getv(key='/name/password') | must_port }}\n";
-    scene.confdir.write("templates/out.tera", template);
+    fixture.confdir.write("templates/out.tera", template);
     wait::until("the other fault", wait::LONG, || match page() {
         // The template before it stays in force.
-        said if said.contains("is not a port") => Ok(()),
-        said => Err(said),
+        output if output.contains("is not a port") => Ok(()),
+        output => Err(output),
     });
-    let told = [page(), scene.agent.process().lines().join("\n")].concat();
+    let log = [page(), fixture.agent.process().lines().join("\n")].concat();
     assert!(
-        told.contains("[redacted]") && !told.contains("s3cret"),
-        "{told}"
+        log.contains("[redacted]") && !log.contains("s3cret"),
+        "{log}"
     );
 }
 
@@ -257,15 +257,15 @@ fn fault_reports_contain_no_secrets() {
 #[test]
 fn an_expired_token_is_replaced_without_a_gap_in_the_watch() {
     std::thread::scope(|scope| {
-        for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
-            scope.spawn(|| token_ends(maker));
+        for store_kind in [StoreKind::Muster(PathBuf::from(MUSTER)), StoreKind::Etcd] {
+            scope.spawn(|| token_ends(store_kind));
         }
     });
 }
 
 #[test]
 fn a_refused_login_with_two_passwords_is_explained() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     for words in [
         &["put", "/name", "one"][..],
         &["user", "add", "root:s3cret"],
@@ -280,22 +280,22 @@ fn a_refused_login_with_two_passwords_is_explained() {
         let words = [words, &["--user=root:s3cret"]].concat();
         let agent = Agent::confd_flags(MUSTER, confdir.path(), &store.endpoint(), &words);
         let output = agent.command().output().expect("confd runs");
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        (output.status.success(), told)
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        (output.status.success(), stderr)
     };
     for mode in ["--onetime", "diff"] {
-        let (is_done, told) = run(&[mode, "--password=other", "--startup-timeout=2s"]);
-        assert!(!is_done, "{told}");
-        assert!(told.contains("remove the separate password"), "{told}");
-        assert!(!told.contains("s3cret"), "{told}");
+        let (is_done, stderr) = run(&[mode, "--password=other", "--startup-timeout=2s"]);
+        assert!(!is_done, "{stderr}");
+        assert!(stderr.contains("remove the separate password"), "{stderr}");
+        assert!(!stderr.contains("s3cret"), "{stderr}");
     }
-    let (is_done, told) = run(&["--onetime"]);
-    assert!(is_done && !told.contains("separate password"), "{told}");
+    let (is_done, stderr) = run(&["--onetime"]);
+    assert!(is_done && !stderr.contains("separate password"), "{stderr}");
     confdir.becomes("out", "one\n");
 }
 
-fn token_ends(maker: Maker) {
-    let mut store = Store::prepare(maker).with_option("--auth-token-ttl=1");
+fn token_ends(store_kind: StoreKind) {
+    let mut store = Store::prepare(store_kind).with_option("--auth-token-ttl=1");
     store.restart();
     let client = store.client();
     for words in [
@@ -328,8 +328,8 @@ fn token_ends(maker: Maker) {
     store.restart();
     put("three");
     confdir.becomes("out", "three\n");
-    let said = http::get(status, "/status").expect("an answer").body;
-    assert!(said.contains("\"listings\": 1,"), "{said}");
+    let output = http::get(status, "/status").expect("an answer").body;
+    assert!(output.contains("\"listings\": 1,"), "{output}");
     agent.stop();
 }
 
@@ -337,18 +337,18 @@ fn token_ends(maker: Maker) {
 /// and it reads everything again at one revision. This holds for every kind of store.
 #[test]
 fn a_watch_overtaken_by_a_compaction_reads_all_keys_again() {
-    let muster = Maker::Muster(PathBuf::from(MUSTER));
+    let muster = StoreKind::Muster(PathBuf::from(MUSTER));
     std::thread::scope(|scope| {
-        for maker in [muster, Maker::Etcd, Maker::EtcdOfDistribution] {
-            scope.spawn(|| left_behind(maker));
+        for store_kind in [muster, StoreKind::Etcd, StoreKind::EtcdOfDistribution] {
+            scope.spawn(|| left_behind(store_kind));
         }
     });
 }
 
-fn left_behind(maker: Maker) {
+fn left_behind(store_kind: StoreKind) {
     /// More than a connection, and the responses that etcd keeps for a slow one, hold together.
     const CHANGES: usize = 400;
-    let store = Store::start(maker);
+    let store = Store::start(store_kind);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = runtime.block_on(etcd_client::Client::connect([store.endpoint()], None));
     let mut client = client.expect("a connection").kv_client();
@@ -375,8 +375,8 @@ fn left_behind(maker: Maker) {
         put(&format!("/large/{}", number % 3), vec![b'x'; 64 << 10]);
     }
     let revision = put("/name", b"two".into());
-    let said = etcdctl.run(&["compaction", &revision.to_string()]);
-    assert!(said.contains("compacted revision"), "{said}");
+    let output = etcdctl.run(&["compaction", &revision.to_string()]);
+    assert!(output.contains("compacted revision"), "{output}");
     process.signal(Signal::CONT);
     confdir.becomes("out", "two 0 1 2\n");
     // The file may be as expected before that: etcd 3.5.1 lets part of the changes through first.
@@ -385,8 +385,8 @@ fn left_behind(maker: Maker) {
         "the keys to be read again",
         wait::LONG,
         || match http::get(status, "/metrics")?.body {
-            said if said.contains(read_again) => Ok(()),
-            said => Err(said),
+            output if output.contains(read_again) => Ok(()),
+            output => Err(output),
         },
     );
     put("/name", b"three".into());

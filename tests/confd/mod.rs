@@ -13,24 +13,24 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use end_to_end::agents::Agent;
-use end_to_end::complaint::Complaint;
 use end_to_end::confdir::Confdir;
+use end_to_end::error_output::ErrorOutput;
 use end_to_end::etcdctl::Etcdctl;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// One store and one folder.
-struct Scene {
+struct Fixture {
     store: Store,
     client: Etcdctl,
     confdir: Confdir,
 }
 
-impl Scene {
-    fn new(maker: Maker) -> Self {
-        let store = Store::start(maker);
+impl Fixture {
+    fn new(store_kind: StoreKind) -> Self {
+        let store = Store::start(store_kind);
         let client = store.client();
         Self {
             store,
@@ -52,7 +52,7 @@ impl Scene {
         std::fs::read_to_string(self.confdir.path().join("log")).unwrap_or_default()
     }
 
-    fn says(&self, word: &str) -> String {
+    fn wait_for_log(&self, word: &str) -> String {
         format!(
             "echo {word} >> {}",
             self.confdir.path().join("log").display()
@@ -60,13 +60,13 @@ impl Scene {
     }
 }
 
-fn muster() -> Maker {
-    Maker::Muster(PathBuf::from(MUSTER))
+fn muster() -> StoreKind {
+    StoreKind::Muster(PathBuf::from(MUSTER))
 }
 
-fn on_both(test: impl Fn(&Scene)) {
-    for maker in [muster(), Maker::Etcd] {
-        test(&Scene::new(maker));
+fn on_both(test: impl Fn(&Fixture)) {
+    for store_kind in [muster(), StoreKind::Etcd] {
+        test(&Fixture::new(store_kind));
     }
 }
 
@@ -74,21 +74,21 @@ const GREETING: &str = "hello {{ getv(key='/name') }}\n";
 
 #[test]
 fn renders_once_and_on_every_change() {
-    on_both(|scene| {
-        scene.put("/name", "first");
-        scene
+    on_both(|fixture| {
+        fixture.put("/name", "first");
+        fixture
             .confdir
             .add("greeting", "/name", GREETING, "mode: \"0640\"");
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello first\n");
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello first\n");
         for name in ["second", "third", "with \"quotes\" and a\nnewline"] {
-            scene.put("/name", name);
-            scene
+            fixture.put("/name", name);
+            fixture
                 .confdir
                 .becomes("greeting", &format!("hello {name}\n"));
         }
         use std::os::unix::fs::PermissionsExt as _;
-        let mode = std::fs::metadata(scene.confdir.output("greeting"))
+        let mode = std::fs::metadata(fixture.confdir.output("greeting"))
             .unwrap()
             .permissions()
             .mode();
@@ -99,18 +99,24 @@ fn renders_once_and_on_every_change() {
 
 #[test]
 fn onetime_renders_and_ends_and_noop_changes_nothing() {
-    on_both(|scene| {
-        scene.put("/name", "once");
-        scene.confdir.add("greeting", "/name", GREETING, "");
-        let flags =
-            |flag| Agent::confd_flags(MUSTER, scene.confdir.path(), &scene.store.endpoint(), flag);
+    on_both(|fixture| {
+        fixture.put("/name", "once");
+        fixture.confdir.add("greeting", "/name", GREETING, "");
+        let flags = |flag| {
+            Agent::confd_flags(
+                MUSTER,
+                fixture.confdir.path(),
+                &fixture.store.endpoint(),
+                flag,
+            )
+        };
         let mut noop = flags(&["--onetime", "--noop"]).started();
         assert!(
             noop.process().wait_exit(wait::LONG).success(),
             "{}",
             noop.process().tail()
         );
-        assert_eq!(scene.confdir.rendered("greeting"), None);
+        assert_eq!(fixture.confdir.rendered("greeting"), None);
         let mut once = flags(&["--onetime"]).started();
         assert!(
             once.process().wait_exit(wait::LONG).success(),
@@ -118,7 +124,7 @@ fn onetime_renders_and_ends_and_noop_changes_nothing() {
             once.process().tail()
         );
         assert_eq!(
-            scene.confdir.rendered("greeting").as_deref(),
+            fixture.confdir.rendered("greeting").as_deref(),
             Some("hello once\n")
         );
     });
@@ -126,31 +132,33 @@ fn onetime_renders_and_ends_and_noop_changes_nothing() {
 
 #[test]
 fn a_burst_ends_in_the_last_state_with_few_reloads() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let more = format!(
             "quiet_min: 100ms\nquiet_max: 1s\nreload_cmd: \"{}\"",
-            scene.says("reloaded")
+            fixture.wait_for_log("reloaded")
         );
-        scene.put("/name", "0");
-        scene.confdir.add_raw("greeting", "/name", GREETING, &more);
-        let _agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello 0\n");
+        fixture.put("/name", "0");
+        fixture
+            .confdir
+            .add_raw("greeting", "/name", GREETING, &more);
+        let _agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello 0\n");
         // A pause between two changes as long as confd's own ends a burst: on a busy machine there are some.
         let (mut last, mut pauses) = (Instant::now(), 0);
         for number in 1..=50 {
-            scene.put("/name", &number.to_string());
+            fixture.put("/name", &number.to_string());
             pauses += usize::from(last.elapsed() > Duration::from_millis(50));
             last = Instant::now();
         }
-        scene.confdir.becomes("greeting", "hello 50\n");
+        fixture.confdir.becomes("greeting", "hello 50\n");
         wait::until("the reload", wait::LONG, || {
-            if scene.log().lines().count() >= 2 {
+            if fixture.log().lines().count() >= 2 {
                 Ok(())
             } else {
-                Err(scene.log())
+                Err(fixture.log())
             }
         });
-        let reloads = scene.log().lines().count();
+        let reloads = fixture.log().lines().count();
         assert!(
             reloads <= 25 + pauses,
             "{reloads} reloads for 51 changes with {pauses} pauses"
@@ -160,27 +168,27 @@ fn a_burst_ends_in_the_last_state_with_few_reloads() {
 
 #[test]
 fn a_check_that_fails_keeps_the_old_file_until_it_passes() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let more = format!(
             "check_cmd: \"! grep -q bad {{{{.src}}}}\"\nreload_cmd: \"{}\"",
-            scene.says("reloaded")
+            fixture.wait_for_log("reloaded")
         );
-        scene.put("/name", "good");
-        scene.confdir.add("greeting", "/name", GREETING, &more);
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello good\n");
-        scene.put("/name", "bad");
+        fixture.put("/name", "good");
+        fixture.confdir.add("greeting", "/name", GREETING, &more);
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello good\n");
+        fixture.put("/name", "bad");
         agent.process().wait_line("check_cmd", wait::LONG);
-        scene
+        fixture
             .confdir
             .stays("greeting", "hello good\n", Duration::from_millis(500));
-        scene.put("/name", "better");
-        scene.confdir.becomes("greeting", "hello better\n");
+        fixture.put("/name", "better");
+        fixture.confdir.becomes("greeting", "hello better\n");
         wait::until("two reloads", wait::LONG, || {
-            if scene.log() == "reloaded\nreloaded\n" {
+            if fixture.log() == "reloaded\nreloaded\n" {
                 Ok(())
             } else {
-                Err(scene.log())
+                Err(fixture.log())
             }
         });
     });
@@ -188,22 +196,27 @@ fn a_check_that_fails_keeps_the_old_file_until_it_passes() {
 
 #[test]
 fn a_check_that_hangs_is_killed_with_all_it_started() {
-    on_both(|scene| {
-        let mark = scene.confdir.path().join("check.pid").display().to_string();
+    on_both(|fixture| {
+        let mark = fixture
+            .confdir
+            .path()
+            .join("check.pid")
+            .display()
+            .to_string();
         // The child of the shell hangs; killing the shell alone would leave it.
         let command = format!(
             "grep -q slow {{{{.src}}}} && {{ sleep 600 & echo $! > {mark}; wait; }} || true"
         );
-        scene.put("/name", "quick");
-        scene.confdir.add(
+        fixture.put("/name", "quick");
+        fixture.confdir.add(
             "greeting",
             "/name",
             GREETING,
             &format!("check_cmd: \"{command}\"\ncheck_cmd_timeout: 300ms"),
         );
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello quick\n");
-        scene.put("/name", "slow");
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello quick\n");
+        fixture.put("/name", "slow");
         let pid = wait::until("the check to hang", wait::LONG, || {
             std::fs::read_to_string(&mark)
                 .map_err(|cause| cause.to_string())
@@ -227,35 +240,35 @@ fn a_check_that_hangs_is_killed_with_all_it_started() {
             }
         });
         assert_eq!(
-            scene.confdir.rendered("greeting").as_deref(),
+            fixture.confdir.rendered("greeting").as_deref(),
             Some("hello quick\n")
         );
-        scene.put("/name", "quick again");
-        scene.confdir.becomes("greeting", "hello quick again\n");
+        fixture.put("/name", "quick again");
+        fixture.confdir.becomes("greeting", "hello quick again\n");
     });
 }
 
 #[test]
 fn a_reload_that_fails_is_tried_until_it_works() {
-    on_both(|scene| {
-        let ready = scene.confdir.path().join("ready");
+    on_both(|fixture| {
+        let ready = fixture.confdir.path().join("ready");
         let more = format!(
             "reload_cmd: \"test -e {} && {}\"",
             ready.display(),
-            scene.says("reloaded")
+            fixture.wait_for_log("reloaded")
         );
-        scene.put("/name", "x");
-        scene.confdir.add("greeting", "/name", GREETING, &more);
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello x\n");
+        fixture.put("/name", "x");
+        fixture.confdir.add("greeting", "/name", GREETING, &more);
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello x\n");
         agent.process().wait_line("reload_cmd", wait::LONG);
-        assert_eq!(scene.log(), "");
+        assert_eq!(fixture.log(), "");
         std::fs::write(&ready, "").expect("write");
         wait::until("the reload", wait::LONG, || {
-            if scene.log() == "reloaded\n" {
+            if fixture.log() == "reloaded\n" {
                 Ok(())
             } else {
-                Err(scene.log())
+                Err(fixture.log())
             }
         });
     });
@@ -263,29 +276,29 @@ fn a_reload_that_fails_is_tried_until_it_works() {
 
 #[test]
 fn rejected_content_stays_rolled_back_until_it_changes() {
-    on_both(|scene| {
+    on_both(|fixture| {
         // A service that copies its file on reload, and silently keeps the old copy when it rejects the new one.
         let (file, running) = (
-            scene.confdir.output("greeting"),
-            scene.confdir.path().join("running"),
+            fixture.confdir.output("greeting"),
+            fixture.confdir.path().join("running"),
         );
         let (file, running) = (file.display(), running.display());
         let more = format!(
             "reload_cmd: \"grep -q poison {file} || cp {file} {running}; {}\"\nverify_cmd: \"cmp {file} {running}\"",
-            scene.says("reloaded")
+            fixture.wait_for_log("reloaded")
         );
         let read =
-            || std::fs::read_to_string(scene.confdir.path().join("running")).unwrap_or_default();
-        scene.put("/name", "x");
-        scene.confdir.add("greeting", "/name", GREETING, &more);
-        let mut agent = scene.agent().started();
+            || std::fs::read_to_string(fixture.confdir.path().join("running")).unwrap_or_default();
+        fixture.put("/name", "x");
+        fixture.confdir.add("greeting", "/name", GREETING, &more);
+        let mut agent = fixture.agent().started();
         agent.process().wait_line("verified", wait::LONG);
-        scene.put("/name", "poison");
+        fixture.put("/name", "poison");
         agent
             .process()
             .wait_line("restored the last good one", wait::LONG);
         wait::until("the verdict to be kept", wait::LONG, || {
-            let state = std::fs::read_to_string(scene.confdir.path().join("state/state.json"));
+            let state = std::fs::read_to_string(fixture.confdir.path().join("state/state.json"));
             match state.unwrap_or_default() {
                 state if state.contains("\"bad\": \"") => Ok(()),
                 state => Err(state),
@@ -293,24 +306,24 @@ fn rejected_content_stays_rolled_back_until_it_changes() {
         });
         assert_eq!(
             (
-                scene.confdir.rendered("greeting").as_deref(),
+                fixture.confdir.rendered("greeting").as_deref(),
                 read().as_str()
             ),
             (Some("hello x\n"), "hello x\n")
         );
         // The same holds after a restart, without another attempt.
-        let tries = scene.log().lines().count();
+        let tries = fixture.log().lines().count();
         agent.kill();
         agent.start();
         agent
             .process()
             .wait_line("configuration loaded", wait::LONG);
-        scene
+        fixture
             .confdir
             .stays("greeting", "hello x\n", Duration::from_secs(1));
-        assert_eq!(scene.log().lines().count(), tries);
-        scene.put("/name", "y");
-        scene.confdir.becomes("greeting", "hello y\n");
+        assert_eq!(fixture.log().lines().count(), tries);
+        fixture.put("/name", "y");
+        fixture.confdir.becomes("greeting", "hello y\n");
         agent.process().wait_line("verified", wait::LONG);
         assert_eq!(read(), "hello y\n");
     });
@@ -318,60 +331,63 @@ fn rejected_content_stays_rolled_back_until_it_changes() {
 
 #[test]
 fn a_reload_that_hangs_is_killed_and_tried_again() {
-    on_both(|scene| {
-        let once = scene.confdir.path().join("once");
+    on_both(|fixture| {
+        let once = fixture.confdir.path().join("once");
         let command = format!(
             "test -e {once} || {{ touch {once}; sleep 600; }}; {log}",
             once = once.display(),
-            log = scene.says("reloaded")
+            log = fixture.wait_for_log("reloaded")
         );
-        scene.put("/name", "x");
+        fixture.put("/name", "x");
         let more = format!("reload_cmd: \"{command}\"\nreload_cmd_timeout: 300ms");
-        scene.confdir.add("greeting", "/name", GREETING, &more);
-        let mut agent = scene.agent().started();
+        fixture.confdir.add("greeting", "/name", GREETING, &more);
+        let mut agent = fixture.agent().started();
         agent.process().wait_line("reload_cmd", wait::LONG);
         wait::until("the second reload", wait::LONG, || {
-            if scene.log() == "reloaded\n" {
+            if fixture.log() == "reloaded\n" {
                 Ok(())
             } else {
-                Err(scene.log())
+                Err(fixture.log())
             }
         });
-        scene.confdir.becomes("greeting", "hello x\n");
+        fixture.confdir.becomes("greeting", "hello x\n");
     });
 }
 
 #[test]
 fn a_reload_interrupted_by_kill_9_is_repeated_after_the_restart() {
-    on_both(|scene| {
-        let (log, block) = (scene.says("reloaded"), scene.confdir.path().join("block"));
+    on_both(|fixture| {
+        let (log, block) = (
+            fixture.wait_for_log("reloaded"),
+            fixture.confdir.path().join("block"),
+        );
         std::fs::write(&block, "").expect("write");
         let command = format!(
             "while test -e {}; do sleep 0.02; done; {log}",
             block.display()
         );
-        scene.put("/name", "x");
-        scene.confdir.add(
+        fixture.put("/name", "x");
+        fixture.confdir.add(
             "greeting",
             "/name",
             GREETING,
             &format!("reload_cmd: \"{command}\""),
         );
-        let mut agent = scene.agent().started();
+        let mut agent = fixture.agent().started();
         // The file is in place and the reload under way when the agent is killed.
-        scene.confdir.becomes("greeting", "hello x\n");
+        fixture.confdir.becomes("greeting", "hello x\n");
         agent.kill();
         agent.start();
         std::fs::remove_file(&block).expect("remove");
         wait::until("the reload after the restart", wait::LONG, || {
-            if scene.log().contains("reloaded") {
+            if fixture.log().contains("reloaded") {
                 Ok(())
             } else {
                 Err(agent.process().tail())
             }
         });
         assert_eq!(
-            scene.confdir.rendered("greeting").as_deref(),
+            fixture.confdir.rendered("greeting").as_deref(),
             Some("hello x\n")
         );
     });
@@ -379,64 +395,66 @@ fn a_reload_interrupted_by_kill_9_is_repeated_after_the_restart() {
 
 #[test]
 fn one_bad_template_or_resource_stops_no_other_and_is_named_with_its_place() {
-    on_both(|scene| {
-        scene.put("/name", "x");
-        scene.confdir.add("good", "/name", GREETING, "");
-        scene
+    on_both(|fixture| {
+        fixture.put("/name", "x");
+        fixture.confdir.add("good", "/name", GREETING, "");
+        fixture
             .confdir
             .add("broken", "/name", "fine\n{{ getv(key= }}\n", "");
-        scene
+        fixture
             .confdir
             .add("misspelt", "/name", GREETING, "relaod_cmd: \"true\"");
-        scene.confdir.add("unknown", "/name", "{{ upstreams }}", "");
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("good", "hello x\n");
+        fixture
+            .confdir
+            .add("unknown", "/name", "{{ upstreams }}", "");
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("good", "hello x\n");
         let process = agent.process();
         process.wait_line("broken.tera:2:", wait::LONG);
         process.wait_line("unknown.tera:1:4", wait::LONG);
         process.wait_line("relaod_cmd", wait::LONG);
         process.wait_line("reload_cmd", wait::LONG);
-        scene.put("/name", "y");
-        scene.confdir.becomes("good", "hello y\n");
+        fixture.put("/name", "y");
+        fixture.confdir.becomes("good", "hello y\n");
         for name in ["broken", "misspelt", "unknown"] {
-            assert_eq!(scene.confdir.rendered(name), None, "{name}");
+            assert_eq!(fixture.confdir.rendered(name), None, "{name}");
         }
     });
 }
 
 #[test]
 fn a_key_that_goes_missing_keeps_the_last_good_file() {
-    on_both(|scene| {
-        scene.put("/name", "x");
-        scene.confdir.add("greeting", "/name", GREETING, "");
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello x\n");
-        assert_eq!(scene.client.run(&["del", "/name"]), "1\n");
+    on_both(|fixture| {
+        fixture.put("/name", "x");
+        fixture.confdir.add("greeting", "/name", GREETING, "");
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello x\n");
+        assert_eq!(fixture.client.run(&["del", "/name"]), "1\n");
         agent.process().wait_line("/name", wait::LONG);
-        scene
+        fixture
             .confdir
             .stays("greeting", "hello x\n", Duration::from_millis(500));
-        scene.put("/name", "back");
-        scene.confdir.becomes("greeting", "hello back\n");
+        fixture.put("/name", "back");
+        fixture.confdir.becomes("greeting", "hello back\n");
     });
 }
 
 #[test]
 fn a_store_that_goes_leaves_the_last_good_file_and_is_waited_for() {
-    for maker in [muster(), Maker::Etcd] {
-        let mut scene = Scene::new(maker);
-        scene.put("/name", "before");
-        scene.confdir.add("greeting", "/name", GREETING, "");
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello before\n");
-        scene.store.kill();
-        scene
+    for store_kind in [muster(), StoreKind::Etcd] {
+        let mut fixture = Fixture::new(store_kind);
+        fixture.put("/name", "before");
+        fixture.confdir.add("greeting", "/name", GREETING, "");
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello before\n");
+        fixture.store.kill();
+        fixture
             .confdir
             .stays("greeting", "hello before\n", Duration::from_millis(500));
         assert!(agent.process().exited().is_none());
-        scene.store.restart();
-        scene.put("/name", "after");
-        scene.confdir.becomes("greeting", "hello after\n");
+        fixture.store.restart();
+        fixture.put("/name", "after");
+        fixture.confdir.becomes("greeting", "hello after\n");
     }
 }
 
@@ -456,48 +474,48 @@ fn a_store_that_is_not_there_yet_is_waited_for() {
 
 #[test]
 fn compaction_while_the_agent_is_away_is_survived() {
-    on_both(|scene| {
-        scene.put("/name", "1");
-        scene.confdir.add("greeting", "/name", GREETING, "");
-        let mut agent = scene.agent().started();
-        scene.confdir.becomes("greeting", "hello 1\n");
+    on_both(|fixture| {
+        fixture.put("/name", "1");
+        fixture.confdir.add("greeting", "/name", GREETING, "");
+        let mut agent = fixture.agent().started();
+        fixture.confdir.becomes("greeting", "hello 1\n");
         agent.kill();
         for number in 2..=20 {
-            scene.put("/name", &number.to_string());
+            fixture.put("/name", &number.to_string());
         }
-        let _ = scene.client.run(&["compaction", "15"]);
+        let _ = fixture.client.run(&["compaction", "15"]);
         agent.start();
-        scene.confdir.becomes("greeting", "hello 20\n");
+        fixture.confdir.becomes("greeting", "hello 20\n");
     });
 }
 
 #[test]
 fn wrong_flags_are_refused_with_a_suggestion() {
-    let complaint =
-        Complaint::of(std::process::Command::new(MUSTER).args(["confd", "--confdri", "x"]));
-    complaint.names(&["--confdri"]);
-    assert!(complaint.hint.contains("--confdir"), "{complaint:?}");
+    let error_output =
+        ErrorOutput::of(std::process::Command::new(MUSTER).args(["confd", "--confdri", "x"]));
+    error_output.names(&["--confdri"]);
+    assert!(error_output.hint.contains("--confdir"), "{error_output:?}");
 }
 
 #[test]
 fn adding_and_removing_names_logs_no_spurious_faults() {
-    let scene = Scene::new(muster());
-    let out = scene.confdir.output("{{name}}").display().to_string();
-    scene
+    let fixture = Fixture::new(muster());
+    let out = fixture.confdir.output("{{name}}").display().to_string();
+    fixture
         .confdir
         .write("templates/site.tera", "{{ vars.each }}\n");
     let resource = format!("src: site.tera\ndest: {out}\nkeys: [/sites]\nfor_each: /sites\n");
-    scene.confdir.write("conf.d/sites.yaml", &resource);
-    scene.confdir.write("conf.d/bad.yaml", "sorce: x\n");
+    fixture.confdir.write("conf.d/sites.yaml", &resource);
+    fixture.confdir.write("conf.d/bad.yaml", "sorce: x\n");
     // An odd one is warned of.
-    let odd = scene.confdir.output("odd").display().to_string();
+    let odd = fixture.confdir.output("odd").display().to_string();
     let odd = format!("src: odd.tera\ndest: {odd}\nkeys: [/sites]\nmode: \"644\"\n");
-    scene.confdir.write("templates/odd.tera", "odd\n");
-    scene.confdir.write("conf.d/odd.yaml", &odd);
-    scene.put("/sites/a", "");
+    fixture.confdir.write("templates/odd.tera", "odd\n");
+    fixture.confdir.write("conf.d/odd.yaml", &odd);
+    fixture.put("/sites/a", "");
     // A log in the watched folder: every repeated log line triggers another read.
-    let log = scene.confdir.path().join("confd.log");
-    let mut command = scene.agent().command();
+    let log = fixture.confdir.path().join("confd.log");
+    let mut command = fixture.agent().command();
     let file = || {
         std::fs::File::options()
             .create(true)
@@ -508,25 +526,25 @@ fn adding_and_removing_names_logs_no_spurious_faults() {
         .stdout(file().expect("a log"))
         .stderr(file().expect("a log"));
     let mut agent = Killed(command.spawn().expect("muster runs"));
-    scene.confdir.becomes("a", "a\n");
-    scene.put("/sites/b", "");
-    assert_eq!(scene.client.run(&["del", "/sites/a"]), "1\n");
-    scene.confdir.becomes("b", "b\n");
+    fixture.confdir.becomes("a", "a\n");
+    fixture.put("/sites/b", "");
+    assert_eq!(fixture.client.run(&["del", "/sites/a"]), "1\n");
+    fixture.confdir.becomes("b", "b\n");
     wait::until("the other to go", wait::LONG, || {
-        match scene.confdir.output("a").exists() {
+        match fixture.confdir.output("a").exists() {
             false => Ok(()),
             true => Err("it is there".to_owned()),
         }
     });
-    let said = || std::fs::read_to_string(&log).expect("a log");
-    let lines = said().lines().count();
+    let logged = || std::fs::read_to_string(&log).expect("a log");
+    let lines = logged().lines().count();
     wait::stays("the log is at rest", Duration::from_secs(2), || {
-        match said().lines().count() <= lines + 2 {
+        match logged().lines().count() <= lines + 2 {
             true => Ok(()),
-            false => Err(said()),
+            false => Err(logged()),
         }
     });
-    assert!(!said().contains("without a pass"), "{}", said());
+    assert!(!logged().contains("without a pass"), "{}", logged());
     assert_eq!(agent.0.try_wait().expect("its state"), None);
 }
 

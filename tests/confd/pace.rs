@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{processor, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// One store, one folder, and a log that commands write to.
-struct Scene {
+struct Fixture {
     store: Store,
     confdir: Confdir,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         Self {
-            store: Store::start(Maker::Muster(PathBuf::from(MUSTER))),
+            store: Store::start(StoreKind::Muster(PathBuf::from(MUSTER))),
             confdir: Confdir::new(),
         }
     }
@@ -59,31 +59,31 @@ impl Scene {
 #[test]
 fn a_service_with_many_files_is_reloaded_once_when_all_change() {
     const FILES: usize = 12;
-    let scene = Scene::new();
-    scene.put("/name", "one");
+    let fixture = Fixture::new();
+    fixture.put("/name", "one");
     let names: Vec<String> = (0..FILES).map(|number| format!("file{number}")).collect();
     for name in &names {
         let template = format!("{name} {{{{ getv(key='/name') }}}}\n");
-        scene
+        fixture
             .confdir
-            .add_raw(name, "/name", &template, &scene.command());
+            .add_raw(name, "/name", &template, &fixture.command());
     }
-    let mut agent = scene.agent().started();
+    let mut agent = fixture.agent().started();
     let mut stalls = 0;
     for (turn, value) in ["one", "two", "three"].into_iter().enumerate() {
         let begin = Instant::now();
         if turn > 0 {
-            scene.put("/name", value);
+            fixture.put("/name", value);
         }
         for name in &names {
-            scene.confdir.becomes(name, &format!("{name} {value}\n"));
+            fixture.confdir.becomes(name, &format!("{name} {value}\n"));
         }
-        scene.reloaded(turn + 1);
+        fixture.reloaded(turn + 1);
         // A reload waits 2 s for the other files. Later files get their own reload, possibly in the next turns too.
         stalls += usize::try_from(begin.elapsed().as_secs() / 2).expect("a small number");
     }
     agent.stop();
-    let reloads = scene.reloads();
+    let reloads = fixture.reloads();
     assert!(
         reloads <= 3 * (1 + stalls),
         "{reloads} reloads for {FILES} files, three times, with {stalls} stalls"
@@ -94,19 +94,19 @@ fn a_service_with_many_files_is_reloaded_once_when_all_change() {
 fn three_hundred_changes_in_two_seconds_are_three_reloads() {
     let _place = processor::quiet();
     const CHANGES: u32 = 300;
-    let scene = Scene::new();
-    scene.put("/name", "0");
+    let fixture = Fixture::new();
+    fixture.put("/name", "0");
     let template = "{{ getv(key='/name') }}\n";
-    scene
+    fixture
         .confdir
-        .add_raw("out", "/name", template, &scene.command());
-    let mut agent = scene.agent().started();
-    scene.confdir.becomes("out", "0\n");
-    scene.reloaded(1);
+        .add_raw("out", "/name", template, &fixture.command());
+    let mut agent = fixture.agent().started();
+    fixture.confdir.becomes("out", "0\n");
+    fixture.reloaded(1);
     // Calm, so that the first change is a first one, which is rendered at once.
     std::thread::sleep(Duration::from_millis(1100));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let endpoint = scene.store.endpoint();
+    let endpoint = fixture.store.endpoint();
     let pauses = runtime.block_on(async {
         let client = etcd_client::Client::connect([endpoint], None).await;
         let mut client = client.expect("a connection").kv_client();
@@ -123,9 +123,9 @@ fn three_hundred_changes_in_two_seconds_are_three_reloads() {
         }
         pauses
     });
-    scene.confdir.becomes("out", &format!("{CHANGES}\n"));
+    fixture.confdir.becomes("out", &format!("{CHANGES}\n"));
     agent.stop();
-    let reloads = scene.reloads() - 1;
+    let reloads = fixture.reloads() - 1;
     assert!(
         reloads <= 3 + pauses,
         "{reloads} reloads, {pauses} pauses of the machine"
@@ -147,15 +147,15 @@ fn ticks(process: &Process) -> u64 {
 #[test]
 fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
     let _place = processor::quiet();
-    let scene = Scene::new();
-    scene.put("/name", "one");
+    let fixture = Fixture::new();
+    fixture.put("/name", "one");
     let template = "{{ getv(key='/name') }} {{ now(format='%Y-%m') }}\n";
-    let more = format!("quiet_min: 200ms\n{}", scene.command());
-    scene.confdir.add_raw("out", "/name", template, &more);
-    let clock = scene.confdir.path().join("clock");
+    let more = format!("quiet_min: 200ms\n{}", fixture.command());
+    fixture.confdir.add_raw("out", "/name", template, &more);
+    let clock = fixture.confdir.path().join("clock");
     let set = |offset: &str| std::fs::write(&clock, offset).expect("set the clock");
     set("+0");
-    let mut command: Command = scene.agent().command();
+    let mut command: Command = fixture.agent().command();
     command
         // The loader finds the library for this machine.
         .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
@@ -170,10 +170,10 @@ fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
         let output = output.expect("date runs").stdout;
         String::from_utf8(output).expect("text").trim().to_owned()
     };
-    scene
+    fixture
         .confdir
         .becomes("out", &format!("one {}\n", month("0")));
-    scene.reloaded(1);
+    fixture.reloaded(1);
     let mut text = format!("one {}\n", month("0"));
     for (turn, (value, days)) in [("two", "+40"), ("three", "-80"), ("four", "+0")]
         .into_iter()
@@ -181,7 +181,7 @@ fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
     {
         set(&format!("{days}d"));
         let before = ticks(&agent);
-        scene
+        fixture
             .confdir
             .stays("out", &text, Duration::from_millis(500));
         let used = ticks(&agent) - before;
@@ -189,12 +189,12 @@ fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
             used < 25,
             "{used} hundredths of a second of CPU in half a second"
         );
-        scene.put("/name", value);
+        fixture.put("/name", value);
         text = format!("{value} {}\n", month(days));
-        scene.confdir.becomes("out", &text);
-        scene.reloaded(turn + 2);
+        fixture.confdir.becomes("out", &text);
+        fixture.reloaded(turn + 2);
     }
     agent.signal(Signal::TERM);
     assert!(agent.wait_exit(wait::LONG).success(), "{}", agent.tail());
-    assert_eq!(scene.reloads(), 4);
+    assert_eq!(fixture.reloads(), 4);
 }

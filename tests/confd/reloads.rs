@@ -15,26 +15,26 @@ use end_to_end::etcdctl::Etcdctl;
 use end_to_end::haproxy::Haproxy;
 use end_to_end::nginx::Nginx;
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// Clients that ask all the time; the first keeps its connection.
-const ASKERS: usize = 3;
+const CLIENTS: usize = 3;
 /// Requests that must come through after the last change.
 const AFTER: usize = 20;
 
 /// A store, a folder, and an agent that renders one file of it.
-struct Scene {
+struct Fixture {
     confdir: Confdir,
     client: Etcdctl,
     store: Store,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
-        let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+        let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
         Self {
             client: store.client(),
             store,
@@ -74,7 +74,7 @@ impl Scene {
 fn under_load(proxy: SocketAddr, change: impl FnOnce()) {
     let (stop, answered) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
-        let askers: Vec<_> = (0..ASKERS)
+        let askers: Vec<_> = (0..CLIENTS)
             .map(|asker| {
                 let (stop, answered) = (&stop, &answered);
                 scope.spawn(move || {
@@ -121,10 +121,10 @@ const NGINX_TEMPLATE: &str = "    {% if exists(key='/extra') %}listen 127.0.0.1:
     location / { return 200 {{ getv(key='/name') | nginx_quote }}; }\n  }\n}\n";
 
 /// nginx, and a resource that is its whole configuration.
-fn nginx(scene: &Scene, prefix: &std::path::Path) -> Nginx {
+fn nginx(fixture: &Fixture, prefix: &std::path::Path) -> Nginx {
     let port = port::free();
     let head = NGINX.replace("PORT", &port.to_string());
-    scene
+    fixture
         .confdir
         .write("templates/nginx.tera", &format!("{head}{NGINX_TEMPLATE}"));
     let resource = format!(
@@ -133,7 +133,7 @@ fn nginx(scene: &Scene, prefix: &std::path::Path) -> Nginx {
         prefix.display(),
         Nginx::call(prefix),
     );
-    scene.confdir.write("conf.d/nginx.yaml", &resource);
+    fixture.confdir.write("conf.d/nginx.yaml", &resource);
     Nginx::start(
         prefix,
         &format!("{head}    return 200 first;\n  }}\n}}\n"),
@@ -155,15 +155,15 @@ fn serves(proxy: SocketAddr, text: &str) {
 
 #[test]
 fn nginx_is_reloaded_under_load_without_a_failed_request() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let prefix = tempfile::tempdir().expect("a folder");
-    let nginx = nginx(&scene, prefix.path());
-    scene.put("/name", "0");
-    let mut agent = scene.agent().started();
+    let nginx = nginx(&fixture, prefix.path());
+    fixture.put("/name", "0");
+    let mut agent = fixture.agent().started();
     serves(nginx.address(), "0");
     under_load(nginx.address(), || {
         for number in 1..=10 {
-            scene.put("/name", &format!("number {number}"));
+            fixture.put("/name", &format!("number {number}"));
             serves(nginx.address(), &format!("number {number}"));
         }
     });
@@ -173,7 +173,7 @@ fn nginx_is_reloaded_under_load_without_a_failed_request() {
 /// nginx over TLS, and a resource that reloads it only by a signal and verifies the reload by querying the service.
 #[test]
 fn the_running_nginx_configuration_is_verified_over_tls() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let prefix = tempfile::tempdir().expect("a folder");
     let here = prefix.path().display();
     let mut authority = Authority::new(prefix.path(), "ca");
@@ -187,7 +187,7 @@ fn the_running_nginx_configuration_is_verified_over_tls() {
     );
     let template = "    location /hash { return 200 {{ config_hash() }}; }\n    \
         location / { return 200 {{ getv(key='/name') | nginx_quote }}; }\n  }\n}\n";
-    scene
+    fixture
         .confdir
         .write("templates/nginx.tera", &format!("{head}{template}"));
     let resource = format!(
@@ -196,10 +196,10 @@ fn the_running_nginx_configuration_is_verified_over_tls() {
          verify_hash: https://127.0.0.1:{port}/hash\n",
         Nginx::reload_command(prefix.path()),
     );
-    scene.confdir.write("conf.d/nginx.yaml", &resource);
+    fixture.confdir.write("conf.d/nginx.yaml", &resource);
     let _nginx = Nginx::start(prefix.path(), &format!("{head}  }}\n}}\n"), plain);
-    scene.put("/name", "one");
-    let mut command = scene.agent().command();
+    fixture.put("/name", "one");
+    let mut command = fixture.agent().command();
     command.env("SSL_CERT_FILE", prefix.path().join("ca.pem"));
     let mut agent = Process::spawn("confd", &mut command);
     let address = SocketAddr::from(([127, 0, 0, 1], plain));
@@ -209,7 +209,7 @@ fn the_running_nginx_configuration_is_verified_over_tls() {
     let conf = || std::fs::read_to_string(prefix.path().join("nginx.conf")).expect("a file");
     let good = conf();
     std::fs::write(prefix.path().join("asleep"), "").expect("a file");
-    scene.put("/name", "two");
+    fixture.put("/name", "two");
     let line = agent.wait_line("does not appear in the file", wait::LONG);
     assert!(line.contains("/hash"), "{line}");
     wait::until("the old file to be back", wait::LONG, || match conf() {
@@ -217,7 +217,7 @@ fn the_running_nginx_configuration_is_verified_over_tls() {
         text => Err(text),
     });
     std::fs::remove_file(prefix.path().join("asleep")).expect("remove it");
-    scene.put("/name", "three");
+    fixture.put("/name", "three");
     serves(address, "three");
     agent.signal(Signal::TERM);
     assert!(agent.wait_exit(wait::LONG).success());
@@ -225,11 +225,11 @@ fn the_running_nginx_configuration_is_verified_over_tls() {
 
 #[test]
 fn a_file_that_nginx_silently_rejects_is_detected_and_rolled_back() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let prefix = tempfile::tempdir().expect("a folder");
-    let nginx = nginx(&scene, prefix.path());
-    scene.put("/name", "good");
-    let mut agent = scene.agent().started();
+    let nginx = nginx(&fixture, prefix.path());
+    fixture.put("/name", "good");
+    let mut agent = fixture.agent().started();
     serves(nginx.address(), "good");
     agent.process().wait_line("reloaded", wait::LONG);
     let conf = || std::fs::read_to_string(prefix.path().join("nginx.conf")).expect("a file");
@@ -237,7 +237,7 @@ fn a_file_that_nginx_silently_rejects_is_detected_and_rolled_back() {
     // nginx's own check does not detect a port that is in use, and its reload fails silently.
     let taken = TcpListener::bind(("127.0.0.1", port::free())).expect("a port");
     let port = taken.local_addr().expect("an address").port();
-    scene.put("/extra", &port.to_string());
+    fixture.put("/extra", &port.to_string());
     let line = agent
         .process()
         .wait_line("nginx started no new workers", wait::LONG);
@@ -248,12 +248,12 @@ fn a_file_that_nginx_silently_rejects_is_detected_and_rolled_back() {
     });
     serves(nginx.address(), "good");
     // A corrected configuration is applied at once.
-    scene.put("/extra", &port::free().to_string());
+    fixture.put("/extra", &port::free().to_string());
     wait::until("the new port", wait::LONG, || match conf() {
         text if text != good => Ok(()),
         text => Err(text),
     });
-    scene.put("/name", "better");
+    fixture.put("/name", "better");
     serves(nginx.address(), "better");
     agent.stop();
 }
@@ -287,7 +287,7 @@ struct Balanced {
     agent: Agent,
     haproxy: Haproxy,
     proxy: SocketAddr,
-    scene: Scene,
+    fixture: Fixture,
     file: PathBuf,
     _folder: tempfile::TempDir,
 }
@@ -300,7 +300,7 @@ impl Balanced {
 
     /// The same where its file is one of a set.
     fn with_files(driver: &str, others: &str) -> Self {
-        let scene = Scene::new();
+        let fixture = Fixture::new();
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("haproxy.cfg");
         let port = port::free();
@@ -308,10 +308,10 @@ impl Balanced {
             .replace("DIR", &folder.path().display().to_string())
             .replace("PORT", &port.to_string());
         let template = head.replace("RETRIES", "{{ getv(key='/retries') }}") + SERVERS;
-        scene.confdir.write("templates/haproxy.tera", &template);
+        fixture.confdir.write("templates/haproxy.tera", &template);
         // No words that haproxy could read.
         let note = "it's {{ getv(key='/retries') }} tries\n";
-        scene.confdir.write("templates/note.tera", note);
+        fixture.confdir.write("templates/note.tera", note);
         let files = match others {
             "" => "src: haproxy.tera\ndest: FILE\n".to_owned(),
             others => format!("files:\n  - {{src: haproxy.tera, dest: FILE}}\n{others}"),
@@ -323,18 +323,18 @@ impl Balanced {
             .replace("FILE", &file.display().to_string())
             .replace("MASTER", &master.display().to_string())
             .replace("DIR", &folder.path().display().to_string());
-        scene.confdir.write("conf.d/haproxy.yaml", &resource);
+        fixture.confdir.write("conf.d/haproxy.yaml", &resource);
         std::fs::write(&file, head.replace("RETRIES", "1")).expect("a file");
         let haproxy = Haproxy::start(&file);
-        scene.put("/retries", "3");
-        scene.put("/servers/a", &backend("a").to_string());
-        let mut agent = scene.agent().started();
+        fixture.put("/retries", "3");
+        fixture.put("/servers/a", &backend("a").to_string());
+        let mut agent = fixture.agent().started();
         agent.process().wait_line("reloaded", wait::LONG);
         let balanced = Self {
             agent,
             haproxy,
             proxy: SocketAddr::from(([127, 0, 0, 1], port)),
-            scene,
+            fixture,
             file,
             _folder: folder,
         };
@@ -344,13 +344,13 @@ impl Balanced {
 
     /// haproxy on the shipped template, before one registered server; only its paths are others.
     fn shipped() -> Self {
-        let scene = Scene::new();
+        let fixture = Fixture::new();
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("haproxy.cfg");
         let proxy = SocketAddr::from(([127, 0, 0, 1], port::free()));
         let text = |path: &std::path::Path| path.display().to_string();
         let mut resource = include_str!("../../templates/haproxy/haproxy.yaml").to_owned();
-        for (theirs, ours) in [
+        for (original, own) in [
             ("/etc/haproxy/haproxy.cfg", text(&file)),
             (
                 "/run/haproxy/admin.sock",
@@ -362,24 +362,26 @@ impl Balanced {
             ),
             (r#"["*:80", "[::]:80"]"#, proxy.to_string()),
         ] {
-            assert!(resource.contains(theirs), "{theirs}");
-            resource = resource.replace(theirs, &ours);
+            assert!(resource.contains(original), "{original}");
+            resource = resource.replace(original, &own);
         }
         if !rustix::process::geteuid().is_root() {
             resource = resource.replace("user: haproxy", "user: \"\"");
         }
         let template = include_str!("../../templates/haproxy/haproxy.cfg.tera");
-        scene.confdir.write("templates/haproxy.cfg.tera", template);
-        scene.confdir.write("conf.d/haproxy.yaml", &resource);
-        scene.register("a", backend("a"), "up");
-        let once = scene.agent().with(&["--onetime", "--sync-only"]);
+        fixture
+            .confdir
+            .write("templates/haproxy.cfg.tera", template);
+        fixture.confdir.write("conf.d/haproxy.yaml", &resource);
+        fixture.register("a", backend("a"), "up");
+        let once = fixture.agent().with(&["--onetime", "--sync-only"]);
         let status = once.command().status().expect("muster runs");
         assert!(status.success());
         let balanced = Self {
             haproxy: Haproxy::start(&file),
-            agent: scene.agent().started(),
+            agent: fixture.agent().started(),
             proxy,
-            scene,
+            fixture,
             file,
             _folder: folder,
         };
@@ -410,18 +412,18 @@ fn haproxy_scales_out_and_in_without_a_reload() {
     let mut balanced =
         Balanced::new("driver: haproxy_runtime, socket: DIR/admin.sock, master: MASTER");
     let worker = balanced.haproxy.worker();
-    let scene = &balanced.scene;
+    let fixture = &balanced.fixture;
     under_load(balanced.proxy, || {
-        scene.put("/servers/b", &backend("b").to_string());
+        fixture.put("/servers/b", &backend("b").to_string());
         balanced.serve(&["a", "b"]);
-        scene.put("/servers/c", &backend("c").to_string());
-        scene.put("/servers/d", &backend("d").to_string());
+        fixture.put("/servers/c", &backend("c").to_string());
+        fixture.put("/servers/d", &backend("d").to_string());
         balanced.serve(&["a", "b", "c", "d"]);
-        scene.delete("/servers/a");
-        scene.delete("/servers/c");
+        fixture.delete("/servers/a");
+        fixture.delete("/servers/c");
         balanced.serve(&["b", "d"]);
         // Another address under the same name.
-        scene.put("/servers/b", &backend("e").to_string());
+        fixture.put("/servers/b", &backend("e").to_string());
         balanced.serve(&["d", "e"]);
     });
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
@@ -429,7 +431,7 @@ fn haproxy_scales_out_and_in_without_a_reload() {
     let text = std::fs::read_to_string(&balanced.file).expect("a file");
     assert_eq!(text.matches("  server ").count(), 2, "{text}");
     // Anything else is a reload.
-    scene.put("/retries", "5");
+    fixture.put("/retries", "5");
     wait::until("a new worker", wait::LONG, || {
         match balanced.haproxy.worker() {
             now if now != worker => Ok(()),
@@ -443,17 +445,17 @@ fn haproxy_scales_out_and_in_without_a_reload() {
 #[test]
 fn the_shipped_haproxy_follows_services_without_a_reload() {
     let mut balanced = Balanced::shipped();
-    let scene = &balanced.scene;
+    let fixture = &balanced.fixture;
     let (b, c) = (backend("b"), backend("c"));
     let worker = balanced.haproxy.worker();
     let text = || std::fs::read_to_string(&balanced.file).expect("a file");
     under_load(balanced.proxy, || {
-        scene.register("b", b, "up");
-        scene.register("c", c, "up");
+        fixture.register("b", b, "up");
+        fixture.register("c", c, "up");
         balanced.serve(&["a", "b", "c"]);
-        scene.register("b", b, "draining");
+        fixture.register("b", b, "draining");
         balanced.serve(&["a", "c"]);
-        scene.register("c", c, "maintenance");
+        fixture.register("c", c, "maintenance");
         wait::until("the file to match", wait::LONG, || {
             match text().contains(" weight 0 ") && text().contains(" disabled") {
                 true => Ok(()),
@@ -461,10 +463,10 @@ fn the_shipped_haproxy_follows_services_without_a_reload() {
             }
         });
         balanced.serve(&["a"]);
-        scene.register("b", b, "up");
-        scene.register("c", c, "up");
+        fixture.register("b", b, "up");
+        fixture.register("c", c, "up");
         balanced.serve(&["a", "b", "c"]);
-        scene.delete("/services/web/a");
+        fixture.delete("/services/web/a");
         balanced.serve(&["b", "c"]);
     });
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
@@ -478,14 +480,14 @@ fn haproxy_in_a_set_of_files_scales_without_a_reload() {
         "  - {src: note.tera, dest: DIR/note.txt}\n",
     );
     let worker = balanced.haproxy.worker();
-    let scene = &balanced.scene;
-    scene.put("/servers/b", &backend("b").to_string());
+    let fixture = &balanced.fixture;
+    fixture.put("/servers/b", &backend("b").to_string());
     balanced.serve(&["a", "b"]);
-    scene.delete("/servers/a");
+    fixture.delete("/servers/a");
     balanced.serve(&["b"]);
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
     // Something else in another file of the set takes one.
-    scene.put("/retries", "5");
+    fixture.put("/retries", "5");
     wait::until("a new worker", wait::LONG, || {
         match balanced.haproxy.worker() {
             now if now != worker => Ok(()),
@@ -500,13 +502,13 @@ fn haproxy_in_a_set_of_files_scales_without_a_reload() {
 fn haproxy_is_reloaded_under_load_without_a_failed_request() {
     let mut balanced = Balanced::new("driver: haproxy_master, socket: MASTER");
     let worker = balanced.haproxy.worker();
-    let scene = &balanced.scene;
+    let fixture = &balanced.fixture;
     under_load(balanced.proxy, || {
         for number in 1..=5 {
-            scene.put("/retries", &(3 + number).to_string());
-            scene.put("/servers/b", &backend("b").to_string());
+            fixture.put("/retries", &(3 + number).to_string());
+            fixture.put("/servers/b", &backend("b").to_string());
             balanced.serve(&["a", "b"]);
-            scene.delete("/servers/b");
+            fixture.delete("/servers/b");
             balanced.serve(&["a"]);
         }
     });
@@ -518,7 +520,7 @@ fn haproxy_is_reloaded_under_load_without_a_failed_request() {
 fn a_file_that_haproxy_rejects_is_rolled_back() {
     let mut balanced = Balanced::new("driver: haproxy_master, socket: MASTER");
     let good = std::fs::read_to_string(&balanced.file).expect("a file");
-    balanced.scene.put("/retries", "3\n  no such word");
+    balanced.fixture.put("/retries", "3\n  no such word");
     balanced
         .agent
         .process()
@@ -532,8 +534,10 @@ fn a_file_that_haproxy_rejects_is_rolled_back() {
         },
     );
     balanced.serve(&["a"]);
-    balanced.scene.put("/retries", "4");
-    balanced.scene.put("/servers/b", &backend("b").to_string());
+    balanced.fixture.put("/retries", "4");
+    balanced
+        .fixture
+        .put("/servers/b", &backend("b").to_string());
     balanced.serve(&["a", "b"]);
     balanced.agent.stop();
 }
@@ -542,7 +546,7 @@ fn a_file_that_haproxy_rejects_is_rolled_back() {
 #[test]
 fn a_unit_is_reloaded_and_must_be_active_afterwards() {
     use std::os::unix::fs::PermissionsExt as _;
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let folder = tempfile::tempdir().expect("a folder");
     let here = folder.path().display();
     let program = folder.path().join("systemctl");
@@ -553,20 +557,20 @@ fn a_unit_is_reloaded_and_must_be_active_afterwards() {
     let mode = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&program, mode).expect("its mode");
     let reload = "reload: {driver: systemd, unit: web.service}";
-    scene
+    fixture
         .confdir
         .add("out", "/name", "{{ getv(key='/name') }}\n", reload);
-    scene.put("/name", "one");
-    let mut command = scene.agent().command();
+    fixture.put("/name", "one");
+    let mut command = fixture.agent().command();
     let path = std::env::var("PATH").unwrap_or_default();
     command.env("PATH", format!("{here}:{path}"));
     let mut agent = Process::spawn("confd", &mut command);
-    scene.confdir.becomes("out", "one\n");
+    fixture.confdir.becomes("out", "one\n");
     agent.wait_line("reloaded", wait::LONG);
     let asked = || std::fs::read_to_string(folder.path().join("asked")).unwrap_or_default();
     assert_eq!(asked(), "reload web.service\nis-active web.service\n");
     std::fs::write(folder.path().join("broken"), "").expect("a file");
-    scene.put("/name", "two");
+    fixture.put("/name", "two");
     // Mended any earlier, the unit would run on the old file, and the new one would be treated as the cause.
     wait::until("the unit to take neither file", wait::LONG, || {
         let failed = |line: &String| line.contains("systemctl failed");
@@ -576,7 +580,7 @@ fn a_unit_is_reloaded_and_must_be_active_afterwards() {
         }
     });
     std::fs::remove_file(folder.path().join("broken")).expect("remove it");
-    scene.confdir.becomes("out", "two\n");
+    fixture.confdir.becomes("out", "two\n");
     wait::until("the unit to run", wait::LONG, || {
         match asked().ends_with("reload web.service\nis-active web.service\n") {
             true => Ok(()),

@@ -8,7 +8,7 @@ use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::consul::Consul;
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::vault::{self, Vault};
 use end_to_end::wait;
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ fn rendered(confdir: &Confdir, command: &mut Command) -> String {
 }
 
 fn store() -> Store {
-    Store::start(Maker::Muster(PathBuf::from(MUSTER)))
+    Store::start(StoreKind::Muster(PathBuf::from(MUSTER)))
 }
 
 /// Replaces the services file in one step.

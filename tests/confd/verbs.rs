@@ -133,8 +133,8 @@ fn render_explain_shows_the_running_agent_s_status() {
     setup.confdir.becomes("web", &Setup::file("two"));
     wait::until("the agent to have done with it", wait::LONG, || {
         let (_, text) = setup.asked(&format!("render web --explain --listen 127.0.0.1:{port}"));
-        let told = text.contains("agent: current") && text.contains("changed at revision");
-        told.then_some(()).ok_or(text)
+        let output = text.contains("agent: current") && text.contains("changed at revision");
+        output.then_some(()).ok_or(text)
     });
     drop(agent);
 }
@@ -306,8 +306,8 @@ fn a_guard_keeps_servers_until_a_person_accepts_their_loss() {
     for (count, code, left) in [(4, 0, 4), (2, 0, 2), (0, 1, 2), (4, 0, 4), (1, 1, 4)] {
         let (status, now, text) = keys(count);
         assert_eq!((status, now), (Some(code), left), "{count}: {text}");
-        let told = text.contains("of its") && text.contains("--accept-loss");
-        assert_eq!(told, code == 1, "{text}");
+        let output = text.contains("of its") && text.contains("--accept-loss");
+        assert_eq!(output, code == 1, "{text}");
     }
     let (code, text) = setup.asked("--onetime --accept-loss");
     assert_eq!(code, Some(0), "{text}");
@@ -348,8 +348,7 @@ fn a_set_of_files_is_checked_switched_and_rolled_back_as_one() {
     let setup = set_up_a_set();
     let rendered = || ["one", "two"].map(|name| setup.confdir.rendered(name).unwrap_or_default());
     let files = |name: &str| [format!("{name}\n"), format!("{name} hunter-{name}\n")];
-    let told =
-        || std::fs::read_to_string(setup.path("told")).map_or(0, |text| text.lines().count());
+    let log = || std::fs::read_to_string(setup.path("told")).map_or(0, |text| text.lines().count());
     let pass = |name: &str, expected: &str| {
         setup.keys(name);
         setup.confdir.write("expected", &format!("{expected}\n"));
@@ -357,17 +356,17 @@ fn a_set_of_files_is_checked_switched_and_rolled_back_as_one() {
     };
     let (code, text) = pass("first", "first");
     assert_eq!(
-        (code, rendered(), told()),
+        (code, rendered(), log()),
         (Some(0), files("first"), 1),
         "{text}"
     );
     // Nothing to do, and no reload happens.
     let (code, text) = pass("first", "first");
-    assert_eq!((code, told()), (Some(0), 1), "{text}");
+    assert_eq!((code, log()), (Some(0), 1), "{text}");
     // If the check refuses the set, none of its files is installed.
     let (code, text) = pass("second", "other");
     assert_eq!(
-        (code, rendered(), told()),
+        (code, rendered(), log()),
         (Some(1), files("first"), 1),
         "{text}"
     );
@@ -381,20 +380,20 @@ fn a_set_of_files_is_checked_switched_and_rolled_back_as_one() {
     // If the service rejects the set, all files are rolled back and the service is reloaded again.
     let (code, text) = pass("refused", "refused");
     assert_eq!(
-        (code, rendered(), told()),
+        (code, rendered(), log()),
         (Some(1), files("first"), 3),
         "{text}"
     );
     assert!(text.contains("restored the last good one"), "{text}");
     let (code, text) = pass("third", "third");
     assert_eq!(
-        (code, rendered(), told()),
+        (code, rendered(), log()),
         (Some(0), files("third"), 4),
         "{text}"
     );
     let (code, text) = setup.asked("rollback both");
     assert_eq!(
-        (code, rendered(), told()),
+        (code, rendered(), log()),
         (Some(0), files("first"), 5),
         "{text}"
     );
@@ -498,10 +497,14 @@ fn an_unreachable_backend_fails_onetime_and_blocks_no_other_resource() {
         assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("one")));
         setup.keys("two");
         let (code, text) = setup.asked("diff --startup-timeout 2s");
-        let is_told = text.contains("+name two") && text.contains("its backends were not read");
+        let is_reported = text.contains("+name two") && text.contains("its backends were not read");
         // Nothing can be reported for names that could not be read.
         let expected = if resources == ["own"] { 2 } else { 1 };
-        assert_eq!((code, is_told), (Some(expected), expected == 2), "{text}");
+        assert_eq!(
+            (code, is_reported),
+            (Some(expected), expected == 2),
+            "{text}"
+        );
         setup.keys("one");
     }
 }

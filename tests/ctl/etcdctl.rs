@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use end_to_end::etcdctl::{Etcdctl, RELEASES, Release};
 use end_to_end::process::Signal;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
-fn muster() -> Maker {
-    Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")))
+fn muster() -> StoreKind {
+    StoreKind::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")))
 }
 
 /// One command: its arguments and its standard input. `LEASE` is replaced by the lease granted last.
@@ -86,7 +86,11 @@ fn mask(text: &str, lease: &str) -> String {
 fn same_as_etcd(steps: &[Step<'_>]) {
     for release in RELEASES {
         let with_muster = transcript(&Store::start_with_fast_logins(muster()), release, steps);
-        let with_etcd = transcript(&Store::start_with_fast_logins(Maker::Etcd), release, steps);
+        let with_etcd = transcript(
+            &Store::start_with_fast_logins(StoreKind::Etcd),
+            release,
+            steps,
+        );
         assert!(
             with_muster == with_etcd,
             "{release:?}: muster\n{with_muster}\netcd\n{with_etcd}"
@@ -303,7 +307,7 @@ fn watch_prints_past_and_live_events_in_order() {
 fn watching_a_compacted_revision_fails_as_in_etcd() {
     for release in RELEASES {
         let mut output = Vec::new();
-        for store in [Store::start(muster()), Store::start(Maker::Etcd)] {
+        for store in [Store::start(muster()), Store::start(StoreKind::Etcd)] {
             let client = Etcdctl::new(release, &store.endpoint());
             for value in ["1", "2", "3"] {
                 assert_eq!(client.run(&["put", "k", value]), "OK\n");

@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
 use super::{Client, FORMATS, ended, muster_ctl, official_ctl, outcome};
@@ -29,7 +29,7 @@ fn plain(lines: &[String]) -> Vec<String> {
 
 #[test]
 fn a_lock_is_held_while_a_command_runs() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     for (words, input) in [
         (&["lock", "a", "true"][..], ""),
         (&["lock", "a", "--", "sh", "-c", "exit 7"], ""),
@@ -60,7 +60,7 @@ fn a_lock_is_held_while_a_command_runs() {
 
 #[test]
 fn a_lock_has_one_holder() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let clients = [muster_ctl as Client, official_ctl];
     for first in clients {
         for second in clients {
@@ -95,7 +95,7 @@ fn a_lock_has_one_holder() {
 
 #[test]
 fn a_command_ends_with_the_lock_it_ran_under() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let script = "trap 'echo told; exit 3' TERM; echo running; while :; do sleep 0.05; done";
     let words = ["lock", "--ttl", "30", "l", "--", "sh", "-c", script];
     let mut holder = Process::spawn("holder", &mut muster_ctl(&store, &words));
@@ -118,7 +118,7 @@ fn a_command_ends_with_the_lock_it_ran_under() {
 
 #[test]
 fn an_election_is_held_and_watched() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     for format in FORMATS {
         if ["protobuf", "table"].contains(&format) {
             continue;
@@ -167,7 +167,7 @@ fn an_election_is_held_and_watched() {
 
 #[test]
 fn watches_come_from_stdin_too() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     for (key, value) in [("w1", "v1"), ("w2", "v2")] {
         assert_eq!(outcome(muster_ctl(&store, &["put", key, value]), "").0, 0);
     }

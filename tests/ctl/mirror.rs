@@ -1,7 +1,7 @@
 //! Mirrors of a store, and load checks.
 
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
 use super::{Client, muster_ctl, official_ctl, outcome};
@@ -23,7 +23,7 @@ fn a_mirror_follows() {
         (&["--prefix", "/a/", "--no-dest-prefix"], "1\nx\n2\ny\n"),
     ] {
         for (is_muster, client) in [(true, muster_ctl as Client), (false, official_ctl)] {
-            let (mut source, copy) = (Store::start(Maker::Etcd), Store::start(Maker::Etcd));
+            let (mut source, copy) = (Store::start(StoreKind::Etcd), Store::start(StoreKind::Etcd));
             for (key, value) in [("/a/1", "x"), ("/gone", "g"), ("/b", "z")] {
                 assert_eq!(outcome(muster_ctl(&source, &["put", key, value]), "").0, 0);
             }
@@ -56,7 +56,7 @@ fn a_mirror_follows() {
 
 #[test]
 fn a_mirror_begins_with_the_revision_that_is_asked_for() {
-    let start = || Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let start = || Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let (source, copy) = (start(), start());
     // Revisions 2 to 5.
     for key in ["a", "b", "c", "d"] {
@@ -81,7 +81,7 @@ fn a_mirror_begins_with_the_revision_that_is_asked_for() {
 #[test]
 #[ignore = "run by `make long`"]
 fn a_store_is_checked_and_left_as_it_was() {
-    let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let (_, out, _) = outcome(
         muster_ctl(&store, &["check", "perf", "--duration", "2s"]),
         "",

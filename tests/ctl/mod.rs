@@ -17,7 +17,7 @@ use std::process::{Child, Command, Stdio};
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::Process;
 use end_to_end::programs;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{processor, wait};
 
 /// Exit status, stdout, and stderr as far as it is the client's word (its log lines are not).
@@ -107,7 +107,7 @@ fn same(store: &Store, steps: &[(&[&str], &str)]) {
 type Client = fn(&Store, &[&str]) -> Command;
 
 fn filled() -> (Store, String) {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     for (key, value) in [
         ("a", "1"),
         ("a", "2"),
@@ -239,7 +239,7 @@ fn wrong_arguments_end_the_same_way() {
 
 #[test]
 fn members_are_changed_with_the_same_words() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     // The id of the member added last, which replaces both ids.
     let learner = || {
         let list = outcome(official_ctl(&store, &["member", "list"]), "").1;
@@ -368,7 +368,7 @@ fn a_watch_shows_the_same_events() {
 
 #[test]
 fn keys_are_chosen_by_revision_and_answers_come_in_pieces() {
-    let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let run = |words: &[&str]| {
         let (status, out, err) = outcome(muster_ctl(&store, words), "");
         assert_eq!((status, err.as_str()), (0, ""), "{words:?}");
@@ -398,7 +398,7 @@ fn keys_are_chosen_by_revision_and_answers_come_in_pieces() {
 /// Features added after 3.5: bounds on messages, and the global flags shown.
 #[test]
 fn messages_are_bounded_and_flags_shown() {
-    let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let large = "x".repeat(5000);
     let put = |more: &[&str]| {
         outcome(

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -43,10 +43,10 @@ struct Fixture {
 /// Plays `act` on a muster store and on a real etcd, side by side: most of it is waiting.
 fn on_both(act: impl Fn(&mut Fixture) + Sync) {
     std::thread::scope(|scope| {
-        for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
+        for store_kind in [StoreKind::Muster(PathBuf::from(MUSTER)), StoreKind::Etcd] {
             scope.spawn(|| {
                 act(&mut Fixture {
-                    store: Store::start(maker),
+                    store: Store::start(store_kind),
                     folder: tempfile::tempdir().expect("temporary folder"),
                 });
             });

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -39,7 +39,7 @@ fn relay(store: &Store) -> (SocketAddr, Receiver<Held>) {
 
 #[test]
 fn a_holder_ends_on_a_signal_at_any_step() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     for words in [&["lock"][..], &["elect", "proposal"]] {
         for step in 0.. {
             let (address, responses) = relay(&store);

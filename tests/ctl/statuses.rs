@@ -5,7 +5,7 @@ use std::fs::File;
 use std::process::{Command, Stdio};
 
 use end_to_end::programs;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 use super::outcome;
 
@@ -44,7 +44,7 @@ fn documented() -> BTreeSet<(Front, i32)> {
 
 #[test]
 fn every_documented_exit_status_is_produced_by_a_command() {
-    let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let client = store.client();
     for value in ["1", "2", "3"] {
         assert_eq!(client.run(&["put", "/k", value]), "OK\n");

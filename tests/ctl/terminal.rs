@@ -1,13 +1,13 @@
 //! Bars are for people: drawn on a terminal, and nothing of them in a pipe.
 
 use end_to_end::process::on_terminal;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 #[test]
 fn progress_bars_are_drawn_only_on_a_terminal() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let large = "x".repeat(100_000);
     for key in ["a", "b", "c"] {
         assert_eq!(store.client().run(&["put", key, &large]), "OK\n");

@@ -1,12 +1,12 @@
 //! Users, roles, and authenticated calls with either client.
 
 use end_to_end::processor;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 use super::{FORMATS, is_comparable, muster_ctl, official_ctl, outcome, same};
 
 fn etcd() -> Store {
-    Store::start_with_fast_logins(Maker::Etcd)
+    Store::start_with_fast_logins(StoreKind::Etcd)
 }
 
 #[test]

@@ -54,10 +54,10 @@ impl Prometheus {
             ))
             // Beside the settings, as the file specifies.
             .option(&format!("--volume={}:/etc/rules:ro", rules.display()))
-            .word("/usr/sbin/prometheus")
-            .word("--config.file=/etc/prometheus.yml")
-            .word("--storage.tsdb.path=/tmp/data")
-            .word(&format!("--web.listen-address={address}"));
+            .arg("/usr/sbin/prometheus")
+            .arg("--config.file=/etc/prometheus.yml")
+            .arg("--storage.tsdb.path=/tmp/data")
+            .arg(&format!("--web.listen-address={address}"));
         Self {
             address,
             _container: Engine::of_machine().start(&spec),

@@ -152,7 +152,7 @@ impl Pod {
             .option(&network.name)
             .option("--hostname")
             .option(name)
-            .word("pause");
+            .arg("pause");
         for alias in names(objects, name) {
             holder = holder.option("--network-alias").option(&alias);
         }
@@ -242,7 +242,7 @@ impl Pod {
             .iter()
             .fold(Spec::of(image), |spec, option| spec.option(option));
         let spec = command.iter().fold(spec, |spec, word| {
-            spec.word(&with_variables(word, container, name))
+            spec.arg(&with_variables(word, container, name))
         });
         // Before those that began earlier.
         self.containers.insert(0, network.engine.start(&spec));
@@ -318,7 +318,7 @@ impl Pod {
             .as_u64()
             .unwrap_or(30);
         for container in &self.containers {
-            container.does(&["stop", "--time", &grace.to_string()]);
+            container.docker(&["stop", "--time", &grace.to_string()]);
             assert_eq!(
                 container.inspect("{{.State.ExitCode}}").unwrap(),
                 "0",

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, wait};
 
 use crate::deploy::{MUSTER, TIMEOUT, shipped};
@@ -115,7 +115,7 @@ fn the_store_notifies_systemd() {
 #[test]
 fn the_registrator_notifies_systemd() {
     let mut manager = Manager::with_abstract_socket();
-    let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+    let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
     let endpoint = store.endpoint();
     let flags = [
         "--docker-host",
@@ -156,7 +156,7 @@ fn confd_notifies_systemd() {
     manager.wait_for_line("WATCHDOG=1", 2);
     manager.stop(&mut agent);
 
-    let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+    let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
     assert_eq!(store.client().run(&["put", "/a", "1"]), "OK\n");
     let endpoint = store.endpoint();
     let mut agent = manager.start(&[&["confd", "--endpoints", &endpoint], &flags[..]].concat());

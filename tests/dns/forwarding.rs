@@ -8,7 +8,7 @@ use end_to_end::own_engine::OwnEngine;
 use end_to_end::process::Process;
 use end_to_end::{programs, wait};
 
-use super::{MUSTER, Scene, build_box};
+use super::{Fixture, MUSTER, build_box};
 
 const NOERROR: u8 = 0;
 const SERVFAIL: u8 = 2;
@@ -79,8 +79,8 @@ fn upstream_servers_are_asked_in_their_order() {
             upstream(first.0, first.1, 1),
             upstream(second, fast, 2)
         );
-        let mut scene = Scene::forwarding(&servers, &[]);
-        scene
+        let mut fixture = Fixture::forwarding(&servers, &[]);
+        fixture
             .server
             .process()
             .wait_line("answers DNS questions at", wait::LONG);
@@ -90,7 +90,7 @@ fn upstream_servers_are_asked_in_their_order() {
             1
         };
         for number in 0..names {
-            let printed = scene.dig(&format!("n{number}.corp.test"));
+            let printed = fixture.dig(&format!("n{number}.corp.test"));
             assert!(
                 printed.contains(expected),
                 "{first:?}, then {second:?}: {printed}"

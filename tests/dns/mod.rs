@@ -13,17 +13,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use end_to_end::agents::Agent;
-use end_to_end::complaint::Complaint;
 use end_to_end::confdir::Confdir;
 use end_to_end::dns::Dns;
 use end_to_end::docker::{Container, Engine};
+use end_to_end::error_output::ErrorOutput;
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::haproxy::Haproxy;
 use end_to_end::net::Net;
 use end_to_end::own_engine::OwnEngine;
 use end_to_end::process::{Process, Signal};
 use end_to_end::registry::Service;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, processor, programs, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -37,19 +37,19 @@ const SERVICES: &str = "services:
 ";
 
 /// A store, and a server that takes its names from there.
-struct Scene {
+struct Fixture {
     store: Store,
     server: Agent,
     port: u16,
 }
 
-impl Scene {
+impl Fixture {
     fn new(flags: &[&str]) -> Self {
         Self::forwarding("off", flags)
     }
 
     fn forwarding(forward: &str, flags: &[&str]) -> Self {
-        let store = Store::start(Maker::Muster(MUSTER.into()));
+        let store = Store::start(StoreKind::Muster(MUSTER.into()));
         let port = port::free();
         let listen = format!("127.0.0.1:{port}");
         let server = Agent::dns(MUSTER, &listen, &store.endpoint(), forward)
@@ -68,7 +68,7 @@ impl Scene {
     }
 
     /// The records in the answer, without their times, sorted.
-    fn told(&self, words: &str) -> Vec<String> {
+    fn records_of(&self, words: &str) -> Vec<String> {
         let text = self.dig(&format!("+noall +answer +nottlid {words}"));
         let fields = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let mut lines: Vec<String> = text.lines().map(fields).collect();
@@ -79,11 +79,11 @@ impl Scene {
     #[track_caller]
     fn becomes(&self, words: &str, wanted: &[&str]) {
         wait::until(&format!("{words} to be {wanted:?}"), wait::LONG, || {
-            let told = self.told(words);
-            if told == wanted {
+            let output = self.records_of(words);
+            if output == wanted {
                 Ok(())
             } else {
-                Err(format!("{told:?}"))
+                Err(format!("{output:?}"))
             }
         });
     }
@@ -111,13 +111,13 @@ fn dig(words: &str) -> String {
 
 #[test]
 fn dig_resolves_the_registrator_s_records() {
-    let scene = Scene::new(&["--domain", "muster.internal,service.consul"]);
+    let fixture = Fixture::new(&["--domain", "muster.internal,service.consul"]);
     let folder = tempfile::tempdir().expect("temporary folder");
-    let endpoint = scene.store.endpoint();
+    let endpoint = fixture.store.endpoint();
     let _registrator = Agent::registrator_of_file(MUSTER, folder.path(), &endpoint, SERVICES)
         .with(&["--ip", "192.0.2.9"])
         .started();
-    scene.becomes(
+    fixture.becomes(
         "shop.muster.internal",
         &[
             "shop.muster.internal. IN A 10.0.0.1",
@@ -151,9 +151,9 @@ fn dig_resolves_the_registrator_s_records() {
         ),
         ("muster.internal", &["muster.internal. IN A 127.0.0.1"]),
     ] {
-        assert_eq!(scene.told(words), wanted, "{words}");
+        assert_eq!(fixture.records_of(words), wanted, "{words}");
     }
-    let ports = scene.told("SRV shop.muster.internal");
+    let ports = fixture.records_of("SRV shop.muster.internal");
     let targets: Vec<&str> = ports
         .iter()
         .filter_map(|line| line.split(' ').nth(6))
@@ -163,7 +163,7 @@ fn dig_resolves_the_registrator_s_records() {
         "{ports:?}"
     );
     for (target, address) in targets.iter().zip(["10.0.0.1", "10.0.0.2"]) {
-        assert_eq!(scene.dig(&format!("+short {target}")).trim(), address);
+        assert_eq!(fixture.dig(&format!("+short {target}")).trim(), address);
     }
     for (words, status) in [
         ("none.muster.internal", "NXDOMAIN"),
@@ -174,14 +174,14 @@ fn dig_resolves_the_registrator_s_records() {
         ("+opcode=notify muster.internal", "NOTIMP"),
         ("+edns=1 +noednsneg shop.muster.internal", "BADVERS"),
     ] {
-        assert_eq!(scene.status(words), status, "{words}");
+        assert_eq!(fixture.status(words), status, "{words}");
     }
     assert!(
-        scene
+        fixture
             .dig("AXFR muster.internal")
             .contains("Transfer failed")
     );
-    scene.becomes(
+    fixture.becomes(
         "n1.node.muster.internal",
         &["n1.node.muster.internal. IN A 192.0.2.9"],
     );
@@ -189,41 +189,43 @@ fn dig_resolves_the_registrator_s_records() {
 
 #[test]
 fn many_instances_are_returned_over_tcp() {
-    let scene = Scene::new(&[]);
-    let client = scene.store.client();
+    let fixture = Fixture::new(&[]);
+    let client = fixture.store.client();
     for number in 1..=100 {
         let key = format!("/services/many/h:{number}:80");
         put(&client, &key, &format!("10.0.1.{number}:80"));
     }
-    let all = || scene.dig("+short many.muster.internal").lines().count();
+    let all = || fixture.dig("+short many.muster.internal").lines().count();
     wait::until("all instances to be returned", wait::LONG, || match all() {
         100 => Ok(()),
         other => Err(other.to_string()),
     });
-    let cut = scene.dig("+ignore +noedns many.muster.internal");
+    let cut = fixture.dig("+ignore +noedns many.muster.internal");
     assert!(
         cut.contains("flags: qr aa tc rd ra;") && cut.contains("ANSWER: 29"),
         "{cut}"
     );
     // Never in the same order.
-    let first = || scene.dig("+tcp +short many.muster.internal");
+    let first = || fixture.dig("+tcp +short many.muster.internal");
     assert_ne!(first(), first());
 }
 
 #[test]
 fn malformed_messages_do_not_disturb_the_server() {
-    let scene = Scene::new(&[]);
+    let fixture = Fixture::new(&[]);
     put(
-        &scene.store.client(),
+        &fixture.store.client(),
         "/services/shop/h:a:80",
         "10.0.0.1:80",
     );
-    scene.becomes(
+    fixture.becomes(
         "shop.muster.internal",
         &["shop.muster.internal. IN A 10.0.0.1"],
     );
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    socket.connect(("127.0.0.1", scene.port)).expect("loopback");
+    socket
+        .connect(("127.0.0.1", fixture.port))
+        .expect("loopback");
     socket
         .set_read_timeout(Some(Duration::from_secs(10)))
         .expect("set");
@@ -260,10 +262,10 @@ fn malformed_messages_do_not_disturb_the_server() {
 /// The shipped template, once rendered, needs neither confd nor a reload when instances change.
 #[test]
 fn haproxy_follows_instances_by_itself() {
-    let scene = Scene::new(&[]);
+    let fixture = Fixture::new(&[]);
     let engine = Engine::of_machine();
-    let service = Service::new(scene.store.client());
-    let _registrator = Agent::registrator(MUSTER, &engine, &scene.store.endpoint()).started();
+    let service = Service::new(fixture.store.client());
+    let _registrator = Agent::registrator(MUSTER, &engine, &fixture.store.endpoint()).started();
     let mut containers = vec![web::start(&engine, service.name())];
     service.becomes(&containers.iter().collect::<Vec<_>>());
 
@@ -276,10 +278,10 @@ fn haproxy_follows_instances_by_itself() {
     let vars = format!(
         "vars: {{listen: '127.0.0.1:{port}', dns: '127.0.0.1:{}', domain: muster.internal, suffix: localhost, \
          routes: [{route}], balance: roundrobin, instances_max: 5, maxconn: 100, timeout: 60s, hard_stop_after: 5s}}",
-        scene.port
+        fixture.port
     );
     confdir.add("haproxy", "/services", &template, &vars);
-    let endpoint = scene.store.endpoint();
+    let endpoint = fixture.store.endpoint();
     let confd = Agent::confd_flags(MUSTER, confdir.path(), &endpoint, &["--onetime"]);
     let rendered = confd.command().output().expect("confd runs").status;
     assert!(rendered.success());
@@ -308,8 +310,8 @@ fn haproxy_follows_instances_by_itself() {
 #[test]
 #[ignore = "run by `make peers`"]
 fn nginx_follows_instances_by_itself() {
-    let scene = Scene::new(&[]);
-    let endpoint = scene.store.endpoint();
+    let fixture = Fixture::new(&[]);
+    let endpoint = fixture.store.endpoint();
     let start = |instance: &str| {
         let (server, port) = web::process(instance);
         let mut register = Command::new(MUSTER);
@@ -325,7 +327,7 @@ fn nginx_follows_instances_by_itself() {
         (Process::spawn("service register", &mut register), server)
     };
     let (mut registration, _first) = start("first");
-    scene.becomes(
+    fixture.becomes(
         "shop.muster.internal",
         &["shop.muster.internal. IN A 127.0.0.1"],
     );
@@ -333,7 +335,7 @@ fn nginx_follows_instances_by_itself() {
     let vars = format!(
         "vars: {{listen: '127.0.0.1:{port}', dns: '127.0.0.1:{}', domain: muster.internal, suffix: localhost, timeout: 60s, \
          body_max: 1m, pid: nginx.pid, error_log: stderr, access_log: 'off', temp_dir: .}}",
-        scene.port
+        fixture.port
     );
     confdir.add(
         "nginx",
@@ -414,10 +416,10 @@ fn last_seen(
 #[test]
 fn a_container_that_stops_is_gone_from_answers_at_once() {
     let _quiet = processor::quiet();
-    let scene = Scene::new(&["--node", "here"]);
+    let fixture = Fixture::new(&["--node", "here"]);
     let engine = Engine::of_machine();
-    let service = Service::new(scene.store.client());
-    let _registrator = Agent::registrator(MUSTER, &engine, &scene.store.endpoint()).started();
+    let service = Service::new(fixture.store.client());
+    let _registrator = Agent::registrator(MUSTER, &engine, &fixture.store.endpoint()).started();
     let containers: Vec<Container> = (0..2)
         .map(|_| web::start(&engine, service.name()))
         .collect();
@@ -425,27 +427,27 @@ fn a_container_that_stops_is_gone_from_answers_at_once() {
     let record = |container: &Container| format!("{name}. IN A {}", container.address());
     let mut both: Vec<String> = containers.iter().map(record).collect();
     both.sort();
-    scene.becomes(&name, &both.iter().map(String::as_str).collect::<Vec<_>>());
+    fixture.becomes(&name, &both.iter().map(String::as_str).collect::<Vec<_>>());
     let [goes, stays] = &containers[..] else {
         unreachable!()
     };
     let address: std::net::Ipv4Addr = goes.address().parse().expect("an address");
-    let back = scene.dig(&format!("+short -x {address}"));
+    let back = fixture.dig(&format!("+short -x {address}"));
     assert!(back.ends_with(&format!("{name}.\n")), "{back}");
 
     let (seen, stop) = (AtomicBool::new(false), AtomicBool::new(false));
     let (gone, last) = std::thread::scope(|scope| {
-        let asking = scope.spawn(|| last_seen(scene.port, &name, address.octets(), &seen, &stop));
+        let asking = scope.spawn(|| last_seen(fixture.port, &name, address.octets(), &seen, &stop));
         // Does not panic: the scope would wait forever for the thread. A failure shows in `last`.
         let _ = wait::try_until("the first answer", wait::LONG, || {
             seen.load(Ordering::Relaxed)
                 .then_some(())
                 .ok_or_else(String::new)
         });
-        goes.does(&["stop", "--time=0"]);
+        goes.docker(&["stop", "--time=0"]);
         service.becomes(&[stays]);
         let gone = Instant::now();
-        scene.becomes(&name, &[&record(stays)]);
+        fixture.becomes(&name, &[&record(stays)]);
         stop.store(true, Ordering::Relaxed);
         (gone, asking.join().expect("it asked"))
     });
@@ -463,26 +465,29 @@ fn a_container_that_stops_is_gone_from_answers_at_once() {
 fn answers_go_on_without_the_store_for_as_long_as_allowed() {
     let status = format!("127.0.0.1:{}", port::free());
     let health: SocketAddr = status.parse().expect("an address");
-    let mut scene = Scene::new(&["--status-listen", &status, "--stale-max", "2s"]);
+    let mut fixture = Fixture::new(&["--status-listen", &status, "--stale-max", "2s"]);
     put(
-        &scene.store.client(),
+        &fixture.store.client(),
         "/services/shop/h:a:80",
         "10.0.0.1:80",
     );
     let record = "shop.muster.internal. IN A 10.0.0.1";
-    scene.becomes("shop.muster.internal", &[record]);
+    fixture.becomes("shop.muster.internal", &[record]);
     assert_eq!(
         http::get(health, "/healthz").expect("an answer").status,
         200
     );
     let killed_at = Instant::now();
-    scene.store.kill();
-    let told = scene.told("shop.muster.internal");
+    fixture.store.kill();
+    let output = fixture.records_of("shop.muster.internal");
     // After a stall, --stale-max may already have passed.
     let is_late = killed_at.elapsed() >= Duration::from_secs(2);
-    assert!(told == [record] || (is_late && told.is_empty()), "{told:?}");
+    assert!(
+        output == [record] || (is_late && output.is_empty()),
+        "{output:?}"
+    );
     wait::until("answers to end", wait::LONG, || {
-        match scene.status("shop.muster.internal").as_str() {
+        match fixture.status("shop.muster.internal").as_str() {
             "SERVFAIL" => Ok(()),
             other => Err(other.to_owned()),
         }
@@ -491,8 +496,8 @@ fn answers_go_on_without_the_store_for_as_long_as_allowed() {
         http::get(health, "/healthz").expect("an answer").status,
         503
     );
-    scene.store.restart();
-    scene.becomes("shop.muster.internal", &[record]);
+    fixture.store.restart();
+    fixture.becomes("shop.muster.internal", &[record]);
     let page = http::get(health, "/metrics").expect("an answer").body;
     for metric in [
         "muster_dns_queries_total{type=\"A\",outcome=\"answered\"}",
@@ -506,40 +511,40 @@ fn answers_go_on_without_the_store_for_as_long_as_allowed() {
 #[test]
 fn other_names_are_forwarded_but_never_to_the_server_itself() {
     let upstream = Dns::start(&[("_x._tcp.example.test", 1, 2, 3, "host.example.test")]);
-    let scene = Scene::forwarding(&upstream.address().to_string(), &[]);
+    let fixture = Fixture::forwarding(&upstream.address().to_string(), &[]);
     let record = "_x._tcp.example.test. IN SRV 1 2 3 host.example.test.";
-    scene.becomes("SRV _x._tcp.example.test", &[record]);
-    assert_eq!(scene.status("SRV _y._tcp.example.test"), "NXDOMAIN");
+    fixture.becomes("SRV _x._tcp.example.test", &[record]);
+    assert_eq!(fixture.status("SRV _y._tcp.example.test"), "NXDOMAIN");
     assert_eq!(
-        scene.status("+norecurse SRV _x._tcp.example.test"),
+        fixture.status("+norecurse SRV _x._tcp.example.test"),
         "REFUSED"
     );
 
     let port = port::free();
     let own = format!("127.0.0.1:{port}");
-    let mut lone = Agent::dns(MUSTER, &own, &scene.store.endpoint(), &own);
+    let mut lone = Agent::dns(MUSTER, &own, &fixture.store.endpoint(), &own);
     lone.start()
         .wait_line("no upstream name server found", wait::LONG);
-    let told = dig(&format!("-p {port} @127.0.0.1 example.test"));
-    assert!(told.contains("status: SERVFAIL"), "{told}");
+    let output = dig(&format!("-p {port} @127.0.0.1 example.test"));
+    assert!(output.contains("status: SERVFAIL"), "{output}");
 }
 
 #[test]
 fn a_port_in_use_is_reported_in_one_line() {
-    let mut scene = Scene::new(&[]);
-    let process = scene.server.process();
+    let mut fixture = Fixture::new(&[]);
+    let process = fixture.server.process();
     process.wait_line("answers DNS questions at", wait::LONG);
-    let listen = format!("127.0.0.1:{}", scene.port);
-    let second = Agent::dns(MUSTER, &listen, &scene.store.endpoint(), "off");
-    let complaint = Complaint::of(&mut second.command());
-    let pid = scene.server.process().pid();
+    let listen = format!("127.0.0.1:{}", fixture.port);
+    let second = Agent::dns(MUSTER, &listen, &fixture.store.endpoint(), "off");
+    let error_output = ErrorOutput::of(&mut second.command());
+    let pid = fixture.server.process().pid();
     assert_eq!(
-        complaint.error,
+        error_output.error,
         format!(
             "listen on {listen} for DNS: Address already in use (os error 98), by muster (process {pid})"
         )
     );
-    scene.server.stop();
+    fixture.server.stop();
 }
 
 /// Runs a program in a member's network, where `resolv` replaces the machine's own file.
@@ -601,11 +606,11 @@ fn glibc_resolves_and_clients_outside_allowed_networks_are_refused() {
     assert!(put.output().expect("it runs").status.success());
 
     wait::until("glibc to find the service", wait::LONG, || {
-        let told = resolving(&net, &resolv, "getent ahosts shop");
-        if told.starts_with("10.0.0.1 ") {
+        let output = resolving(&net, &resolv, "getent ahosts shop");
+        if output.starts_with("10.0.0.1 ") {
             Ok(())
         } else {
-            Err(told)
+            Err(output)
         }
     });
     let back = resolving(&net, &resolv, "getent hosts 10.0.0.1");
@@ -616,18 +621,18 @@ fn glibc_resolves_and_clients_outside_allowed_networks_are_refused() {
     );
 
     // This end of the veth pair is neither its host nor a container there.
-    let strange = dig(&format!("@{address} shop.muster.internal"));
-    assert!(strange.contains("status: REFUSED"), "{strange}");
+    let outsider = dig(&format!("@{address} shop.muster.internal"));
+    assert!(outsider.contains("status: REFUSED"), "{outsider}");
     server.signal(Signal::TERM);
     server.wait_exit(wait::LONG);
     command.args(["--allow", "198.18.0.0/15"]);
     let _server = Process::spawn("muster dns", &mut command);
     wait::until("outside clients to be answered", wait::LONG, || {
-        let told = dig(&format!("+short @{address} shop.muster.internal"));
-        if told == "10.0.0.1\n" {
+        let output = dig(&format!("+short @{address} shop.muster.internal"));
+        if output == "10.0.0.1\n" {
             Ok(())
         } else {
-            Err(told)
+            Err(output)
         }
     });
 }
@@ -735,11 +740,11 @@ fn up_answers_for_its_services() {
     let client = Etcdctl::new(Release::V3_5, &endpoint);
     put(&client, "/services/shop/h:a:80", "10.0.0.1:80");
     wait::until("the service to have a name", wait::LONG, || {
-        let told = dig(&format!("+short -p {port} @127.0.0.1 shop.test.internal"));
-        if told == "10.0.0.1\n" {
+        let output = dig(&format!("+short -p {port} @127.0.0.1 shop.test.internal"));
+        if output == "10.0.0.1\n" {
             Ok(())
         } else {
-            Err(told)
+            Err(output)
         }
     });
     up.signal(Signal::TERM);

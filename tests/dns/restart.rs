@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, wait};
 
 use super::{MUSTER, dig, put};
@@ -20,7 +20,7 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        let store = Store::start(Maker::Muster(MUSTER.into()));
+        let store = Store::start(StoreKind::Muster(MUSTER.into()));
         put(&store.client(), "/services/shop/h:a:80", "10.0.0.1:80");
         put(&store.client(), "/services/old/h:b:80", "10.0.0.2:80");
         Self {

@@ -1,6 +1,6 @@
 //! The ways from other programs, walked against a real etcd 3.5.
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, programs};
 
 use crate::guides::script::{Shell, blocks, document};
@@ -31,7 +31,7 @@ fn walk(heading: &str, old: Option<&Store>) {
 fn from_etcd_by_a_snapshot() {
     walk(
         "From etcd, with a snapshot",
-        Some(&Store::start(Maker::Etcd)),
+        Some(&Store::start(StoreKind::Etcd)),
     );
 }
 
@@ -39,7 +39,7 @@ fn from_etcd_by_a_snapshot() {
 fn from_etcd_while_it_runs() {
     walk(
         "From etcd, with a live mirror",
-        Some(&Store::start(Maker::Etcd)),
+        Some(&Store::start(StoreKind::Etcd)),
     );
 }
 

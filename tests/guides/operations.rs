@@ -1,7 +1,7 @@
 //! The way back from a backup, as the page on operations has it, beside a store that runs.
 
 use end_to_end::port;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 use crate::guides::script::{Shell, blocks, document};
 use crate::guides::{MUSTER, TIMEOUT, path_with};
@@ -10,7 +10,7 @@ const DOCUMENT: &str = "operations.md";
 
 #[test]
 fn the_backup_guide_s_commands_work() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let mut shell = Shell::start(&[
         ("PATH", path_with(&[])),
         ("STORE", store.endpoint()),

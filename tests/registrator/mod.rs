@@ -7,26 +7,26 @@ mod verbs;
 use std::path::PathBuf;
 
 use end_to_end::agents::{Agent, TTL_SECONDS};
-use end_to_end::complaint::Complaint;
 use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::error_output::ErrorOutput;
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::process::Process;
 use end_to_end::registry::Service;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// One store, one unique service name, and the machine's engine.
-struct Scene {
+struct Fixture {
     store: Store,
     engine: Engine,
     service: Service,
 }
 
-impl Scene {
-    fn new(maker: Maker) -> Self {
-        let store = Store::start(maker);
+impl Fixture {
+    fn new(store_kind: StoreKind) -> Self {
+        let store = Store::start(store_kind);
         let service = Service::new(store.client());
         Self {
             store,
@@ -49,61 +49,61 @@ impl Scene {
 }
 
 /// Runs a test against both stores.
-fn on_both(test: impl Fn(&Scene)) {
-    for maker in [Maker::Muster(PathBuf::from(MUSTER)), Maker::Etcd] {
-        test(&Scene::new(maker));
+fn on_both(test: impl Fn(&Fixture)) {
+    for store_kind in [StoreKind::Muster(PathBuf::from(MUSTER)), StoreKind::Etcd] {
+        test(&Fixture::new(store_kind));
     }
 }
 
 #[test]
 fn containers_started_before_during_and_after_the_first_sync_are_registered() {
-    on_both(|scene| {
-        let before = scene.web();
-        let mut agent = scene.agent();
+    on_both(|fixture| {
+        let before = fixture.web();
+        let mut agent = fixture.agent();
         let during = std::thread::scope(|scope| {
-            let starting = scope.spawn(|| (0..3).map(|_| scene.web()).collect::<Vec<_>>());
+            let starting = scope.spawn(|| (0..3).map(|_| fixture.web()).collect::<Vec<_>>());
             agent.start();
             starting.join().expect("containers")
         });
         let mut all: Vec<&Container> = during.iter().collect();
         all.push(&before);
-        scene.service.becomes(&all);
-        let after = scene.web();
+        fixture.service.becomes(&all);
+        let after = fixture.web();
         all.push(&after);
-        scene.service.becomes(&all);
+        fixture.service.becomes(&all);
     });
 }
 
 #[test]
 fn killed_stopped_and_removed_containers_leave_and_restarted_ones_return() {
-    on_both(|scene| {
-        let _agent = scene.agent().started();
-        let stays = scene.web();
+    on_both(|fixture| {
+        let _agent = fixture.agent().started();
+        let stays = fixture.web();
         for verb in [&["kill"][..], &["stop", "--time=0"], &["rm", "--force"]] {
-            let goes = scene.web();
-            scene.service.becomes(&[&stays, &goes]);
-            goes.does(verb);
-            scene.service.becomes(&[&stays]);
+            let goes = fixture.web();
+            fixture.service.becomes(&[&stays, &goes]);
+            goes.docker(verb);
+            fixture.service.becomes(&[&stays]);
         }
-        stays.does(&["restart", "--time=0"]);
-        scene.service.becomes(&[&stays]);
-        stays.does(&["stop", "--time=0"]);
-        scene.service.becomes(&[]);
-        stays.does(&["start"]);
-        scene.service.becomes(&[&stays]);
+        stays.docker(&["restart", "--time=0"]);
+        fixture.service.becomes(&[&stays]);
+        stays.docker(&["stop", "--time=0"]);
+        fixture.service.becomes(&[]);
+        stays.docker(&["start"]);
+        fixture.service.becomes(&[&stays]);
     });
 }
 
 #[test]
 fn a_paused_container_is_not_offered_and_comes_back() {
-    on_both(|scene| {
-        let _agent = scene.agent().started();
-        let container = scene.web();
-        scene.service.becomes(&[&container]);
-        container.does(&["pause"]);
+    on_both(|fixture| {
+        let _agent = fixture.agent().started();
+        let container = fixture.web();
+        fixture.service.becomes(&[&container]);
+        container.docker(&["pause"]);
         // Gone, or marked as not up: either way it gets no traffic.
         wait::until("the paused container not to be offered", wait::LONG, || {
-            let records = scene.service.records()?;
+            let records = fixture.service.records()?;
             if records
                 .iter()
                 .all(|(_, value)| !value.contains("\"state\":\"up\""))
@@ -113,9 +113,9 @@ fn a_paused_container_is_not_offered_and_comes_back() {
                 Err(format!("{records:?}"))
             }
         });
-        container.does(&["unpause"]);
+        container.docker(&["unpause"]);
         wait::until("the container to be offered again", wait::LONG, || {
-            let records = scene.service.records()?;
+            let records = fixture.service.records()?;
             if records
                 .iter()
                 .any(|(_, value)| value.contains("\"state\":\"up\""))
@@ -130,10 +130,10 @@ fn a_paused_container_is_not_offered_and_comes_back() {
 
 #[test]
 fn a_stopped_crash_loop_leaves_no_registration() {
-    on_both(|scene| {
-        let _agent = scene.agent().started();
+    on_both(|fixture| {
+        let _agent = fixture.agent().started();
         let container =
-            scene.web_with(|spec| spec.env("CRASH_MS", "100").option("--restart=always"));
+            fixture.web_with(|spec| spec.env("CRASH_MS", "100").option("--restart=always"));
         wait::until("a few crashes", wait::LONG, || {
             let count = container.inspect("{{.RestartCount}}")?;
             if count.parse::<u32>().is_ok_and(|count| count >= 4) {
@@ -142,81 +142,81 @@ fn a_stopped_crash_loop_leaves_no_registration() {
                 Err(count)
             }
         });
-        container.does(&["stop", "--time=0"]);
-        scene.service.becomes(&[]);
+        container.docker(&["stop", "--time=0"]);
+        fixture.service.becomes(&[]);
     });
 }
 
 #[test]
 fn an_agent_killed_and_started_again_changes_nothing_that_did_not_change() {
-    on_both(|scene| {
-        let mut agent = scene.agent().started();
-        let first = scene.web();
-        let second = scene.web();
-        scene.service.becomes(&[&first, &second]);
-        let watch = scene.service.watch();
+    on_both(|fixture| {
+        let mut agent = fixture.agent().started();
+        let first = fixture.web();
+        let second = fixture.web();
+        fixture.service.becomes(&[&first, &second]);
+        let watch = fixture.service.watch();
         agent.kill();
         agent.start();
         // It is back when it registers a new container; another service's container, so that this one stays untouched.
-        let other = Service::new(scene.store.client());
-        let newcomer = web::start(&scene.engine, other.name());
-        other.becomes(&[&newcomer]);
+        let other = Service::new(fixture.store.client());
+        let new_container = web::start(&fixture.engine, other.name());
+        other.becomes(&[&new_container]);
         // Longer than the lease would have lived without keep-alives.
         let span = std::time::Duration::from_secs(u64::from(TTL_SECONDS) + 3);
         wait::stays("no event for containers that did not change", span, || {
             watch.holds()
         });
-        scene.service.becomes(&[&first, &second]);
+        fixture.service.becomes(&[&first, &second]);
     });
 }
 
 #[test]
 fn changes_made_while_the_agent_was_down_are_applied_at_its_start() {
-    on_both(|scene| {
-        let mut agent = scene.agent().started();
-        let stays = scene.web();
-        let goes = scene.web();
-        scene.service.becomes(&[&stays, &goes]);
+    on_both(|fixture| {
+        let mut agent = fixture.agent().started();
+        let stays = fixture.web();
+        let goes = fixture.web();
+        fixture.service.becomes(&[&stays, &goes]);
         agent.kill();
-        goes.does(&["rm", "--force"]);
-        let comes = scene.web();
+        goes.docker(&["rm", "--force"]);
+        let comes = fixture.web();
         agent.start();
-        scene.service.becomes(&[&stays, &comes]);
+        fixture.service.becomes(&[&stays, &comes]);
     });
 }
 
 #[test]
 fn an_agent_that_stays_away_loses_its_keys_after_the_ttl() {
-    on_both(|scene| {
-        let mut agent = scene.agent().started();
-        let container = scene.web();
-        scene.service.becomes(&[&container]);
+    on_both(|fixture| {
+        let mut agent = fixture.agent().started();
+        let container = fixture.web();
+        fixture.service.becomes(&[&container]);
         agent.kill();
         // etcd's lessor adds up to a second or two of its own.
-        scene.service.becomes(&[]);
+        fixture.service.becomes(&[]);
         agent.start();
-        scene.service.becomes(&[&container]);
+        fixture.service.becomes(&[&container]);
     });
 }
 
 #[test]
 fn an_agent_exits_cleanly_on_a_stop_signal() {
-    on_both(|scene| {
-        let mut agent = scene.agent().started();
-        let container = scene.web();
-        scene.service.becomes(&[&container]);
+    on_both(|fixture| {
+        let mut agent = fixture.agent().started();
+        let container = fixture.web();
+        fixture.service.becomes(&[&container]);
         agent.stop();
     });
 }
 
 #[test]
 fn a_container_without_ports_is_skipped_and_affects_no_other() {
-    on_both(|scene| {
-        let mut agent = scene.agent().started();
+    on_both(|fixture| {
+        let mut agent = fixture.agent().started();
         // The image exposes 8080; host networking leaves it without an address of its own.
-        let without = scene.web_with(|spec| spec.option("--network=none"));
-        let with = scene.web();
-        scene.service.becomes(&[&with]);
+        let without = fixture.web_with(|spec| spec.option("--network=none"));
+        let with = fixture.web();
+        fixture.service.becomes(&[&with]);
         drop(without);
         assert!(agent.process().exited().is_none());
     });
@@ -224,13 +224,13 @@ fn a_container_without_ports_is_skipped_and_affects_no_other() {
 
 #[test]
 fn two_containers_with_one_name_are_two_instances_of_one_service() {
-    on_both(|scene| {
-        let _agent = scene.agent().started();
-        let containers: Vec<Container> = (0..3).map(|_| scene.web()).collect();
-        scene
+    on_both(|fixture| {
+        let _agent = fixture.agent().started();
+        let containers: Vec<Container> = (0..3).map(|_| fixture.web()).collect();
+        fixture
             .service
             .becomes(&containers.iter().collect::<Vec<_>>());
-        let records = scene.service.records().unwrap();
+        let records = fixture.service.records().unwrap();
         let addresses: std::collections::BTreeSet<_> = records
             .iter()
             .map(|(_, value)| record(value)["address"].to_string())
@@ -245,15 +245,15 @@ fn record(value: &str) -> serde_json::Value {
 
 #[test]
 fn values_with_quotes_and_newlines_arrive_whole() {
-    on_both(|scene| {
-        let _agent = scene.agent().started();
+    on_both(|fixture| {
+        let _agent = fixture.agent().started();
         let awkward = "say \"hi\"\nthen {{ leave }} \\ and ünïcödé";
-        let container = scene.web_with(|spec| {
+        let container = fixture.web_with(|spec| {
             spec.label("SERVICE_AWKWARD", awkward)
                 .label("SERVICE_TAGS", "a,b \"c\"")
         });
-        scene.service.becomes(&[&container]);
-        let (_, value) = scene.service.records().unwrap().remove(0);
+        fixture.service.becomes(&[&container]);
+        let (_, value) = fixture.service.records().unwrap().remove(0);
         let record = record(&value);
         assert_eq!(
             record["meta"]["AWKWARD"]
@@ -272,14 +272,17 @@ fn values_with_quotes_and_newlines_arrive_whole() {
 
 #[test]
 fn the_layout_of_registrator_writes_address_and_port() {
-    on_both(|scene| {
-        let _agent = scene.agent().with(&["--layout", "registrator"]).started();
-        let container = scene.web();
+    on_both(|fixture| {
+        let _agent = fixture.agent().with(&["--layout", "registrator"]).started();
+        let container = fixture.web();
         let expected = format!("{}:8080", container.address());
         wait::until("a key with address and port", wait::LONG, || {
-            let client = scene.store.client();
+            let client = fixture.store.client();
             let all = client.keys("/")?;
-            for key in all.iter().filter(|key| key.contains(scene.service.name())) {
+            for key in all
+                .iter()
+                .filter(|key| key.contains(fixture.service.name()))
+            {
                 if client.value(key)?.as_deref() == Some(expected.as_str()) {
                     return Ok(());
                 }
@@ -291,7 +294,7 @@ fn the_layout_of_registrator_writes_address_and_port() {
 
 #[test]
 fn a_store_that_comes_late_or_goes_and_returns_is_waited_for() {
-    let mut store = Store::prepare(Maker::Muster(PathBuf::from(MUSTER)));
+    let mut store = Store::prepare(StoreKind::Muster(PathBuf::from(MUSTER)));
     let engine = Engine::of_machine();
     let service = Service::new(store.client());
     let mut agent = Agent::registrator(MUSTER, &engine, &store.endpoint()).started();
@@ -300,7 +303,7 @@ fn a_store_that_comes_late_or_goes_and_returns_is_waited_for() {
     service.becomes(&[&first]);
     store.kill();
     let second = web::start(&engine, service.name());
-    first.does(&["kill"]);
+    first.docker(&["kill"]);
     assert!(agent.process().exited().is_none());
     store.restart();
     service.becomes(&[&second]);
@@ -308,7 +311,7 @@ fn a_store_that_comes_late_or_goes_and_returns_is_waited_for() {
 
 #[test]
 fn a_docker_socket_that_is_not_there_is_waited_for() {
-    let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+    let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
     let folder = tempfile::tempdir().expect("temporary folder");
     let socket = folder.path().join("docker.sock");
     let service = Service::new(store.client());
@@ -326,15 +329,15 @@ fn a_docker_socket_that_is_not_there_is_waited_for() {
 
 #[test]
 fn gliderlabs_command_line_writes_gliderlabs_keys() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let folder = tempfile::tempdir().expect("temporary folder");
         let link = folder.path().join("registrator");
         std::os::unix::fs::symlink(MUSTER, &link).expect("link");
-        let endpoint = scene.store.endpoint();
+        let endpoint = fixture.store.endpoint();
         let host = endpoint.trim_start_matches("http://");
         let mut command = std::process::Command::new(&link);
         command
-            .env("DOCKER_HOST", scene.engine.address())
+            .env("DOCKER_HOST", fixture.engine.address())
             .args([
                 "-internal",
                 "-ttl",
@@ -354,21 +357,21 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
             ])
             .arg(format!("etcd://{host}/compat"));
         let container = web::start_with(
-            &scene.engine,
-            &Spec::web(scene.service.name()).env("SERVICE_8080_TCP_REGION", "eu"),
+            &fixture.engine,
+            &Spec::web(fixture.service.name()).env("SERVICE_8080_TCP_REGION", "eu"),
         );
-        let node = scene
+        let node = fixture
             .engine
             .run(&["info", "--format", "{{.Name}}"])
             .unwrap();
         let name = container.inspect("{{.Name}}").unwrap();
-        let client = scene.store.client();
+        let client = fixture.store.client();
         // Keys that upstream left, and keys that only look similar: on a lease, with another value, of another host, elsewhere.
         let lease = client.run(&["lease", "grant", "600"]);
         let lease = format!("--lease={}", lease.split(' ').nth(1).expect("an id"));
         let left = format!("/compat/gone/{node}:gone:80");
         let container_name = name.trim_start_matches('/');
-        let service = scene.service.name();
+        let service = fixture.service.name();
         let key = format!("/compat/{service}/{node}:{container_name}:8080");
         let _ = client.run(&["put", &left, "10.0.0.9:80"]);
         let _ = client.run(&["put", &key, "10.0.0.9:80"]);
@@ -387,7 +390,7 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
         let _agent = Process::spawn("registrator", &mut command);
         let value = format!("{}:8080", container.address());
         wait::until("upstream's key", wait::LONG, || {
-            let client = scene.store.client();
+            let client = fixture.store.client();
             match client.value(&key)? {
                 Some(found) if found == value => Ok(()),
                 other => Err(format!(
@@ -407,9 +410,9 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
         for other in &others {
             assert!(client.value(other).unwrap().is_some(), "{other} went");
         }
-        container.does(&["kill"]);
+        container.docker(&["kill"]);
         wait::until("the key to go", wait::LONG, || {
-            match scene.store.client().value(&key)? {
+            match fixture.store.client().value(&key)? {
                 None => Ok(()),
                 Some(_) => Err(key.clone()),
             }
@@ -419,20 +422,20 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
 
 #[test]
 fn a_second_agent_for_one_node_becomes_a_standby() {
-    on_both(|scene| {
+    on_both(|fixture| {
         // A standby may adopt the lease with only a third of the TTL left. That third must outlast a stall.
         let start = |more: &[&str]| {
             let mut command = std::process::Command::new(MUSTER);
             command
                 .args(["registrator", "--internal", "--node", "here", "--ttl", "10"])
-                .args(["--endpoints", &scene.store.endpoint()])
-                .args(["--docker-host", &scene.engine.address()]);
+                .args(["--endpoints", &fixture.store.endpoint()])
+                .args(["--docker-host", &fixture.engine.address()]);
             Process::spawn("registrator", command.args(more))
         };
         let mut first = start(&[]);
-        let container = scene.web();
-        scene.service.becomes(&[&container]);
-        let watch = scene.service.watch();
+        let container = fixture.web();
+        fixture.service.becomes(&[&container]);
+        let watch = fixture.service.watch();
         // The watch is another process and lags behind the store.
         let has_events = |count: usize| {
             let events = wait::until("the watch to catch up", wait::LONG, || {
@@ -444,30 +447,32 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
             assert_eq!(events.len(), count, "{events:?}");
         };
         let mut second = start(&[]);
-        let says = "another agent is active for node here";
-        second.wait_line(says, wait::LONG);
+        let mentions = "another agent is active for node here";
+        second.wait_line(mentions, wait::LONG);
         // It writes nothing and takes nothing away, also when the first one keeps working.
-        let newcomer = scene.web();
-        scene.service.becomes(&[&container, &newcomer]);
+        let new_container = fixture.web();
+        fixture.service.becomes(&[&container, &new_container]);
         has_events(1);
         // When the first one dies, the second takes over automatically.
         first.kill();
-        let third = scene.web();
-        scene.service.becomes(&[&container, &newcomer, &third]);
+        let third = fixture.web();
+        fixture
+            .service
+            .becomes(&[&container, &new_container, &third]);
         has_events(2);
         // A third agent takes over because of its flag; the second then becomes a standby.
-        let mut heir = start(&["--takeover"]);
-        heir.wait_line("taking over from process", wait::LONG);
+        let mut successor = start(&["--takeover"]);
+        successor.wait_line("taking over from process", wait::LONG);
         // That line precedes the write. The second agent notices only when a write of its own fails.
-        let pid = format!("\"pid\":{},", heir.pid());
+        let pid = format!("\"pid\":{},", successor.pid());
         wait::until("the third agent's presence key", wait::LONG, || {
-            let found = scene.store.client().value("/muster/agents/here")?;
+            let found = fixture.store.client().value("/muster/agents/here")?;
             let found = found.unwrap_or_default();
             found.contains(&pid).then_some(()).ok_or(found)
         });
         drop(third);
         second.wait_line("has taken over this node", wait::LONG);
-        scene.service.becomes(&[&container, &newcomer]);
+        fixture.service.becomes(&[&container, &new_container]);
         has_events(3);
     });
 }
@@ -478,7 +483,7 @@ const ALLOCATED_KIB_MAX: u64 = 17 << 10;
 #[test]
 fn a_thousand_containers_take_little_memory() {
     const CONTAINERS: usize = 1_000;
-    let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
+    let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
     let service = Service::new(store.client());
     let fake = FakeEngine::start();
     for number in 0..CONTAINERS {
@@ -519,8 +524,14 @@ fn a_thousand_containers_take_little_memory() {
 
 #[test]
 fn wrong_flags_are_refused_with_a_suggestion() {
-    let complaint =
-        Complaint::of(std::process::Command::new(MUSTER).args(["registrator", "--endpoint", "x"]));
-    complaint.names(&["--endpoint"]);
-    assert!(complaint.hint.contains("--endpoints"), "{complaint:?}");
+    let error_output = ErrorOutput::of(std::process::Command::new(MUSTER).args([
+        "registrator",
+        "--endpoint",
+        "x",
+    ]));
+    error_output.names(&["--endpoint"]);
+    assert!(
+        error_output.hint.contains("--endpoints"),
+        "{error_output:?}"
+    );
 }

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use end_to_end::docker::{Engine, Spec};
-use end_to_end::store::Maker;
+use end_to_end::store::StoreKind;
 use end_to_end::{wait, web};
 
-use super::{MUSTER, Scene, on_both, record};
+use super::{Fixture, MUSTER, on_both, record};
 
 /// A verb's output and exit status, with the fixture's own flags.
-fn asked(scene: &Scene, words: &[&str]) -> (String, i32) {
-    let mut command = scene.agent().with(words).command();
+fn asked(fixture: &Fixture, words: &[&str]) -> (String, i32) {
+    let mut command = fixture.agent().with(words).command();
     let output = command.output().expect("run a verb");
     let text = [&output.stdout[..], &output.stderr].concat();
     let text = String::from_utf8(text).expect("text");
@@ -20,26 +20,26 @@ fn asked(scene: &Scene, words: &[&str]) -> (String, i32) {
 
 #[test]
 fn verbs_report_the_current_and_the_planned_state() {
-    let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
-    let container = scene.web_with(|spec| spec.label("muster.nmae", "x"));
+    let fixture = Fixture::new(StoreKind::Muster(PathBuf::from(MUSTER)));
+    let container = fixture.web_with(|spec| spec.label("muster.nmae", "x"));
     let name = container.inspect("{{.Name}}").unwrap();
     let name = name.trim_start_matches('/');
-    let (text, status) = asked(&scene, &["plan"]);
+    let (text, status) = asked(&fixture, &["plan"]);
     let key = format!(
         "/services/{}/here-{}-8080",
-        scene.service.name(),
+        fixture.service.name(),
         container.short_id()
     );
     assert!(
         status == 2 && text.contains(&format!("+ {key} = {{")),
         "{status}: {text}"
     );
-    let _agent = scene.agent().started();
-    scene.service.becomes(&[&container]);
+    let _agent = fixture.agent().started();
+    fixture.service.becomes(&[&container]);
     // Others' containers may come and go; this one is as it should be.
-    let (text, _) = asked(&scene, &["plan"]);
+    let (text, _) = asked(&fixture, &["plan"]);
     assert!(!text.contains(&key), "{text}");
-    let (text, status) = asked(&scene, &["explain", name]);
+    let (text, status) = asked(&fixture, &["explain", name]);
     assert_eq!(status, 0, "{text}");
     for part in [
         "name from SERVICE_NAME",
@@ -49,42 +49,42 @@ fn verbs_report_the_current_and_the_planned_state() {
     ] {
         assert!(text.contains(part), "{part} in {text}");
     }
-    let (text, status) = asked(&scene, &["explain", container.short_id(), "--json"]);
-    let told: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    let (text, status) = asked(&fixture, &["explain", container.short_id(), "--json"]);
+    let output: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(
-        told["ports"][0]["keys"][0]["same"], true,
+        output["ports"][0]["keys"][0]["same"], true,
         "{status}: {text}"
     );
-    let (text, status) = asked(&scene, &["lint", name]);
+    let (text, status) = asked(&fixture, &["lint", name]);
     assert!(
         status == 1 && text.contains("did you mean name?"),
         "{status}: {text}"
     );
-    let (text, status) = asked(&scene, &["list"]);
+    let (text, status) = asked(&fixture, &["list"]);
     assert!(status == 0 && text.contains(&key), "{status}: {text}");
-    let (text, status) = asked(&scene, &["doctor"]);
+    let (text, status) = asked(&fixture, &["doctor"]);
     assert!(
         status == 0 && text.contains("ok     engine") && text.contains("ok     agent"),
         "{status}: {text}"
     );
-    let (text, status) = asked(&scene, &["explain", "nobody-has-this-name"]);
+    let (text, status) = asked(&fixture, &["explain", "nobody-has-this-name"]);
     assert!(
         status == 1 && text.contains("there is no container"),
         "{status}: {text}"
     );
     // The agent runs the health check; the verbs do not, and use the agent's result.
-    let asked_for = scene.web_with(|spec| spec.label("muster.check.http", "/"));
-    scene.service.becomes(&[&container, &asked_for]);
-    let (text, _) = asked(&scene, &["plan"]);
+    let asked_for = fixture.web_with(|spec| spec.label("muster.check.http", "/"));
+    fixture.service.becomes(&[&container, &asked_for]);
+    let (text, _) = asked(&fixture, &["plan"]);
     assert!(!text.contains(asked_for.short_id()), "{text}");
-    let (text, _) = asked(&scene, &["explain", asked_for.short_id()]);
+    let (text, _) = asked(&fixture, &["explain", asked_for.short_id()]);
     assert!(text.contains("in the store"), "{text}");
-    let (text, status) = asked(&scene, &["drain", "service/no-such-service"]);
+    let (text, status) = asked(&fixture, &["drain", "service/no-such-service"]);
     assert!(
         status == 0 && text.contains("note: no registered instance matches"),
         "{status}: {text}"
     );
-    let (text, status) = asked(&scene, &["explian", "x"]);
+    let (text, status) = asked(&fixture, &["explian", "x"]);
     assert!(
         status == 2 && text.contains("did you mean explain?"),
         "{status}: {text}"
@@ -93,16 +93,16 @@ fn verbs_report_the_current_and_the_planned_state() {
 
 #[test]
 fn verbs_use_the_running_agent_s_settings() {
-    let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
-    let container = scene.web();
-    let (engine, endpoint) = (scene.engine.address(), scene.store.endpoint());
+    let fixture = Fixture::new(StoreKind::Muster(PathBuf::from(MUSTER)));
+    let container = fixture.web();
+    let (engine, endpoint) = (fixture.engine.address(), fixture.store.endpoint());
     let bare = ["--docker-host", &engine, "--endpoints", &endpoint];
-    let ask = |words: &[&str]| said(&[&bare[..], &["--node", "here"], words].concat());
+    let ask = |words: &[&str]| outcome(&[&bare[..], &["--node", "here"], words].concat());
     // It is not published, and by the defaults only that counts.
     let (text, _) = ask(&["explain", container.short_id()]);
     assert!(text.contains("it is not published"), "{text}");
-    let _agent = scene.agent().started();
-    scene.service.becomes(&[&container]);
+    let _agent = fixture.agent().started();
+    fixture.service.becomes(&[&container]);
     // The agent publishes its settings shortly after it has applied them.
     wait::until("the agent's settings to be known", wait::LONG, || {
         let (text, _) = ask(&["explain", container.short_id()]);
@@ -116,7 +116,7 @@ fn verbs_use_the_running_agent_s_settings() {
 }
 
 /// The output and exit status of `muster registrator` with these arguments.
-fn said(words: &[&str]) -> (String, i32) {
+fn outcome(words: &[&str]) -> (String, i32) {
     let mut command = std::process::Command::new(MUSTER);
     let output = command.arg("registrator").args(words).output();
     let output = output.expect("run a verb");
@@ -127,14 +127,14 @@ fn said(words: &[&str]) -> (String, i32) {
 
 #[test]
 fn verbs_cover_all_engines() {
-    let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
-    let near = scene.engine.address();
+    let fixture = Fixture::new(StoreKind::Muster(PathBuf::from(MUSTER)));
+    let near = fixture.engine.address();
     // The same engine by another path is another engine to the agent.
     let folder = tempfile::tempdir().expect("temporary folder");
     let far = folder.path().join("far.sock");
     std::os::unix::fs::symlink(near.trim_start_matches("unix://"), &far).expect("link");
     let engines = format!("near={near},far=unix://{}", far.display());
-    let endpoint = scene.store.endpoint();
+    let endpoint = fixture.store.endpoint();
     let settings = [
         "--docker-host",
         &engines,
@@ -142,11 +142,11 @@ fn verbs_cover_all_engines() {
         &endpoint,
         "--internal",
     ];
-    let ask = |words: &[&str]| said(&[&settings[..], words].concat());
-    let container = scene.web();
+    let ask = |words: &[&str]| outcome(&[&settings[..], words].concat());
+    let container = fixture.web();
     let id = container.short_id();
-    let keys =
-        ["near", "far"].map(|node| format!("/services/{}/{node}-{id}-8080", scene.service.name()));
+    let keys = ["near", "far"]
+        .map(|node| format!("/services/{}/{node}-{id}-8080", fixture.service.name()));
     let (text, status) = ask(&["plan"]);
     assert!(
         status == 2
@@ -162,7 +162,7 @@ fn verbs_cover_all_engines() {
         .args(["--ttl", "5"]);
     let _agent = end_to_end::process::Process::spawn("registrator", &mut command);
     let settings = [&settings[..], &["--ttl", "5"]].concat();
-    let ask = |words: &[&str]| said(&[&settings[..], words].concat());
+    let ask = |words: &[&str]| outcome(&[&settings[..], words].concat());
     wait::until("both nodes' keys", wait::LONG, || {
         let (text, status) = ask(&["list"]);
         if status == 0 && keys.iter().all(|key| text.contains(key)) {
@@ -216,7 +216,7 @@ fn verbs_read_other_registries() {
             "--ttl",
             "10s",
         ];
-        let ask = |words: &[&str]| said(&[&settings[..], words].concat());
+        let ask = |words: &[&str]| outcome(&[&settings[..], words].concat());
         let (text, status) = ask(&["plan"]);
         assert!(status == 2 && text.contains(&name), "{status}: {text}");
         let mut command = std::process::Command::new(MUSTER);
@@ -244,9 +244,9 @@ fn verbs_read_other_registries() {
         let (text, _) = ask(&["plan"]);
         assert!(!text.contains(&name), "{registry}: {text}");
         let (text, status) = ask(&["explain", container.short_id(), "--json"]);
-        let told: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        let output: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         assert_eq!(
-            told["ports"][0]["keys"][0]["same"], true,
+            output["ports"][0]["keys"][0]["same"], true,
             "{status}: {text}"
         );
         let (text, status) = ask(&["doctor"]);
@@ -286,25 +286,25 @@ fn verbs_read_other_registries() {
 
 #[test]
 fn a_drained_container_leaves_waits_and_stops() {
-    on_both(|scene| {
+    on_both(|fixture| {
         let layouts = &["--layout", "native,registrator=/compat"];
-        let _agent = scene.agent().with(layouts).started();
-        let stays = scene.web();
-        let goes = scene.web_with(|spec| spec.label("muster.drain.delay", "200ms"));
-        scene.service.becomes(&[&stays, &goes]);
+        let _agent = fixture.agent().with(layouts).started();
+        let stays = fixture.web();
+        let goes = fixture.web_with(|spec| spec.label("muster.drain.delay", "200ms"));
+        fixture.service.becomes(&[&stays, &goes]);
         let name = goes.inspect("{{.Name}}").unwrap();
         let name = name.trim_start_matches('/');
-        let compat = format!("/compat/{}/", scene.service.name());
-        let offered = || scene.store.client().keys(&compat).expect("keys").len();
+        let compat = format!("/compat/{}/", fixture.service.name());
+        let offered = || fixture.store.client().keys(&compat).expect("keys").len();
         let verb = |words: &[&str]| {
-            let (text, status) = asked(scene, &[&layouts[..], words].concat());
+            let (text, status) = asked(fixture, &[&layouts[..], words].concat());
             assert_eq!(status, 0, "{text}");
             text
         };
         verb(&["drain", name, "--wait", "--reason", "a test"]);
         assert_eq!(offered(), 1);
         let states = |want: &str| {
-            let records = scene.service.records().expect("records");
+            let records = fixture.service.records().expect("records");
             let states: Vec<String> = records
                 .iter()
                 .map(|(_, value)| record(value)["state"].to_string())
@@ -314,17 +314,17 @@ fn a_drained_container_leaves_waits_and_stops() {
         states("draining");
         assert!(verb(&["overrides"]).contains("a test"));
         // It holds over a restart of the container.
-        goes.does(&["restart", "--time=0"]);
+        goes.docker(&["restart", "--time=0"]);
         // The record of the previous run may still be there.
         let started_at = goes.inspect("{{.State.StartedAt}}").unwrap();
         let restarted = wait::until("the record of the new run", wait::LONG, || {
-            let records = scene.service.records()?;
+            let records = fixture.service.records()?;
             let mut all = records.iter().map(|(_, value)| record(value));
             all.find(|one| one["container"]["started_at"] == started_at.as_str())
                 .ok_or_else(|| format!("{records:?}"))
         });
         assert_eq!(restarted["state"], "draining");
-        scene.service.becomes(&[&stays, &goes]);
+        fixture.service.becomes(&[&stays, &goes]);
         assert_eq!(offered(), 1);
         let both_are_offered = |what: &str| {
             wait::until(what, wait::LONG, || match offered() {
@@ -335,7 +335,7 @@ fn a_drained_container_leaves_waits_and_stops() {
         verb(&["undrain", name]);
         both_are_offered("the drain to end");
         // A whole service, for a while.
-        let service = format!("service/{}", scene.service.name());
+        let service = format!("service/{}", fixture.service.name());
         verb(&["maintenance", &service, "--wait", "--for", "10m"]);
         states("maintenance");
         // Shortened only now: a stall could hide a state that lasts 2 s.
@@ -343,7 +343,7 @@ fn a_drained_container_leaves_waits_and_stops() {
         both_are_offered("the maintenance to expire");
         verb(&["weight", name, "7"]);
         wait::until("the weight", wait::LONG, || {
-            let records = scene.service.records()?;
+            let records = fixture.service.records()?;
             let found = records
                 .iter()
                 .any(|(_, value)| record(value)["weight"] == 7);
@@ -355,32 +355,39 @@ fn a_drained_container_leaves_waits_and_stops() {
         });
         let text = verb(&["drain", name, "--then", "stop"]);
         assert!(text.contains("stopped after"), "{text}");
-        scene.service.becomes(&[&stays]);
+        fixture.service.becomes(&[&stays]);
         assert_eq!(goes.inspect("{{.State.Status}}").unwrap(), "exited");
-        goes.does(&["start"]);
-        scene.service.becomes(&[&stays, &goes]);
+        goes.docker(&["start"]);
+        fixture.service.becomes(&[&stays, &goes]);
         both_are_offered("the stop to have ended the drain");
     });
 }
 
 #[test]
 fn a_container_that_ignores_its_stop_signal_is_stopped_within_the_timeout() {
-    let scene = Scene::new(Maker::Muster(PathBuf::from(MUSTER)));
-    let _agent = scene.agent().started();
+    let fixture = Fixture::new(StoreKind::Muster(PathBuf::from(MUSTER)));
+    let _agent = fixture.agent().started();
     // The stop timeout of the container, `--timeout`, and the seconds that the process may get after the signal.
     for (own, timeout, grace) in [("1", "6s", 1..=5), ("7", "6s", 7..=7)] {
-        let deaf = scene.web_with(|spec| {
+        let ignoring = fixture.web_with(|spec| {
             spec.option("--stop-signal=SIGWINCH")
                 .option(&format!("--stop-timeout={own}"))
         });
-        scene.service.becomes(&[&deaf]);
-        let words = ["drain", deaf.id(), "--then", "stop", "--timeout", timeout];
+        fixture.service.becomes(&[&ignoring]);
+        let words = [
+            "drain",
+            ignoring.id(),
+            "--then",
+            "stop",
+            "--timeout",
+            timeout,
+        ];
         let begun = Instant::now();
-        let (text, status) = asked(&scene, &words);
+        let (text, status) = asked(&fixture, &words);
         assert_eq!(status, 0, "{text}");
         let mut notes = grace.map(|seconds| format!(" has {seconds} s to finish"));
         assert!(notes.any(|note| text.contains(&note)), "{text}");
         assert!(begun.elapsed() < Duration::from_secs(50), "{text}");
-        assert_eq!(deaf.inspect("{{.State.ExitCode}}").unwrap(), "137");
+        assert_eq!(ignoring.inspect("{{.State.ExitCode}}").unwrap(), "137");
     }
 }

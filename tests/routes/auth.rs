@@ -9,10 +9,10 @@ use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait, web};
 
-use super::{MUSTER, Scene};
+use super::{Fixture, MUSTER};
 
 /// Each user is named after the kind of the hash. The password is `secret`.
 const USERS: [&str; 4] = [
@@ -125,36 +125,36 @@ impl Site {
 }
 
 fn built_in(proxy: &str, kinds: &[&str]) {
-    let scene = Scene::start(proxy);
-    let host = format!("auth-{}.localhost", scene.proxy.port());
+    let fixture = Fixture::start(proxy);
+    let host = format!("auth-{}.localhost", fixture.proxy.port());
     let site = Site::start(&host);
-    site.is_served_by(scene.proxy, kinds, 403);
+    site.is_served_by(fixture.proxy, kinds, 403);
     let explains = |path: &str, status, text| {
-        scene.prints(&["explain", &format!("{host}{path}")], status, &[text]);
+        fixture.prints(&["explain", &format!("{host}{path}")], status, &[text]);
     };
     explains("/admin", 0, "ok auth 4 user(s)");
     explains("/plain", 1, "FAILED auth");
     explains("/first", 0, "note priority");
     explains("/md5", i32::from(!kinds.contains(&"apr1")), "response 40");
-    scene.prints(
+    fixture.prints(
         &["routes", &host],
         0,
         &["/admin (password)", "/plain (closed)"],
     );
-    scene.prints(
+    fixture.prints(
         &["registrator", "lint", site.containers[2].id()],
         1,
         &["has no supported hash"],
     );
-    let words = ["ctl", "--endpoints", &scene.store, "get", "--prefix", "/"];
+    let words = ["ctl", "--endpoints", &fixture.store, "get", "--prefix", "/"];
     let stored = Command::new(MUSTER)
         .args(words)
         .output()
         .expect("it runs")
         .stdout;
-    let written = scene.process.lines().concat() + &String::from_utf8_lossy(&stored);
+    let written = fixture.process.lines().concat() + &String::from_utf8_lossy(&stored);
     assert!(written.contains("protected_routes") && !written.contains("bcrypt:secret"));
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]
@@ -170,7 +170,10 @@ fn haproxy_checks_passwords() {
 #[test]
 #[ignore = "run by `make peers`"]
 fn envoy_checks_passwords() {
-    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
     let _registrator =
         Agent::registrator(MUSTER, &Engine::of_machine(), &store.endpoint()).started();
     let folder = confdir.path().display().to_string();

@@ -10,7 +10,7 @@ use end_to_end::confdir::Confdir;
 use end_to_end::docker::{Container, Engine};
 use end_to_end::nginx::Nginx;
 use end_to_end::registry::Service;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -36,9 +36,9 @@ enum Part {
 }
 
 impl Chain {
-    fn new(maker: Maker) -> Self {
+    fn new(store_kind: StoreKind) -> Self {
         let engine = Engine::of_machine();
-        let store = Store::start(maker);
+        let store = Store::start(store_kind);
         let service = Service::new(store.client());
         let prefix = tempfile::tempdir().expect("temporary folder");
         let confdir = Confdir::new();
@@ -96,7 +96,7 @@ impl Chain {
     }
 
     fn remove(&mut self) {
-        self.containers.remove(0).does(&["kill"]);
+        self.containers.remove(0).docker(&["kill"]);
     }
 
     /// Requests reach exactly the containers there are.
@@ -130,8 +130,8 @@ fn source(path: &str) -> String {
         .unwrap_or_else(|cause| panic!("read {path}: {cause}"))
 }
 
-fn killed_at_every_stage(maker: Maker) {
-    let mut chain = Chain::new(maker);
+fn killed_at_every_stage(store_kind: StoreKind) {
+    let mut chain = Chain::new(store_kind);
     chain.add();
     chain.converges("at the start");
     for part in [Part::Store, Part::Registrator, Part::Confd] {
@@ -162,18 +162,18 @@ fn killed_at_every_stage(maker: Maker) {
 
 #[test]
 fn each_part_killed_at_each_stage_converges_on_our_store() {
-    killed_at_every_stage(Maker::Muster(PathBuf::from(MUSTER)));
+    killed_at_every_stage(StoreKind::Muster(PathBuf::from(MUSTER)));
 }
 
 #[test]
 #[ignore = "run by `make long`"]
 fn each_part_killed_at_each_stage_converges_on_etcd() {
-    killed_at_every_stage(Maker::Etcd);
+    killed_at_every_stage(StoreKind::Etcd);
 }
 
 #[test]
 fn a_draining_container_is_taken_out_before_it_leaves() {
-    let mut chain = Chain::new(Maker::Muster(PathBuf::from(MUSTER)));
+    let mut chain = Chain::new(StoreKind::Muster(PathBuf::from(MUSTER)));
     chain.add();
     chain.add();
     chain.converges("at the start");
@@ -195,7 +195,7 @@ fn a_draining_container_is_taken_out_before_it_leaves() {
                 failed
             })
         });
-        stopping.does(&["stop"]);
+        stopping.docker(&["stop"]);
         stopped.store(true, Ordering::Relaxed);
         senders
             .map(|sender| sender.join().expect("a sender"))
@@ -213,7 +213,7 @@ fn a_draining_container_is_taken_out_before_it_leaves() {
 
 #[test]
 fn a_configuration_nginx_refuses_never_reaches_it() {
-    let mut chain = Chain::new(Maker::Muster(PathBuf::from(MUSTER)));
+    let mut chain = Chain::new(StoreKind::Muster(PathBuf::from(MUSTER)));
     chain.add();
     chain.converges("at the start");
     let template = chain.confdir.path().join("templates/nginx.tera");

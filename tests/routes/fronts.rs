@@ -12,7 +12,7 @@ use end_to_end::agents::Agent;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::confdir::Confdir;
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait};
 use serde_json::{Value, json};
 
@@ -55,7 +55,10 @@ impl Front {
     /// Serves what `register` writes into the store. With `is_configured`, it trusts 127.0.0.1, and has the PROXY
     /// protocol, an access log, a 503 page and compression.
     pub(super) fn start(kind: Kind, is_configured: bool, register: impl FnOnce(&str)) -> Self {
-        let (store, folder) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+        let (store, folder) = (
+            Store::start(StoreKind::Muster(MUSTER.into())),
+            Confdir::new(),
+        );
         register(&store.endpoint());
         echo::register(
             &store.endpoint(),

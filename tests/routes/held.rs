@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::docker::{Engine, Spec};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait, web};
 
-use super::{MUSTER, Scene, echo};
+use super::{Fixture, MUSTER, echo};
 
 /// Waits for a status, and fails if the wider route serves a request meanwhile.
 #[track_caller]
@@ -23,8 +23,8 @@ fn becomes(proxy: SocketAddr, host: &str, path: &str, status: u16) {
 }
 
 fn a_restart_gives_503(proxy: &str) {
-    let scene = Scene::start(proxy);
-    let host = format!("held-{}.localhost", scene.proxy.port());
+    let fixture = Fixture::start(proxy);
+    let host = format!("held-{}.localhost", fixture.proxy.port());
     let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
     let api = start(
         Spec::web(&format!("api-{host}"))
@@ -35,30 +35,33 @@ fn a_restart_gives_503(proxy: &str) {
                 "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6",
             ),
     );
-    becomes(scene.proxy, &host, "/api/x", 401);
+    becomes(fixture.proxy, &host, "/api/x", 401);
     let site = start(Spec::web(&host).label("muster.route", &host));
-    scene.answers(&host, "/", &site, "/");
-    api.does(&["kill"]);
-    becomes(scene.proxy, &host, "/api/x", 503);
-    assert_eq!(scene.get(&host, "/API/x").expect("a response").status, 400);
-    scene.answers(&host, "/apix", &site, "/apix");
-    scene.prints(
+    fixture.answers(&host, "/", &site, "/");
+    api.docker(&["kill"]);
+    becomes(fixture.proxy, &host, "/api/x", 503);
+    assert_eq!(
+        fixture.get(&host, "/API/x").expect("a response").status,
+        400
+    );
+    fixture.answers(&host, "/apix", &site, "/apix");
+    fixture.prints(
         &["explain", &format!("{host}/api")],
         1,
         &["FAILED instances", "holds"],
     );
-    api.does(&["start"]);
-    becomes(scene.proxy, &host, "/api/x", 401);
+    api.docker(&["start"]);
+    becomes(fixture.proxy, &host, "/api/x", 401);
 
-    api.does(&["kill"]);
-    becomes(scene.proxy, &host, "/api/x", 503);
-    scene.prints(
+    api.docker(&["kill"]);
+    becomes(fixture.proxy, &host, "/api/x", 503);
+    fixture.prints(
         &["ctl", "del", &format!("/muster/routes/services/{host}/api")],
         0,
         &[],
     );
-    scene.answers(&host, "/api/x", &site, "/api/x");
-    scene.stop();
+    fixture.answers(&host, "/api/x", &site, "/api/x");
+    fixture.stop();
 }
 
 #[test]
@@ -73,7 +76,10 @@ fn haproxy_answers_503_while_the_only_instance_restarts() {
 
 #[test]
 fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
-    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
     echo::register(
         &store.endpoint(),
         "site",
@@ -122,8 +128,8 @@ fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
 
 #[test]
 fn client_certificates_of_another_proxy_close_the_route_with_a_reason() {
-    let scene = Scene::start_with("nginx", None, &["--require-traefik-enable".to_owned()]);
-    let host = |name: &str| format!("{name}-{}.localhost", scene.proxy.port());
+    let fixture = Fixture::start_with("nginx", None, &["--require-traefik-enable".to_owned()]);
+    let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
     let spec = |name: &str| Spec::web(&host(name));
     let router = |name: &str| {
         spec(name).label(
@@ -157,23 +163,23 @@ fn client_certificates_of_another_proxy_close_the_route_with_a_reason() {
         ),
     ] {
         let container = web::start_with(&Engine::of_machine(), &spec.label(label, value));
-        becomes(scene.proxy, &host(name), "/", 403);
+        becomes(fixture.proxy, &host(name), "/", 403);
         let reason = label
             .trim_start_matches("caddy.")
             .trim_start_matches("traefik.http.routers.a.");
-        scene.prints(&["routes", &host(name)], 0, &["(closed)", reason]);
-        scene.prints(&["explain", &host(name)], 1, &["FAILED auth", reason]);
-        scene.prints(
+        fixture.prints(&["routes", &host(name)], 0, &["(closed)", reason]);
+        fixture.prints(&["explain", &host(name)], 1, &["FAILED auth", reason]);
+        fixture.prints(
             &["registrator", "lint", container.id()],
             1,
             &["closes the route", reason],
         );
     }
-    becomes(scene.proxy, &host("unlisted"), "/", 404);
-    scene.prints(
+    becomes(fixture.proxy, &host("unlisted"), "/", 404);
+    fixture.prints(
         &["explain", unlisted.id()],
         1,
         &["--require-traefik-enable"],
     );
-    scene.stop();
+    fixture.stop();
 }

@@ -10,7 +10,7 @@ use end_to_end::process::Process;
 use end_to_end::{http, port, programs, wait};
 use serde_json::json;
 
-use super::{Scene, echo};
+use super::{Fixture, echo};
 
 /// Browsers resolve it to the loopback address.
 const HOST: &str = "app.localhost";
@@ -156,29 +156,29 @@ fn assert_login(proxy: SocketAddr, ports: &Ports, flow: Flow) {
 #[test]
 #[ignore = "run by `make peers`"]
 fn a_browser_logs_in_through_nginx_and_arrives_at_its_page() {
-    let (scene, ports) = (Scene::without_engine("nginx", &[]), Ports::new());
+    let (fixture, ports) = (Fixture::without_engine("nginx", &[]), Ports::new());
     let login = json!({"host": "127.0.0.1", "port": ports.login, "uri": "/", "headers": HEADERS});
     let record = json!({"version": 1, "id": "app", "instance": "app", "name": "app", "node": "n", "address": "127.0.0.1",
         "addresses": [{"address": "127.0.0.1", "family": "ipv4"}], "port": ports.app, "proto": "tcp", "port_name": "80",
         "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
         "protected_routes": [{"host": HOST, "path": "/", "options": {"forward_auth": login}}]});
-    let _ = Etcdctl::new(Release::V3_5, &scene.store).run(&[
+    let _ = Etcdctl::new(Release::V3_5, &fixture.store).run(&[
         "put",
         "/services/app/app",
         &record.to_string(),
     ]);
     echo::register(
-        &scene.store,
+        &fixture.store,
         "login",
         ports.login,
         &[&format!("{HOST}/oauth2")],
     );
-    echo::register(&scene.store, "open", ports.open, &["open.localhost/"]);
-    echo::wait_until_served(&scene.store, scene.proxy);
+    echo::register(&fixture.store, "open", ports.open, &["open.localhost/"]);
+    echo::wait_until_served(&fixture.store, fixture.proxy);
     for flow in [Flow::Form, Flow::Redirect] {
-        assert_login(scene.proxy, &ports, flow);
+        assert_login(fixture.proxy, &ports, flow);
     }
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]

@@ -29,7 +29,7 @@ use end_to_end::agents::Agent;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -53,14 +53,14 @@ fn prints(store: &str, words: &[&str], status: i32, texts: &[&str]) {
 }
 
 /// `muster up` with a proxy of its own.
-struct Scene {
+struct Fixture {
     process: Process,
     proxy: SocketAddr,
     store: String,
     _data: tempfile::TempDir,
 }
 
-impl Scene {
+impl Fixture {
     fn start(proxy: &str) -> Self {
         Self::start_with(proxy, None, &[])
     }
@@ -134,9 +134,9 @@ impl Scene {
 
 /// Labels as the documents of three other front ends have them, and ours: each container answers under its name.
 fn labels_are_served_by(proxy: &str) {
-    let scene = Scene::start(proxy);
+    let fixture = Fixture::start(proxy);
     let engine = Engine::of_machine();
-    let number = scene.proxy.port();
+    let number = fixture.proxy.port();
     let host = |name: &str| format!("{name}-{number}.localhost");
     let start = |spec: Spec| web::start_with(&engine, &spec);
     // All of one image and without a name: only their routes distinguish them.
@@ -162,20 +162,20 @@ fn labels_are_served_by(proxy: &str) {
             .label("caddy", &host("caddy"))
             .label("caddy.reverse_proxy", "{{upstreams 8080}}"),
     );
-    scene.answers(&host("own"), "/", &own, "/");
-    scene.answers(&host("np"), "/x", &of_nginx_proxy, "/x");
-    scene.answers(&host("caddy"), "/a?b=c", &of_caddy, "/a?b=c");
+    fixture.answers(&host("own"), "/", &own, "/");
+    fixture.answers(&host("np"), "/x", &of_nginx_proxy, "/x");
+    fixture.answers(&host("caddy"), "/a?b=c", &of_caddy, "/a?b=c");
     for (asked, seen) in [
         ("/api", "/"),
         ("/api/", "/"),
         ("/api/v1/x?y=z", "/v1/x?y=z"),
     ] {
-        scene.answers(&host("own"), asked, &of_traefik, seen);
+        fixture.answers(&host("own"), asked, &of_traefik, seen);
     }
-    scene.answers(&host("OWN"), "/apix", &own, "/apix");
-    let unknown = scene.get(&host("unknown"), "/").expect("an answer");
+    fixture.answers(&host("OWN"), "/apix", &own, "/apix");
+    let unknown = fixture.get(&host("unknown"), "/").expect("an answer");
     assert_eq!(unknown.status, 404, "{unknown:?}");
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]
@@ -216,8 +216,8 @@ fn the_proxys_folder_is_removed_after_a_stop_and_after_a_failed_start() {
 
 #[test]
 fn a_route_stays_with_its_owner_through_a_restart() {
-    let scene = Scene::start("haproxy");
-    let number = scene.proxy.port();
+    let fixture = Fixture::start("haproxy");
+    let number = fixture.proxy.port();
     let (host, other) = (
         format!("owned-{number}.localhost"),
         format!("other-{number}.localhost"),
@@ -228,77 +228,77 @@ fn a_route_stays_with_its_owner_through_a_restart() {
     };
     let is_unserved = || {
         wait::until("the route to be held", wait::LONG, || {
-            match scene.get(&host, "/")? {
+            match fixture.get(&host, "/")? {
                 response if response.status == 503 => Ok(()),
                 response => Err(response.body),
             }
         });
     };
     let owner = start("owner", &host);
-    scene.answers(&host, "/", &owner, "/");
+    fixture.answers(&host, "/", &owner, "/");
     let second = start("second", &format!("{host},{other}"));
-    scene.answers(&other, "/", &second, "/");
+    fixture.answers(&other, "/", &second, "/");
     let why = format!("service owner-{number} had it before");
-    scene.prints(&["routes", &host], 0, &[&why, "/proxy"]);
-    scene.prints(&["registrator", "lint", second.id()], 1, &[&why]);
-    scene.prints(
+    fixture.prints(&["routes", &host], 0, &[&why, "/proxy"]);
+    fixture.prints(&["registrator", "lint", second.id()], 1, &[&why]);
+    fixture.prints(
         &["explain", second.id()],
         1,
         &[&format!("FAILED owner {why}"), "ok response 200 OK"],
     );
 
-    owner.does(&["kill"]);
+    owner.docker(&["kill"]);
     is_unserved();
-    owner.does(&["start"]);
-    scene.answers(&host, "/", &owner, "/");
+    owner.docker(&["start"]);
+    fixture.answers(&host, "/", &owner, "/");
 
     // The hint of `explain` ends the hold.
-    owner.does(&["kill"]);
+    owner.docker(&["kill"]);
     let lock = format!("/muster/routes/services/{host}/");
-    scene.prints(
+    fixture.prints(
         &["explain", &host],
         1,
         &[&format!("muster ctl del '{lock}'")],
     );
-    scene.prints(&["ctl", "del", &lock], 0, &["1"]);
-    scene.answers(&host, "/", &second, "/");
+    fixture.prints(&["ctl", "del", &lock], 0, &["1"]);
+    fixture.answers(&host, "/", &second, "/");
 
     // A claim that arrives during a restart waits too, regardless of its priority.
-    second.does(&["kill"]);
+    second.docker(&["kill"]);
     is_unserved();
     let free = format!("free-{number}.localhost");
     let spec = Spec::web(&format!("third-{number}"))
         .label("muster.route", &format!("{host},{free}"))
         .label("muster.route.priority", "99");
     let third = web::start_with(&Engine::of_machine(), &spec);
-    scene.answers(&free, "/", &third, "/");
-    second.does(&["start"]);
-    scene.answers(&host, "/", &second, "/");
-    scene.prints(
+    fixture.answers(&free, "/", &third, "/");
+    second.docker(&["start"]);
+    fixture.answers(&host, "/", &second, "/");
+    fixture.prints(
         &["routes", &host],
         0,
         &[&format!("service second-{number} had it before")],
     );
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]
 fn compose_projects_that_share_a_service_are_reported() {
-    let mut scene = Scene::start("nginx");
+    let mut fixture = Fixture::start("nginx");
     let [_one, two] = ["one", "two"].map(|project| {
         let spec = Spec::of("muster-demo-web").label("com.docker.compose.project", project);
         web::start_with(&Engine::of_machine(), &spec)
     });
     let text = "separate them with the label muster.name";
-    scene.process.wait_line(text, wait::LONG);
-    scene.prints(&["registrator", "lint", two.id()], 1, &[text]);
-    scene.stop();
+    fixture.process.wait_line(text, wait::LONG);
+    fixture.prints(&["registrator", "lint", two.id()], 1, &[text]);
+    fixture.stop();
 }
 
 /// On a real etcd, with registrators on three hosts.
 #[test]
 fn a_lock_lasts_while_any_host_has_the_owner_and_then_passes_on() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let folders = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
     let start = |node: usize, service: &str| {
         let text = format!(
@@ -336,12 +336,12 @@ fn a_lock_lasts_while_any_host_has_the_owner_and_then_passes_on() {
 
 #[test]
 fn explain_stops_at_the_step_that_fails() {
-    let scene = Scene::start("nginx");
-    let host = |name: &str| format!("{name}-{}.localhost", scene.proxy.port());
+    let fixture = Fixture::start("nginx");
+    let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
     let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
     let routed = |route: &str| Spec::of("muster-demo-web").label("muster.route", route);
     let explains =
-        |name: &str, text: &str| scene.prints(&["explain", &host(name)], 1, &[text, "hint"]);
+        |name: &str, text: &str| fixture.prints(&["explain", &host(name)], 1, &[text, "hint"]);
     let good = start(routed(&format!("{},http://{}", host("good"), host("url"))));
     let steps = [
         "ok label",
@@ -351,7 +351,7 @@ fn explain_stops_at_the_step_that_fails() {
         "ok front end",
         "ok response 200 OK",
     ];
-    scene.prints(
+    fixture.prints(
         &["explain", &format!("http://{}:80/x?y", host("GOOD"))],
         0,
         &steps,
@@ -362,18 +362,18 @@ fn explain_stops_at_the_step_that_fails() {
     explains("deaf", "FAILED response 502");
     let _secure = start(routed(&host("secure")).label("muster.route.tls", "required"));
     explains("secure", "FAILED certificate");
-    scene.prints(&["drain", good.id()], 0, &[]);
+    fixture.prints(&["drain", good.id()], 0, &[]);
     explains("good", "FAILED instances");
-    scene.stop();
+    fixture.stop();
 }
 
 /// An ordinary user has a proxy as well, in front of manually registered services.
 #[test]
 fn an_ordinary_user_runs_a_proxy() {
-    let scene = Scene::start("nginx");
+    let fixture = Fixture::start("nginx");
     let behind = web::start(
         &Engine::of_machine(),
-        &format!("user-{}", scene.proxy.port()),
+        &format!("user-{}", fixture.proxy.port()),
     );
     let home = tempfile::tempdir().expect("a folder");
     let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
@@ -389,14 +389,14 @@ fn an_ordinary_user_runs_a_proxy() {
     };
     command.args(["confd", "--proxy", "nginx", "--proxy-listen"]);
     command.arg(address.to_string());
-    command.args(["--endpoints", &scene.store, "--state-dir"]);
+    command.args(["--endpoints", &fixture.store, "--state-dir"]);
     command.arg(home.path());
     let mut confd = Process::spawn("muster confd", &mut command);
     let mut register = Command::new(MUSTER);
     register.args([
         "ctl",
         "--endpoints",
-        &scene.store,
+        &fixture.store,
         "service",
         "register",
         "byhand",
@@ -414,7 +414,7 @@ fn an_ordinary_user_runs_a_proxy() {
     });
     confd.signal(Signal::TERM);
     assert!(confd.wait_exit(wait::LONG).success(), "{}", confd.tail());
-    scene.stop();
+    fixture.stop();
 }
 
 /// curl's response and redirect target; curl trusts the folder's certificate authority.
@@ -465,7 +465,7 @@ fn certificates_are_served_by(proxy: &str) {
         "--proxy-certs".to_owned(),
         certificates.display().to_string(),
     ];
-    let scene = Scene::start_with(proxy, Some(tls), &more);
+    let fixture = Fixture::start_with(proxy, Some(tls), &more);
     let routes = format!("{},{}", host("one"), host("two"));
     let spec = Spec::of("muster-demo-web").label("muster.route", &routes);
     let container = web::start_with(&Engine::of_machine(), &spec);
@@ -485,7 +485,7 @@ fn certificates_are_served_by(proxy: &str) {
     gets("https", "one", tls, &format!("{answer} 200"));
     // After a reload, a worker that lacks the route still accepts connections for a moment.
     let over_http = wait::until("the route over HTTP", wait::LONG, || {
-        let found = curl(&ca, &format!("http://{}/x", host("one")), scene.proxy);
+        let found = curl(&ca, &format!("http://{}/x", host("one")), fixture.proxy);
         match found.expect("an answer") {
             found if found.ends_with("404") => Err(found),
             found => Ok(found),
@@ -494,11 +494,11 @@ fn certificates_are_served_by(proxy: &str) {
     let led = format!("301 https://{}:{port}/x", host("one"));
     assert!(over_http.ends_with(&led), "{over_http}");
     // Without a certificate it stays as it is; with one it changes.
-    gets("http", "two", scene.proxy, &format!("{answer} 200"));
+    gets("http", "two", fixture.proxy, &format!("{answer} 200"));
     issue("two", &host("two"));
     gets("https", "two", tls, &format!("{answer} 200"));
     gets("https", "one", tls, &format!("{answer} 200"));
-    scene.prints(
+    fixture.prints(
         &["explain", &host("two")],
         0,
         &["ok certificate", "200 OK through https://"],
@@ -507,8 +507,8 @@ fn certificates_are_served_by(proxy: &str) {
     // The proxy refuses a certificate with another one's key, and serves on.
     let key = certificates.join("two.key");
     std::fs::copy(certificates.join("one.key"), &key).expect("copied");
-    scene.prints(&["routes", &host("two")], 0, &["stale"]);
-    scene.prints(&["explain", &host("two")], 1, &["FAILED check"]);
+    fixture.prints(&["routes", &host("two")], 0, &["stale"]);
+    fixture.prints(&["explain", &host("two")], 1, &["FAILED check"]);
     gets("https", "two", tls, &format!("{answer} 200"));
     issue("two", &host("two"));
 
@@ -519,13 +519,13 @@ fn certificates_are_served_by(proxy: &str) {
         &spec.label("muster.route.tls", "optional"),
     );
     let answer = format!("{} answers /x 200", open.short_id());
-    gets("http", "one", scene.proxy, &answer);
+    gets("http", "one", fixture.proxy, &answer);
     gets("https", "one", tls, &answer);
     assert_eq!(
-        scene.get(&host("one"), "/y").expect("an answer").status,
+        fixture.get(&host("one"), "/y").expect("an answer").status,
         301
     );
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]
@@ -540,7 +540,7 @@ fn haproxy_serves_certificates_of_a_folder() {
 
 #[test]
 fn entries_written_by_hand_are_not_skipped_in_silence() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let folder = tempfile::tempdir().expect("a folder");
     let services = "services: [{name: '/a b', address: 10.0.0.1, port: 80}]";
     std::fs::write(folder.path().join("services.yaml"), services).expect("written");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 
 use super::{MUSTER, echo, prints};
@@ -32,7 +32,10 @@ fn becomes(proxy: SocketAddr, status: u16) {
 }
 
 fn routes_stay_held(program: &str) {
-    let (mut store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    let (mut store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
     let endpoint = store.endpoint();
     // The registrator reaches the store through a gateway, which the test ends.
     let through = format!("127.0.0.1:{}", port::free());

@@ -3,14 +3,14 @@
 use end_to_end::docker::{Engine, Spec};
 use end_to_end::{wait, web};
 
-use super::Scene;
+use super::Fixture;
 
 const USERS: &str = "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0";
 
 #[track_caller]
-fn becomes(scene: &Scene, host: &str, status: u16) {
+fn becomes(fixture: &Fixture, host: &str, status: u16) {
     wait::until(&format!("{status} for {host}"), wait::LONG, || {
-        let found = scene.get(host, "/")?.status;
+        let found = fixture.get(host, "/")?.status;
         (found == status).then_some(()).ok_or(found.to_string())
     });
 }
@@ -23,11 +23,11 @@ fn router(host: &str, middlewares: &str) -> Spec {
 
 #[test]
 fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
-    let scene = Scene::start("nginx");
-    let host = format!("policy-{}.localhost", scene.proxy.port());
+    let fixture = Fixture::start("nginx");
+    let host = format!("policy-{}.localhost", fixture.proxy.port());
     let container = web::start_with(&Engine::of_machine(), &router(&host, "staff@file"));
-    becomes(&scene, &host, 403);
-    scene.prints(&["explain", &host], 1, &["there is no policy staff"]);
+    becomes(&fixture, &host, 403);
+    fixture.prints(&["explain", &host], 1, &["there is no policy staff"]);
 
     let folder = tempfile::tempdir().expect("a folder");
     let write =
@@ -38,27 +38,27 @@ fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
         "dynamic.toml",
         "\u{feff}[http.middlewares.staff.basicAuth]\r\nusersFile = '/etc/traefik/users'\r\n",
     );
-    scene.prints(&apply, 0, &["staff: created"]);
-    becomes(&scene, &host, 401);
-    scene.prints(
+    fixture.prints(&apply, 0, &["staff: created"]);
+    becomes(&fixture, &host, 401);
+    fixture.prints(
         &["registrator", "lint", container.id()],
         0,
         &["nothing is wrong"],
     );
-    scene.prints(&["policy", "list"], 0, &["staff basicauth"]);
+    fixture.prints(&["policy", "list"], 0, &["staff basicauth"]);
 
     // One file that does not parse keeps the others from changing anything.
     write("dynamic.toml", "[http.middlewares.staff.compress]\n");
     write("more.yaml", "http: [");
-    scene.prints(&apply, 1, &[]);
-    scene.prints(&["policy", "show", "staff@file", "--json"], 0, &[USERS]);
+    fixture.prints(&apply, 1, &[]);
+    fixture.prints(&["policy", "show", "staff@file", "--json"], 0, &[USERS]);
 
     write("more.yaml", "");
-    scene.prints(&apply, 0, &["staff: changed"]);
-    scene.answers(&host, "/", &container, "/");
-    scene.prints(&["policy", "delete", "staff"], 0, &["staff: deleted"]);
-    becomes(&scene, &host, 403);
-    scene.prints(&["policy", "delete", "staff"], 1, &[]);
+    fixture.prints(&apply, 0, &["staff: changed"]);
+    fixture.answers(&host, "/", &container, "/");
+    fixture.prints(&["policy", "delete", "staff"], 0, &["staff: deleted"]);
+    becomes(&fixture, &host, 403);
+    fixture.prints(&["policy", "delete", "staff"], 1, &[]);
 
     let compose = tempfile::NamedTempFile::new().expect("a file");
     let text = "services: {a: {labels: [muster.route=a.test, muster.route.policy=staff]}}";
@@ -68,36 +68,36 @@ fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
         "lint",
         compose.path().to_str().expect("a path"),
     ];
-    scene.prints(&lint, 1, &["there is no policy staff"]);
-    scene.prints(
+    fixture.prints(&lint, 1, &["there is no policy staff"]);
+    fixture.prints(
         &[&lint[..], &["--policies", apply[2]]].concat(),
         0,
         &["nothing is wrong"],
     );
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]
 fn a_middleware_of_another_container_applies_while_that_one_runs() {
-    let scene = Scene::start("nginx");
-    let name = format!("shared-{}", scene.proxy.port());
+    let fixture = Fixture::start("nginx");
+    let name = format!("shared-{}", fixture.proxy.port());
     let host = format!("{name}.localhost");
     let start = |spec: &Spec| web::start_with(&Engine::of_machine(), spec);
     let user = start(&router(&host, &format!("{name}@docker")));
-    becomes(&scene, &host, 403);
+    becomes(&fixture, &host, 403);
     let label = format!("traefik.http.middlewares.{name}.basicauth.users");
     let definer = start(&Spec::web(&name).label(&label, USERS));
-    becomes(&scene, &host, 401);
-    scene.prints(&["explain", user.id()], 0, &["ok auth 1 user(s)"]);
-    definer.does(&["kill"]);
-    becomes(&scene, &host, 403);
-    scene.stop();
+    becomes(&fixture, &host, 401);
+    fixture.prints(&["explain", user.id()], 0, &["ok auth 1 user(s)"]);
+    definer.docker(&["kill"]);
+    becomes(&fixture, &host, 403);
+    fixture.stop();
 }
 
 #[test]
 fn explain_says_how_to_register_a_login_service_that_is_not_found() {
-    let scene = Scene::start("nginx");
-    let login = format!("login-{}", scene.proxy.port());
+    let fixture = Fixture::start("nginx");
+    let login = format!("login-{}", fixture.proxy.port());
     let host = format!("{login}.localhost");
     let spec = Spec::web(&host).label("muster.route", &host).label(
         "muster.route.forward-auth",
@@ -105,13 +105,13 @@ fn explain_says_how_to_register_a_login_service_that_is_not_found() {
     );
     let _user = web::start_with(&Engine::of_machine(), &spec);
     let hint = format!("muster.port=8080 and muster.name={login}");
-    scene.prints(&["explain", &host], 1, &["FAILED login", &hint]);
-    scene.prints(
+    fixture.prints(&["explain", &host], 1, &["FAILED login", &hint]);
+    fixture.prints(
         &["routes", &host, "--json"],
         0,
         &[r#""protected":true"#, r#""uri":"/verify""#],
     );
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]
@@ -120,8 +120,8 @@ fn explain_follows_redirects_address_lists_and_logins_through_each_proxy() {
         ("nginx", 0, "ok login 1 instance(s)"),
         ("haproxy", 1, "is haproxy"),
     ] {
-        let scene = Scene::start(proxy);
-        let name = |part: &str| format!("{part}-{}", scene.proxy.port());
+        let fixture = Fixture::start(proxy);
+        let name = |part: &str| format!("{part}-{}", fixture.proxy.port());
         let host = |part: &str| format!("{}.localhost", name(part));
         let routed = |part: &str| Spec::web(&name(part)).label("muster.route", &host(part));
         let specs = [
@@ -134,17 +134,17 @@ fn explain_follows_redirects_address_lists_and_logins_through_each_proxy() {
             Spec::web(&name("gate")),
         ];
         let _containers = specs.map(|spec| web::start_with(&Engine::of_machine(), &spec));
-        scene.prints(
+        fixture.prints(
             &["explain", &host("old")],
             0,
             &["ok redirect to https://new.test", "ok response 302"],
         );
-        scene.prints(
+        fixture.prints(
             &["explain", &host("lan")],
             0,
             &["only clients from 192.0.2.0/24", "note response 403"],
         );
-        scene.prints(&["explain", &host("app")], status, &[login]);
-        scene.stop();
+        fixture.prints(&["explain", &host("app")], status, &[login]);
+        fixture.stop();
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 
 use super::{MUSTER, echo, prints};
@@ -31,7 +31,10 @@ fn count(confd: &mut Agent, text: &str) -> usize {
 }
 
 fn a_rejected_route_is_held(program: &str) {
-    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
     let endpoint = store.endpoint();
     let good =
         |name: &str, route: &str| echo::register(&endpoint, name, echo::service(name), &[route]);
@@ -84,7 +87,10 @@ fn haproxy_holds_a_route_that_its_check_rejects() {
 
 #[test]
 fn a_host_that_a_users_check_rejects_is_omitted_unless_a_wider_route_covers_it() {
-    let (store, confdir) = (Store::start(Maker::Muster(MUSTER.into())), Confdir::new());
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
     let endpoint = store.endpoint();
     let add = |word: &str| {
         let template = "{% for route in routes() %}{{ route.host }}{% for one in route.instances %}WORD{% endfor %};{% endfor %}";

@@ -7,23 +7,23 @@ use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::{wait, web};
 
-use super::{MUSTER, Scene};
+use super::{Fixture, MUSTER};
 
 /// A front end, and a host name that no other test uses.
 struct Site {
-    scene: Scene,
+    fixture: Fixture,
     host: String,
 }
 
 impl Site {
     fn new() -> Self {
-        let scene = Scene::start("nginx");
-        let host = format!("renamed-{}.localhost", scene.proxy.port());
-        Self { scene, host }
+        let fixture = Fixture::start("nginx");
+        let host = format!("renamed-{}.localhost", fixture.proxy.port());
+        Self { fixture, host }
     }
 
     fn service(&self, name: &str) -> String {
-        format!("{name}-{}", self.scene.proxy.port())
+        format!("{name}-{}", self.fixture.proxy.port())
     }
 
     /// Starts a container of the Compose service `compose`.
@@ -38,7 +38,7 @@ impl Site {
     /// The keys and values that start with the name of the route's lock.
     fn lock(&self) -> String {
         let key = format!("/muster/routes/services/{}/", self.host);
-        Etcdctl::new(Release::V3_5, &self.scene.store).run(&["get", "--prefix", &key])
+        Etcdctl::new(Release::V3_5, &self.fixture.store).run(&["get", "--prefix", &key])
     }
 
     fn is_owner(&self, name: &str) -> Result<(), String> {
@@ -51,14 +51,14 @@ impl Site {
 
     #[track_caller]
     fn serves(&self, name: &str, container: &Container) {
-        self.scene.answers(&self.host, "/", container, "/");
+        self.fixture.answers(&self.host, "/", container, "/");
         wait::until("its lock", wait::LONG, || self.is_owner(name));
     }
 
     #[track_caller]
     fn waits(&self, name: &str, owner: &str) {
         let row = format!("{} 1 up does not count", self.service(name));
-        self.scene.prints(&["routes", &self.host], 0, &[&row]);
+        self.fixture.prints(&["routes", &self.host], 0, &[&row]);
         wait::stays("the owner", Duration::from_secs(1), || self.is_owner(owner));
     }
 }
@@ -68,16 +68,19 @@ fn a_new_claim_succeeds_a_removed_owner_and_a_waiting_claim_does_not() {
     let site = Site::new();
     let old = site.start("old", "old");
     site.serves("old", &old);
-    old.does(&["kill"]);
+    old.docker(&["kill"]);
     let waiting = site.start("waiting", "waiting");
     site.waits("waiting", "old");
     drop(old);
-    waiting.does(&["restart", "--time", "0"]);
+    waiting.docker(&["restart", "--time", "0"]);
     site.waits("waiting", "old");
-    site.scene
+    site.fixture
         .prints(&["routes", &site.host], 0, &["none (held)"]);
     assert_eq!(
-        site.scene.get(&site.host, "/").expect("a response").status,
+        site.fixture
+            .get(&site.host, "/")
+            .expect("a response")
+            .status,
         503
     );
 
@@ -85,12 +88,12 @@ fn a_new_claim_succeeds_a_removed_owner_and_a_waiting_claim_does_not() {
     site.serves("new", &new);
 
     // Compose 1 starts a service's new container before it removes the old one.
-    new.does(&["kill"]);
+    new.docker(&["kill"]);
     let other_image = site.start("other-image", "web");
     site.waits("other-image", "new");
     drop(new);
     site.serves("other-image", &other_image);
-    site.scene.stop();
+    site.fixture.stop();
 }
 
 #[test]
@@ -102,7 +105,7 @@ fn an_owner_on_another_host_keeps_its_route_even_without_a_record() {
     let (name, host) = (site.service("old"), &site.host);
     let text = format!("services: [{{name: {name}, address: 127.0.0.1, port: 1, route: {host}}}]");
     let mut other =
-        Agent::registrator_of_file(MUSTER, folder.path(), &site.scene.store, &text).started();
+        Agent::registrator_of_file(MUSTER, folder.path(), &site.fixture.store, &text).started();
     wait::until("the other host's mark", wait::LONG, || {
         let lock = site.lock();
         lock.contains("/#n1\n").then_some(()).ok_or(lock)
@@ -111,7 +114,7 @@ fn an_owner_on_another_host_keeps_its_route_even_without_a_record() {
     drop(old);
     let _new = site.start("new", "new");
     site.waits("new", "old");
-    site.scene.stop();
+    site.fixture.stop();
 }
 
 #[test]
@@ -119,18 +122,19 @@ fn a_reserved_route_never_passes() {
     let site = Site::new();
     let key = format!("/muster/routes/services/{}/", site.host);
     let value = format!(r#"{{"service":"{}"}}"#, site.service("old"));
-    site.scene.prints(&["ctl", "put", &key, &value], 0, &["OK"]);
+    site.fixture
+        .prints(&["ctl", "put", &key, &value], 0, &["OK"]);
     let old = site.start("old", "old");
     site.serves("old", &old);
     drop(old);
     let _new = site.start("new", "new");
     site.waits("new", "old");
-    site.scene.stop();
+    site.fixture.stop();
 }
 
 #[test]
 fn compose_projects_that_share_an_image_and_a_host_are_reported() {
-    let Site { scene, host } = Site::new();
+    let Site { fixture, host } = Site::new();
     let _containers = ["blog", "shop"].map(|project| {
         let spec = Spec::of("muster-demo-web")
             .label("com.docker.compose.project", project)
@@ -138,8 +142,8 @@ fn compose_projects_that_share_an_image_and_a_host_are_reported() {
         web::start_with(&Engine::of_machine(), &spec)
     });
     let text = "requests alternate between the Compose projects blog, shop";
-    scene.prints(&["routes", &host], 0, &["2 up", text]);
-    scene.prints(&["routes", &host, "--json"], 0, &[text]);
-    scene.prints(&["explain", &host], 0, &["note owner", text]);
-    scene.stop();
+    fixture.prints(&["routes", &host], 0, &["2 up", text]);
+    fixture.prints(&["routes", &host, "--json"], 0, &[text]);
+    fixture.prints(&["explain", &host], 0, &["note owner", text]);
+    fixture.stop();
 }

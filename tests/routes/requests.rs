@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use end_to_end::nginx::Nginx;
 use end_to_end::{port, wait};
 
-use super::Scene;
+use super::Fixture;
 use super::echo::{self, LOGIN};
 use super::fronts::{Front, Kind};
 
@@ -203,11 +203,11 @@ fn assert_own_headers(proxy: SocketAddr, forged: &[&str]) {
 }
 
 fn table_holds_for(proxy: &str) {
-    let mut scene = Scene::without_engine(proxy, &["--trusted-proxies", "192.0.2.0/24,::1"]);
-    let _files = register(&scene.store);
-    echo::wait_until_served(&scene.store, scene.proxy);
-    assert_table(scene.proxy, false);
-    assert_own_headers(scene.proxy, &FORGED);
+    let mut fixture = Fixture::without_engine(proxy, &["--trusted-proxies", "192.0.2.0/24,::1"]);
+    let _files = register(&fixture.store);
+    echo::wait_until_served(&fixture.store, fixture.proxy);
+    assert_table(fixture.proxy, false);
+    assert_own_headers(fixture.proxy, &FORGED);
     let tunnel = [
         "Host: site.test",
         "Upgrade: h2c",
@@ -215,19 +215,19 @@ fn table_holds_for(proxy: &str) {
         "HTTP2-Settings: ",
     ];
     assert_eq!(
-        echo::send(scene.proxy, "/", &tunnel)
+        echo::send(fixture.proxy, "/", &tunnel)
             .expect("served")
             .header("upgrade"),
         ""
     );
-    scene.process.wait_line("/admin/../x", wait::LONG);
-    let logged = scene
+    fixture.process.wait_line("/admin/../x", wait::LONG);
+    let logged = fixture
         .process
         .lines()
         .into_iter()
         .filter(|line| line.contains("/admin"));
-    assert_eq!(logged.count(), 1, "{}", scene.process.tail());
-    scene.stop();
+    assert_eq!(logged.count(), 1, "{}", fixture.process.tail());
+    fixture.stop();
 }
 
 #[test]
@@ -252,11 +252,11 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
     ];
     for proxy in ["nginx", "haproxy"] {
         for flags in [&[][..], &["--trusted-proxies", "10.0.0.0/8, 127.0.0.1"]] {
-            let scene = Scene::without_engine(proxy, flags);
-            let _files = register(&scene.store);
-            echo::wait_until_served(&scene.store, scene.proxy);
+            let fixture = Fixture::without_engine(proxy, flags);
+            let _files = register(&fixture.store);
+            echo::wait_until_served(&fixture.store, fixture.proxy);
             if flags.is_empty() {
-                assert_own_headers(scene.proxy, &FORGED);
+                assert_own_headers(fixture.proxy, &FORGED);
             } else {
                 let expected = [
                     "192.0.2.7",
@@ -266,9 +266,13 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
                     "https",
                     "/v1/api",
                 ];
-                assert_eq!(forwarding_headers(scene.proxy, &sent), expected, "{proxy}");
+                assert_eq!(
+                    forwarding_headers(fixture.proxy, &sent),
+                    expected,
+                    "{proxy}"
+                );
                 let lines = forwarding_headers(
-                    scene.proxy,
+                    fixture.proxy,
                     &["X-Forwarded-For: 192.0.2.1", "X-Forwarded-For: 192.0.2.2"],
                 );
                 assert_eq!(
@@ -276,9 +280,9 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
                     "192.0.2.1, 192.0.2.2, 127.0.0.1",
                     "{proxy}"
                 );
-                assert_own_headers(scene.proxy, &["Proxy", "X_Forwarded_For"]);
+                assert_own_headers(fixture.proxy, &["Proxy", "X_Forwarded_For"]);
             }
-            scene.stop();
+            fixture.stop();
         }
     }
 }

@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::{Scene, echo};
+use super::{Fixture, echo};
 
 /// Requests through each proxy.
 const CASES: usize = 5_000;
@@ -166,9 +166,9 @@ fn is_protected(host: &str, path: &str) -> bool {
 }
 
 fn no_spelling_passes(proxy: &str) {
-    let scene = Scene::without_engine(proxy, &[]);
-    echo::register(&scene.store, "all", echo::service("all"), &ROUTES);
-    echo::wait_until_served(&scene.store, scene.proxy);
+    let fixture = Fixture::without_engine(proxy, &[]);
+    echo::register(&fixture.store, "all", echo::service("all"), &ROUTES);
+    echo::wait_until_served(&fixture.store, fixture.proxy);
     let mut rng = SmallRng::seed_from_u64(1);
     let (mut served, mut refused) = (0, 0);
     for _ in 0..CASES {
@@ -178,7 +178,7 @@ fn no_spelling_passes(proxy: &str) {
         } else {
             path
         };
-        match echo::send(scene.proxy, &target, &[&format!("Host: {host}")]) {
+        match echo::send(fixture.proxy, &target, &[&format!("Host: {host}")]) {
             Ok(received) => {
                 let seen = received.header("host");
                 let seen = seen.trim_end_matches(":80");
@@ -205,7 +205,7 @@ fn no_spelling_passes(proxy: &str) {
         served > CASES / 10 && refused > CASES / 10,
         "{served} served, {refused} refused"
     );
-    scene.stop();
+    fixture.stop();
 }
 
 #[test]

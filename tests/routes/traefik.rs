@@ -7,13 +7,13 @@ use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::docker::{Engine, Spec};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait, web};
 
 use super::MUSTER;
 
 /// A store, a registrator and confd, and one Traefik for each provider: first etcd, then the file.
-struct Scene {
+struct Fixture {
     engine: Engine,
     /// The addresses of the entry points `web` and `vpn`.
     proxies: [[SocketAddr; 2]; 2],
@@ -21,11 +21,11 @@ struct Scene {
     _agents: (Agent, Agent, Store, Confdir),
 }
 
-impl Scene {
+impl Fixture {
     /// Containers may claim the hosts below `domain`. The Traefik that reads etcd has the middleware `nobody@file`.
     fn start(domain: &str) -> Self {
         let (store, engine, confdir) = (
-            Store::start(Maker::Muster(MUSTER.into())),
+            Store::start(StoreKind::Muster(MUSTER.into())),
             Engine::of_machine(),
             Confdir::new(),
         );
@@ -100,8 +100,8 @@ fn gets(proxy: SocketAddr, address: &str, headers: &str, status: u16) -> http::R
 #[test]
 #[ignore = "run by `make peers`"]
 fn both_providers_serve_routes() {
-    let scene = Scene::start("traefik.test");
-    let proxies = scene.proxies.map(|[web, _]| web);
+    let fixture = Fixture::start("traefik.test");
+    let proxies = fixture.proxies.map(|[web, _]| web);
     let api = Spec::web("api")
         .label("muster.route", "shop.traefik.test/api")
         .label("muster.route.strip", "true")
@@ -110,7 +110,7 @@ fn both_providers_serve_routes() {
         .label("muster.route.response-header.X-Team", "a; 'b', c")
         .label("muster.route.response-header.X-Instance", "");
     let rest = Spec::web("rest").label("muster.route", "*.traefik.test");
-    let containers = [&api, &api, &rest].map(|spec| web::start_with(&scene.engine, spec));
+    let containers = [&api, &api, &rest].map(|spec| web::start_with(&fixture.engine, spec));
     let answers = |path: &str, expected: &str| {
         proxies.map(|address| {
             wait::until(expected, wait::LONG, || {
@@ -153,44 +153,44 @@ fn both_providers_serve_routes() {
 #[test]
 #[ignore = "run by `make peers`"]
 fn the_layout_passes_on_what_traefik_can_resolve() {
-    let mut scene = Scene::start("passed.test");
+    let mut fixture = Fixture::start("passed.test");
     // No route exists yet.
-    scene.traefiks[0].wait_line("providerName=etcd", wait::LONG);
+    fixture.traefiks[0].wait_line("providerName=etcd", wait::LONG);
     let router = |name: &str, settings: &[(&str, &str)]| {
         let label = |setting: &str| format!("traefik.http.routers.{name}.{setting}");
         let spec = Spec::web(name).label(&label("rule"), &format!("Host(`{name}.passed.test`)"));
         let spec = settings.iter().fold(spec, |spec, (setting, value)| {
             spec.label(&label(setting), value)
         });
-        web::start_with(&scene.engine, &spec)
+        web::start_with(&fixture.engine, &spec)
     };
     let _containers = [
         router("secure", &[("tls.certresolver", "acme")]),
         router("private", &[("entrypoints", "vpn")]),
         router("guarded", &[("middlewares", "nobody@file")]),
     ];
-    let [[web, vpn], [template, _]] = scene.proxies;
+    let [[web, vpn], [template, _]] = fixture.proxies;
     gets(web, "guarded.passed.test/", "", 403);
     gets(template, "guarded.passed.test/", "", 401);
     gets(vpn, "private.passed.test/", "", 200);
     gets(web, "private.passed.test/", "", 404);
-    scene.traefiks[0].wait_line("certificateResolver=acme", wait::LONG);
+    fixture.traefiks[0].wait_line("certificateResolver=acme", wait::LONG);
     gets(web, "secure.passed.test/", "", 404);
-    let log = scene.traefiks[0].lines().concat();
+    let log = fixture.traefiks[0].lines().concat();
     assert!(!log.contains("retrying in"), "{log}");
 }
 
 #[test]
 #[ignore = "run by `make peers`"]
 fn both_providers_apply_the_options_of_a_route() {
-    let scene = Scene::start("options.test");
+    let fixture = Fixture::start("options.test");
     let start = |route: &str, options: &[(&str, &str)]| {
         let name = route.split('.').next().expect("a host");
         let spec = Spec::web(name).label("muster.route", route);
         let spec = options.iter().fold(spec, |spec, (option, value)| {
             spec.label(&format!("muster.route.{option}"), value)
         });
-        web::start_with(&scene.engine, &spec)
+        web::start_with(&fixture.engine, &spec)
     };
     // Nothing listens on the second address.
     let (_login, port) = web::process("login");
@@ -209,7 +209,7 @@ fn both_providers_apply_the_options_of_a_route() {
             &[("redirect", "https://new.test/b/*")],
         ),
     ];
-    for [proxy, _] in scene.proxies {
+    for [proxy, _] in fixture.proxies {
         for (name, status) in [
             ("near", 200),
             ("far", 403),

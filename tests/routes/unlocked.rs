@@ -4,7 +4,7 @@ use std::process::Command;
 
 use end_to_end::consul::Consul;
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 
 use super::MUSTER;
@@ -74,7 +74,7 @@ fn the_first_claim_survives_a_rolling_update_in_consul() {
 
 #[test]
 fn without_permission_to_write_locks() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let run = |line: &str| store.client().run(&Vec::from_iter(line.split(' ')));
     for line in [
         "user add root:root",

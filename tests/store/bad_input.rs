@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::cluster::Cluster;
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{processor, programs, wait};
 
 /// Clients that send the same at once.
@@ -37,9 +37,9 @@ const GROWTH_KIB_MAX: u64 = 96 * 1024;
 /// Longest that an ordinary request may take beside a flood, on a machine that does other things.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn muster() -> Maker {
+fn muster() -> StoreKind {
     let named = std::env::var_os("BAD_INPUT_MUSTER");
-    Maker::Muster(named.map_or_else(
+    StoreKind::Muster(named.map_or_else(
         || PathBuf::from(env!("CARGO_BIN_EXE_muster")),
         PathBuf::from,
     ))
@@ -174,7 +174,7 @@ fn from_many_clients(store: &mut Store, what: &str, one: impl Fn(u16) + Sync) {
 /// The same at any port of a process.
 fn many_clients_at(process: &Process, port: u16, what: &str, one: impl Fn(u16) + Sync) {
     let before = process.resident_kib();
-    process.forget_peak();
+    process.reset_peak();
     let begun = Instant::now();
     thread::scope(|scope| {
         for _ in 0..CLIENTS {

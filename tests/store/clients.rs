@@ -7,14 +7,16 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, programs};
 
 /// A script's output when all its requests were answered correctly.
 const SUCCESS_LINE: &str = "all is well";
 
 fn store() -> Store {
-    Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))))
+    Store::start(StoreKind::Muster(PathBuf::from(env!(
+        "CARGO_BIN_EXE_muster"
+    ))))
 }
 
 /// Runs a script with packages of that folder, fed with `input`.

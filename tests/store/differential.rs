@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use end_to_end::processor;
-use end_to_end::store::Maker;
+use end_to_end::store::StoreKind;
 
 use crate::store::differential::excuse::Series;
 use crate::store::differential::pair::Pair;
@@ -27,8 +27,8 @@ use crate::store::differential::pair::Pair;
 const SEEDS: Range<u64> = 0..12;
 const SEEDS_VARIABLE: &str = "DIFFERENTIAL_SEEDS";
 
-fn muster() -> Maker {
-    Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")))
+fn muster() -> StoreKind {
+    StoreKind::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")))
 }
 
 fn seeds() -> Range<u64> {

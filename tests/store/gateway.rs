@@ -11,7 +11,7 @@ use end_to_end::cluster::Cluster;
 use end_to_end::dns::Dns;
 use end_to_end::etcdctl::{Etcdctl, RELEASES, Release};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -60,7 +60,7 @@ fn clients_reach_the_cluster_while_members_come_and_go() {
 
 #[test]
 fn an_etcd_is_served_and_a_domain_s_records_name_it() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let dns = Dns::start(&[
         (
             "_etcd-client._tcp.cluster.test",
@@ -111,7 +111,7 @@ fn an_etcd_is_served_and_a_domain_s_records_name_it() {
 
 #[test]
 fn connections_beyond_the_limit_wait() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let (_gateway, address) = gateway(&["--endpoints", &endpoint, "--max-connections=1"]);
     let ask =

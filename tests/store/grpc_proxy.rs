@@ -9,7 +9,7 @@ use end_to_end::authority::{Authority, Holder};
 use end_to_end::cluster::Cluster;
 use end_to_end::etcdctl::{Etcdctl, RELEASES, Release};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -74,8 +74,8 @@ fn wait_one_watcher(port: u16) {
     });
 }
 
-fn makers() -> [Maker; 2] {
-    [Maker::Muster(MUSTER.into()), Maker::Etcd]
+fn makers() -> [StoreKind; 2] {
+    [StoreKind::Muster(MUSTER.into()), StoreKind::Etcd]
 }
 
 /// `muster ctl`, as a person runs it.
@@ -92,8 +92,8 @@ fn muster_ctl(proxy: &Proxy, words: &[&str]) -> String {
 
 #[test]
 fn official_clients_and_our_own_see_no_difference() {
-    for maker in makers() {
-        let store = Store::start(maker);
+    for store_kind in makers() {
+        let store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &[]);
         for release in RELEASES {
             let client = proxy.client(release);
@@ -123,8 +123,8 @@ fn official_clients_and_our_own_see_no_difference() {
 
 #[test]
 fn a_hundred_watchers_are_one_upstream() {
-    for maker in makers() {
-        let store = Store::start(maker);
+    for store_kind in makers() {
+        let store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &[]);
         // Interactive mode: many watchers on a stream, and several streams.
         let mut watchers = Vec::new();
@@ -158,8 +158,8 @@ fn a_hundred_watchers_are_one_upstream() {
 
 #[test]
 fn watchers_receive_their_events_across_a_member_restart() {
-    for maker in makers() {
-        let mut store = Store::start(maker);
+    for store_kind in makers() {
+        let mut store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &[]);
         let direct = store.client();
         for value in ["1", "2", "3"] {
@@ -200,8 +200,8 @@ fn watchers_receive_their_events_across_a_member_restart() {
 
 #[test]
 fn a_compacted_start_revision_is_reported() {
-    for maker in makers() {
-        let store = Store::start(maker);
+    for store_kind in makers() {
+        let store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &[]);
         let direct = store.client();
         for value in ["1", "2", "3", "4"] {
@@ -222,8 +222,8 @@ fn a_compacted_start_revision_is_reported() {
 
 #[test]
 fn serializable_reads_are_cached_until_their_keys_change() {
-    for maker in makers() {
-        let store = Store::start(maker);
+    for store_kind in makers() {
+        let store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &[]);
         let (direct, client) = (store.client(), proxy.client(Release::V3_5));
         assert_eq!(direct.run(&["put", "k", "1"]), "OK\n");
@@ -252,8 +252,8 @@ fn serializable_reads_are_cached_until_their_keys_change() {
 
 #[test]
 fn clients_see_only_the_keys_of_their_namespace() {
-    for maker in makers() {
-        let store = Store::start(maker);
+    for store_kind in makers() {
+        let store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &["--namespace=/n/"]);
         let (direct, client) = (store.client(), proxy.client(Release::V3_5));
         assert_eq!(direct.run(&["put", "/o/secret", "x"]), "OK\n");
@@ -274,8 +274,8 @@ fn clients_see_only_the_keys_of_their_namespace() {
 
 #[test]
 fn tokens_are_passed_through_and_responses_cached_per_user() {
-    for maker in makers() {
-        let store = Store::start(maker);
+    for store_kind in makers() {
+        let store = Store::start(store_kind);
         let proxy = Proxy::start(&store.endpoint(), &[]);
         let (direct, client) = (store.client(), proxy.client(Release::V3_5));
         assert_eq!(direct.run(&["put", "k", "v"]), "OK\n");
@@ -364,12 +364,12 @@ fn auto_sync_discovers_unlisted_members() {
 
 #[test]
 fn tls_is_used_on_both_sides() {
-    for maker in makers() {
+    for store_kind in makers() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut authority = Authority::new(folder.path(), "ca");
         let pair = authority.issue("both", Holder::default());
         let (certificate, key) = (pair.certificate.display(), pair.key.display());
-        let store = Store::prepare(maker);
+        let store = Store::prepare(store_kind);
         let url = format!("https://127.0.0.1:{}", store.port());
         let mut store = store
             .with_option(format!("--listen-client-urls={url}"))
@@ -441,7 +441,7 @@ fn a_certificate_that_names_a_user_is_refused() {
 fn store_proxy_and_gateway_connect_over_unix_sockets() {
     let folder = tempfile::tempdir().expect("a folder");
     let url = |name: &str| format!("unix://{}", folder.path().join(name).display());
-    let store = Store::prepare(Maker::Muster(MUSTER.into()));
+    let store = Store::prepare(StoreKind::Muster(MUSTER.into()));
     let mut store = store
         .with_option(format!("--listen-client-urls={}", url("store")))
         .with_option(format!("--advertise-client-urls={}", url("store")));
@@ -479,8 +479,8 @@ fn store_proxy_and_gateway_connect_over_unix_sockets() {
 fn muster_and_etcd_proxies_share_one_resolver_prefix() {
     // Three: each looks after its lease once a second.
     let register = ["--resolver-prefix=proxies", "--resolver-ttl=3"];
-    for maker in makers() {
-        let mut store = Store::start(maker);
+    for store_kind in makers() {
+        let mut store = Store::start(store_kind);
         let wait_for_members = |proxy: &Etcdctl, wanted: &[&str]| {
             wait::until("the proxies to be listed", wait::LONG, || {
                 let list = proxy.try_run(&["member", "list"])?;

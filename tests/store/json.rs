@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use end_to_end::programs;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use futures::{SinkExt as _, StreamExt as _};
 use tokio::net::TcpStream;
 use tokio_tungstenite::client_async;
@@ -158,8 +158,10 @@ fn masked(line: &str) -> String {
 
 #[test]
 fn gateway_responses_match_etcd_s() {
-    let muster = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
-    let etcd = Store::start(Maker::Etcd);
+    let muster = Store::start(StoreKind::Muster(PathBuf::from(env!(
+        "CARGO_BIN_EXE_muster"
+    ))));
+    let etcd = Store::start(StoreKind::Etcd);
     let mut differ = Vec::new();
     for request in REQUESTS {
         let (muster, etcd) = (
@@ -197,8 +199,10 @@ async fn websocket_texts(store: &Store, (path, body, texts): Request) -> Vec<Str
 
 #[tokio::test]
 async fn websocket_responses_match_etcd_s() {
-    let muster = Store::start(Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster"))));
-    let etcd = Store::start(Maker::Etcd);
+    let muster = Store::start(StoreKind::Muster(PathBuf::from(env!(
+        "CARGO_BIN_EXE_muster"
+    ))));
+    let etcd = Store::start(StoreKind::Etcd);
     for store in [&muster, &etcd] {
         for value in ["1", "2", "3"] {
             assert_eq!(store.client().run(&["put", "foo", value]), "OK\n");

@@ -22,17 +22,17 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use end_to_end::complaint::Complaint;
+use end_to_end::error_output::ErrorOutput;
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::{Process, Signal};
 use end_to_end::segment::Segment;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, processor, programs, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-fn muster() -> Maker {
-    Maker::Muster(PathBuf::from(MUSTER))
+fn muster() -> StoreKind {
+    StoreKind::Muster(PathBuf::from(MUSTER))
 }
 
 /// Puts `count` keys `k<n>`, each acknowledged.
@@ -293,11 +293,11 @@ fn damage_before_the_end_is_refused_with_its_place() {
         .expect("a name")
         .to_string_lossy()
         .into_owned();
-    let complaint = Complaint::by(store.spawn());
-    complaint.names(&[&name]);
+    let error_output = ErrorOutput::of_process(store.spawn());
+    error_output.names(&[&name]);
     assert!(
-        complaint.hint.contains("snapshot") || complaint.hint.contains("backup"),
-        "{complaint:?}"
+        error_output.hint.contains("snapshot") || error_output.hint.contains("backup"),
+        "{error_output:?}"
     );
     // Refusing changed nothing: with the byte put back, everything is there.
     segment.flip(middle.start + 40);
@@ -318,7 +318,8 @@ fn a_folder_of_another_version_is_refused() {
     let checksum = crc32c::crc32c(&bytes[..end]);
     bytes[end..].copy_from_slice(&checksum.to_le_bytes());
     std::fs::write(&identity, bytes).expect("write");
-    Complaint::by(store.spawn()).names(&["version 2", &store.data().display().to_string()]);
+    ErrorOutput::of_process(store.spawn())
+        .names(&["version 2", &store.data().display().to_string()]);
 }
 
 #[test]
@@ -326,8 +327,8 @@ fn a_folder_in_use_is_refused_and_its_user_undisturbed() {
     let first = Store::start(muster());
     put(&first, 1);
     let mut second = Store::prepare(muster()).with_data(first.data());
-    let complaint = Complaint::by(second.spawn());
-    complaint.names(&[&first.data().display().to_string()]);
+    let error_output = ErrorOutput::of_process(second.spawn());
+    error_output.names(&[&first.data().display().to_string()]);
     put(&first, 2);
     assert_eq!(keys(&first).len(), 2);
 }
@@ -336,7 +337,7 @@ fn a_folder_in_use_is_refused_and_its_user_undisturbed() {
 fn a_port_in_use_is_refused() {
     let mut store = Store::prepare(muster());
     let _taken = TcpListener::bind(("127.0.0.1", store.port())).expect("listen");
-    Complaint::by(store.spawn()).names(&[&format!("127.0.0.1:{}", store.port())]);
+    ErrorOutput::of_process(store.spawn()).names(&[&format!("127.0.0.1:{}", store.port())]);
 }
 
 #[test]
@@ -382,13 +383,13 @@ fn through_a_link_called_etcd_it_is_etcd() {
 
 #[test]
 fn wrong_flags_are_refused_with_a_suggestion() {
-    let complain = |arguments: &[&str]| Complaint::of(Command::new(MUSTER).args(arguments));
-    let complaint = complain(&["store", "--data-dri", "x"]);
-    complaint.names(&["--data-dri"]);
-    assert!(complaint.hint.contains("--data-dir"), "{complaint:?}");
-    assert_eq!(complaint.status, 2);
-    let complaint = complain(&["stroe"]);
-    assert!(complaint.hint.contains("store"), "{complaint:?}");
+    let complain = |arguments: &[&str]| ErrorOutput::of(Command::new(MUSTER).args(arguments));
+    let error_output = complain(&["store", "--data-dri", "x"]);
+    error_output.names(&["--data-dri"]);
+    assert!(error_output.hint.contains("--data-dir"), "{error_output:?}");
+    assert_eq!(error_output.status, 2);
+    let error_output = complain(&["stroe"]);
+    assert!(error_output.hint.contains("store"), "{error_output:?}");
     complain(&["store", "--listen-client-urls", "nonsense"]).names(&["nonsense"]);
     complain(&["store", "--snapshot-count", "many"]).names(&["many"]);
 }
@@ -489,7 +490,7 @@ fn an_empty_folder_s_parents_are_made_and_an_unusable_one_is_refused() {
     let file = folder.path().join("file");
     std::fs::write(&file, "not a folder").expect("write");
     let mut store = Store::prepare(muster()).with_data(&file);
-    Complaint::by(store.spawn()).names(&[&file.display().to_string()]);
+    ErrorOutput::of_process(store.spawn()).names(&[&file.display().to_string()]);
 }
 
 /// Twice the memory of a member that has just started; a log file read into the allocator's memory alone is more.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use end_to_end::http;
 use end_to_end::process::{self, Process};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, programs, wait};
 use tempfile::TempDir;
 
@@ -28,7 +28,7 @@ const USER: &str = "postgres";
 #[test]
 #[ignore = "run by `make long`"]
 fn over_the_keys_api_of_etcd_2() {
-    let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let driver = format!("etcd: {{host: '127.0.0.1:{}'}}", store.port());
     takes_over_and_goes_on(store, &driver);
 }
@@ -37,7 +37,7 @@ fn over_the_keys_api_of_etcd_2() {
 #[test]
 #[ignore = "run by `make long`"]
 fn over_the_json_gateway() {
-    let store = Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let client = store.client();
     for command in [
         "role add patroni",
@@ -208,7 +208,7 @@ postgresql:
     fn kill(&mut self) {
         let pid = self.postmaster();
         self.patroni = None;
-        process::kill_stranger(pid.expect("a server runs"));
+        process::kill_by_pid(pid.expect("a server runs"));
     }
 
     /// The process of its server, if one runs.

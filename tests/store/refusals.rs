@@ -7,7 +7,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use tempfile::TempDir;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -22,7 +22,7 @@ fn muster(words: &[&str]) -> Output {
 }
 
 fn store() -> Store {
-    Store::start(Maker::Muster(MUSTER.into()))
+    Store::start(StoreKind::Muster(MUSTER.into()))
 }
 
 fn folder() -> TempDir {

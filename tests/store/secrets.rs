@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use end_to_end::programs;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 /// Wrong tokens tried: enough to show in memory if each left something behind.
 const GUESSES: usize = 2000;
@@ -39,8 +39,8 @@ fn login(store: &Store, credentials: &str) -> String {
 
 #[test]
 fn no_password_and_no_token_is_ever_logged() {
-    let maker = Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")));
-    let mut store = Store::prepare(maker)
+    let store_kind = StoreKind::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")));
+    let mut store = Store::prepare(store_kind)
         .with_option("--log-level=debug")
         .with_option("--bcrypt-cost=4");
     store.restart();
@@ -83,8 +83,8 @@ fn no_password_and_no_token_is_ever_logged() {
 
 #[test]
 fn guessing_tokens_costs_the_store_no_memory() {
-    let maker = Maker::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")));
-    let mut store = Store::prepare(maker).with_option("--bcrypt-cost=4");
+    let store_kind = StoreKind::Muster(PathBuf::from(env!("CARGO_BIN_EXE_muster")));
+    let mut store = Store::prepare(store_kind).with_option("--bcrypt-cost=4");
     store.restart();
     let client = store.client();
     let _ = client.run(&["user", "add", "root:secret"]);

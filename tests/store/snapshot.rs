@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use end_to_end::cluster::Cluster;
 use end_to_end::etcdctl::{Etcdctl, RELEASES};
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{programs, wait};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -16,8 +16,8 @@ const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 /// The amount by which the revision is raised.
 const BUMP: i64 = 1_000_000_000;
 
-fn muster() -> Maker {
-    Maker::Muster(MUSTER.into())
+fn muster() -> StoreKind {
+    StoreKind::Muster(MUSTER.into())
 }
 
 fn folder() -> TempDir {
@@ -31,7 +31,7 @@ fn text(path: &Path) -> &str {
 /// A user who runs muster in place of an etcd must not find an empty store.
 #[test]
 fn an_etcd_data_folder_is_left_untouched_and_the_hinted_restore_works() {
-    let mut etcd = Store::start(Maker::Etcd);
+    let mut etcd = Store::start(StoreKind::Etcd);
     let _ = etcd.client().run(&["put", "/a", "1"]);
     // Its file has everything once it was stopped in order.
     etcd.process().signal(Signal::TERM);
@@ -64,8 +64,8 @@ fn run(mut command: Command, words: &[&str]) -> Output {
 #[track_caller]
 fn printed(command: Command, words: &[&str]) -> String {
     let output = run(command, words);
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{words:?}: {complaint}");
+    let error_output = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{words:?}: {error_output}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -171,7 +171,7 @@ fn etcd_runs_from_a_muster_snapshot() {
     let data = dir.path().join("etcd");
     let restore = restore_into(&by_muster, &data);
     printed(etcdutl(), &restore);
-    let mut with_etcd = Store::prepare(Maker::Etcd).with_data(&data);
+    let mut with_etcd = Store::prepare(StoreKind::Etcd).with_data(&data);
     with_etcd.restart();
     assert_eq!(content(&with_etcd.client()), content(&with_muster.client()));
     assert_eq!(
@@ -187,7 +187,7 @@ fn etcd_runs_from_a_muster_snapshot() {
 
 #[test]
 fn muster_runs_from_an_etcd_snapshot() {
-    let with_etcd = Store::start(Maker::Etcd);
+    let with_etcd = Store::start(StoreKind::Etcd);
     fill(&with_etcd.client());
     let dir = folder();
     let file = dir.path().join("etcd.db");
@@ -221,7 +221,7 @@ fn muster_runs_from_an_etcd_snapshot() {
 
 #[test]
 fn an_etcd_snapshot_keeps_its_content_through_export() {
-    let etcd = Store::start(Maker::Etcd);
+    let etcd = Store::start(StoreKind::Etcd);
     fill(&etcd.client());
     let dir = folder();
     let [file, exported] = ["etcd.db", "exported.db"].map(|name| dir.path().join(name));
@@ -243,7 +243,7 @@ fn an_etcd_snapshot_keeps_its_content_through_export() {
     let data = dir.path().join("etcd");
     let restore = restore_into(&exported, &data);
     printed(etcdutl(), &restore);
-    let mut back = Store::prepare(Maker::Etcd).with_data(&data);
+    let mut back = Store::prepare(StoreKind::Etcd).with_data(&data);
     back.restart();
     assert_eq!(content(&back.client()), content(&etcd.client()));
 }
@@ -251,7 +251,7 @@ fn an_etcd_snapshot_keeps_its_content_through_export() {
 /// That of the server that wrote the file. etcd 3.5 has none at the revision of the compaction itself, later ones do.
 #[test]
 fn the_checksum_of_a_snapshot_is_etcds() {
-    let etcd = Store::start(Maker::Etcd);
+    let etcd = Store::start(StoreKind::Etcd);
     let client = etcd.client();
     fill(&client);
     let dir = folder();
@@ -270,17 +270,17 @@ fn the_checksum_of_a_snapshot_is_etcds() {
     }
     for (rev, expected) in [("2", "has 3 to"), ("1000", "has 3 to")] {
         let refused = run(utl(), &["hashkv", text(&file), "--rev", rev]);
-        let complaint = String::from_utf8_lossy(&refused.stderr);
+        let error_output = String::from_utf8_lossy(&refused.stderr);
         assert!(
-            !refused.status.success() && complaint.contains(expected),
-            "{complaint}"
+            !refused.status.success() && error_output.contains(expected),
+            "{error_output}"
         );
     }
 }
 
 #[test]
 fn users_and_roles_survive_import_and_export() {
-    let with_etcd = Store::start(Maker::Etcd);
+    let with_etcd = Store::start(StoreKind::Etcd);
     let client = with_etcd.client();
     run_ok(&client, &["put", "open", "1"]);
     run_ok(&client, &["put", "closed", "1"]);
@@ -304,7 +304,7 @@ fn users_and_roles_survive_import_and_export() {
     let data = dir.path().join("etcd");
     let restore = restore_into(&exported, &data);
     printed(etcdutl(), &restore);
-    let mut back = Store::prepare(Maker::Etcd).with_data(&data);
+    let mut back = Store::prepare(StoreKind::Etcd).with_data(&data);
     back.restart();
     enable_auth(&back.client());
     let data = dir.path().join("ours");
@@ -326,7 +326,7 @@ fn users_and_roles_survive_import_and_export() {
     let data = dir.path().join("third");
     let restore = restore_into(&again, &data);
     printed(etcdutl(), &restore);
-    let mut third = Store::prepare(Maker::Etcd).with_data(&data);
+    let mut third = Store::prepare(StoreKind::Etcd).with_data(&data);
     third.restart();
     enable_auth(&third.client());
 }
@@ -346,7 +346,7 @@ fn enable_auth(client: &Etcdctl) {
 
 #[test]
 fn a_file_out_of_a_data_folder_of_etcd_is_restored() {
-    let mut with_etcd = Store::start(Maker::Etcd);
+    let mut with_etcd = Store::start(StoreKind::Etcd);
     fill(&with_etcd.client());
     let expected = content(&with_etcd.client());
     with_etcd.process().signal(Signal::TERM);

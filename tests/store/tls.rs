@@ -8,7 +8,7 @@ use end_to_end::authority::{Authority, Holder, Pair};
 use end_to_end::cluster::Cluster;
 use end_to_end::etcdctl::{Etcdctl, RELEASES};
 use end_to_end::process::Process;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{port, programs, wait};
 use tempfile::TempDir;
 
@@ -237,8 +237,8 @@ fn names_in_certificates_are_users() {
         ("ann", "JSON"),
         ("nobody", "JSON"),
     ];
-    let play = |maker: Maker| {
-        let store = Store::prepare(maker);
+    let play = |store_kind: StoreKind| {
+        let store = Store::prepare(store_kind);
         let url = format!("https://127.0.0.1:{}", store.port());
         let mut store = store
             .with_option(format!("--listen-client-urls={url}"))
@@ -275,8 +275,8 @@ fn names_in_certificates_are_users() {
         };
         steps.iter().map(answer).collect::<Vec<_>>()
     };
-    let muster = play(Maker::Muster(MUSTER.into()));
-    let mut etcd = play(Maker::Etcd);
+    let muster = play(StoreKind::Muster(MUSTER.into()));
+    let mut etcd = play(StoreKind::Etcd);
     // A certificate without a name is a user with an empty name in etcd, and an anonymous caller here.
     for printed in &mut etcd {
         if printed.starts_with("nobody: get a: ") {

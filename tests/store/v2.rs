@@ -15,16 +15,16 @@ use std::time::Instant;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use end_to_end::http::{self, Response};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 use serde_json::Value;
 
 fn start_muster() -> Store {
-    Store::start(Maker::Muster(env!("CARGO_BIN_EXE_muster").into()))
+    Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()))
 }
 
 fn start_etcd() -> Store {
-    let mut store = Store::prepare(Maker::Etcd).with_option("--enable-v2");
+    let mut store = Store::prepare(StoreKind::Etcd).with_option("--enable-v2");
     store.restart();
     // Its index also counts its own internal writes after its start.
     wait::until("etcd's cluster version", wait::LONG, || {

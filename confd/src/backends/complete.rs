@@ -203,16 +203,16 @@ mod tests {
             (partial(Reason::Hidden, &["/a"]), &held, None),
             (refused(), &held, None),
         ] {
-            let said = format!("{answer:?}");
+            let actual = format!("{answer:?}");
             let mut known = LastKnown::new(false);
             known
                 .merge(vec![part("/a", ReadResult::Complete(keys(&held)))])
                 .unwrap();
             let (now, _) = known.merge(vec![part("/a", answer.clone())]).unwrap();
-            assert_eq!(now.into_keys(), keys(later), "{said}");
+            assert_eq!(now.into_keys(), keys(later), "{actual}");
             let now = LastKnown::new(false).merge(vec![part("/a", answer)]);
             let now = now.ok().map(|(now, _)| now.into_keys());
-            assert_eq!(now, first.map(keys), "{said}");
+            assert_eq!(now, first.map(keys), "{actual}");
         }
     }
 
@@ -220,8 +220,8 @@ mod tests {
     fn partial_reads_are_accepted_if_the_user_opts_in() {
         let mut known = LastKnown::new(true);
         for reason in [Reason::Hidden, Reason::Unconfirmed] {
-            let (now, trouble) = known.merge(vec![part("/a", partial(reason, &[]))]).unwrap();
-            assert!(now.into_keys().is_empty() && trouble.is_none());
+            let (now, fault) = known.merge(vec![part("/a", partial(reason, &[]))]).unwrap();
+            assert!(now.into_keys().is_empty() && fault.is_none());
         }
         assert!(
             LastKnown::new(true)
@@ -234,22 +234,22 @@ mod tests {
     fn a_failed_part_does_not_block_the_other_parts() {
         let mut known = LastKnown::new(false);
         let read = |known: &mut LastKnown, a, b| {
-            let (now, trouble) = known.merge(vec![part("/a", a), part("/b", b)]).unwrap();
-            (now.into_keys(), trouble.map(|trouble| trouble.message))
+            let (now, fault) = known.merge(vec![part("/a", a), part("/b", b)]).unwrap();
+            (now.into_keys(), fault.map(|fault| fault.message))
         };
-        let (now, trouble) = read(&mut known, refused(), ReadResult::Complete(keys(&["/b/1"])));
+        let (now, fault) = read(&mut known, refused(), ReadResult::Complete(keys(&["/b/1"])));
         assert_eq!(now, {
             let mut now = keys(&["/b/1"]);
             now.insert(Bytes::from(tree::unread_marker("/a")), Bytes::new());
             now
         });
-        assert_eq!(trouble.as_deref(), Some("no"));
+        assert_eq!(fault.as_deref(), Some("no"));
         let whole = ReadResult::Complete(keys(&["/a/1"]));
-        let (now, trouble) = read(&mut known, whole, ReadResult::Complete(keys(&["/b/2"])));
-        assert_eq!((now, trouble), (keys(&["/a/1", "/b/2"]), None));
-        let (now, trouble) = read(&mut known, refused(), refused());
+        let (now, fault) = read(&mut known, whole, ReadResult::Complete(keys(&["/b/2"])));
+        assert_eq!((now, fault), (keys(&["/a/1", "/b/2"]), None));
+        let (now, fault) = read(&mut known, refused(), refused());
         assert_eq!(now, keys(&["/a/1", "/b/2"]));
-        assert_eq!(trouble.as_deref(), Some("no (and 1 more)"));
+        assert_eq!(fault.as_deref(), Some("no (and 1 more)"));
     }
 
     #[test]

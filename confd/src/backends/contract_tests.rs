@@ -35,13 +35,13 @@ mod relay;
 mod zookeeper;
 
 /// A running confd that renders `/app`.
-struct Scene {
+struct Fixture {
     confdir: Confdir,
     runtime: Runtime,
     agent: Option<Agent>,
 }
 
-impl Scene {
+impl Fixture {
     /// The file holds something already.
     fn start(flags: &str, keys: &str, file: &str) -> Self {
         Self::prepared(|_| {}).started(flags, keys, file)
@@ -76,12 +76,12 @@ impl Scene {
     }
 
     #[track_caller]
-    fn says(&self, reason: &str, row: &str) {
+    fn assert_reports(&self, reason: &str, row: &str) {
         let status = self.agent.as_ref().unwrap().status();
         wait::until(row, wait::LONG, || {
             let source = &status.borrow().source;
             match source.reason {
-                Some(said) if said == reason => Ok(()),
+                Some(actual) if actual == reason => Ok(()),
                 _ => Err(format!("{source:?}")),
             }
         });
@@ -92,7 +92,7 @@ impl Scene {
     }
 }
 
-impl Drop for Scene {
+impl Drop for Fixture {
     fn drop(&mut self) {
         if let Some(agent) = self.agent.take() {
             self.runtime.block_on(agent.stop());
@@ -121,14 +121,14 @@ fn set<M>(shared: &Shared<M>, mode: M, value: usize) {
 /// Plays each answer to a confd that runs and to one that starts. If a row has a reason, the file must stay until the server recovers.
 fn play<M: Copy + std::fmt::Debug>(
     shared: &Shared<M>,
-    well: M,
+    healthy: M,
     rows: &[(M, Option<&str>)],
     (flags, keys): (&str, &str),
 ) {
     let text = |value: usize| format!("{value} {value} ");
     let mut value = 1;
-    set(shared, well, value);
-    let running = Scene::start(flags, keys, "");
+    set(shared, healthy, value);
+    let running = Fixture::start(flags, keys, "");
     running.confdir.becomes("out", &text(value));
     for (mode, reason) in rows {
         let row = format!("{mode:?}");
@@ -141,13 +141,13 @@ fn play<M: Copy + std::fmt::Debug>(
         };
         // One change at a time: a read that began earlier may still finish.
         set(shared, *mode, value - 1);
-        running.says(reason, &row);
+        running.assert_reports(reason, &row);
         set(shared, *mode, value);
-        let starting = Scene::start(flags, keys, &before);
-        starting.says(reason, &format!("{row} at the start"));
+        let starting = Fixture::start(flags, keys, &before);
+        starting.assert_reports(reason, &format!("{row} at the start"));
         assert_eq!(running.file(), before, "{row}");
         assert_eq!(starting.file(), before, "{row} at the start");
-        set(shared, well, value);
+        set(shared, healthy, value);
         running.confdir.becomes("out", &text(value));
         starting.confdir.becomes("out", &text(value));
     }
@@ -160,14 +160,14 @@ fn page(status: u16, body: &str) -> Reply {
 const HTML: &str = "<html><body>Please log in</body></html>";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConsulSays {
-    Well,
+enum ConsulMode {
+    Healthy,
     /// 404, as to a token without rights.
     NoRights,
     /// One of two keys, and the word of Consul 1.11 that there are more.
-    SomeAndSaysSo,
+    PartialWithHeader,
     /// One of two keys, as Consul before 1.11, to a token for this one.
-    SomeInSilence,
+    PartialWithoutHeader,
     UnknownToken,
     EmptyPage,
     Limited,
@@ -181,8 +181,8 @@ enum ConsulSays {
 }
 
 /// Answers as Consul does: recorded from 1.8.7, and its API's documents.
-fn consul(shared: &Shared<ConsulSays>, request: &Request) -> Reply {
-    use ConsulSays::*;
+fn consul(shared: &Shared<ConsulMode>, request: &Request) -> Reply {
+    use ConsulMode::*;
     let mut state = shared.0.lock().unwrap();
     let asked = request
         .path
@@ -216,7 +216,7 @@ fn consul(shared: &Shared<ConsulSays>, request: &Request) -> Reply {
     }
     if request.path == "/v1/txn" {
         let what = match state.mode {
-            NoRights | SomeInSilence | EmptyPage => "Permission denied",
+            NoRights | PartialWithoutHeader | EmptyPage => "Permission denied",
             _ => "failed to check index, key \"app/\" doesn't exist",
         };
         return page(
@@ -225,13 +225,13 @@ fn consul(shared: &Shared<ConsulSays>, request: &Request) -> Reply {
         );
     }
     let mut headers = vec![("X-Consul-Index", state.index.to_string())];
-    if state.mode == SomeAndSaysSo {
+    if state.mode == PartialWithHeader {
         headers.push(("X-Consul-Results-Filtered-By-ACLs", "true".to_owned()));
     }
     let shown = match state.mode {
         NoRights => return Reply::Page(404, headers, String::new()),
         EmptyPage => 0,
-        SomeAndSaysSo | SomeInSilence => 1,
+        PartialWithHeader | PartialWithoutHeader => 1,
         _ => 2,
     };
     let value = STANDARD.encode(state.value.to_string());
@@ -241,10 +241,10 @@ fn consul(shared: &Shared<ConsulSays>, request: &Request) -> Reply {
 
 #[test]
 fn consul_failures_keep_the_last_good_file() {
-    use ConsulSays::*;
+    use ConsulMode::*;
     let shared = Shared::new((
         Mutex::new(State {
-            mode: Well,
+            mode: Healthy,
             value: 0,
             index: 10,
         }),
@@ -253,10 +253,10 @@ fn consul_failures_keep_the_last_good_file() {
     let held = shared.clone();
     let server = MockHttp::start(move |request| consul(&held, request));
     let rows = [
-        (Well, None),
+        (Healthy, None),
         (NoRights, Some("unconfirmed")),
-        (SomeAndSaysSo, Some("hidden")),
-        (SomeInSilence, Some("unconfirmed")),
+        (PartialWithHeader, Some("hidden")),
+        (PartialWithoutHeader, Some("unconfirmed")),
         (UnknownToken, Some("refused")),
         (EmptyPage, Some("unconfirmed")),
         (Limited, Some("busy")),
@@ -268,10 +268,10 @@ fn consul_failures_keep_the_last_good_file() {
         (HtmlNotFound, Some("invalid")),
     ];
     let flags = format!("--backend consul --node {}", server.address());
-    play(&shared, Well, &rows, (&flags, "/app"));
+    play(&shared, Healthy, &rows, (&flags, "/app"));
     // A partial listing is accepted if the user opts in.
-    set(&shared, SomeAndSaysSo, 7);
-    let accepts = Scene::start(&format!("{flags} --accept-partial"), "/app", "old");
+    set(&shared, PartialWithHeader, 7);
+    let accepts = Fixture::start(&format!("{flags} --accept-partial"), "/app", "old");
     accepts.confdir.becomes("out", "7 ");
 
     let folder = tempfile::tempdir().unwrap();
@@ -281,13 +281,13 @@ fn consul_failures_keep_the_last_good_file() {
         relay.address,
         folder.path().display()
     );
-    let rows = [(relay::Says::Expired, "unreachable")];
-    relay.play(&flags, &rows, |value| set(&shared, Well, value));
+    let rows = [(relay::Mode::Expired, "unreachable")];
+    relay.play(&flags, &rows, |value| set(&shared, Healthy, value));
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum VaultSays {
-    Well,
+enum VaultMode {
+    Healthy,
     NoRights,
     /// Secrets may be read and not listed.
     NoList,
@@ -309,8 +309,8 @@ enum VaultSays {
 }
 
 /// Answers as the documents of Vault's API have them.
-fn vault(shared: &Shared<VaultSays>, active: &str, request: &Request) -> Reply {
-    use VaultSays::*;
+fn vault(shared: &Shared<VaultMode>, active: &str, request: &Request) -> Reply {
+    use VaultMode::*;
     let state = shared.0.lock().unwrap();
     let errors = |status, why: &[&str]| page(status, &json!({"errors": why}).to_string());
     match state.mode {
@@ -366,18 +366,18 @@ fn a_vault_mount_is_followed_through_its_upgrade_to_kv_2() {
     });
     let node = server.address();
     let flags = format!("--backend vault --node http://{node} --auth-token t --poll-interval 50ms");
-    let scene = Scene::start(&flags, "/kv/app", "old");
-    scene.confdir.becomes("out", "one ");
+    let fixture = Fixture::start(&flags, "/kv/app", "old");
+    fixture.confdir.becomes("out", "one ");
     *version.lock().unwrap() = "2";
-    scene.confdir.becomes("out", "two ");
+    fixture.confdir.becomes("out", "two ");
 }
 
 #[test]
 fn vault_failures_keep_the_last_good_file() {
-    use VaultSays::*;
+    use VaultMode::*;
     let shared = Shared::new((
         Mutex::new(State {
-            mode: Well,
+            mode: Healthy,
             value: 0,
             index: 0,
         }),
@@ -404,17 +404,17 @@ fn vault_failures_keep_the_last_good_file() {
     ];
     let node = server.address();
     let flags = format!("--backend vault --node http://{node} --auth-token t --poll-interval 50ms");
-    play(&shared, Well, &rows, (&flags, "/kv/app"));
+    play(&shared, Healthy, &rows, (&flags, "/kv/app"));
 
     // A token that may read and not list still learns that a secret is absent, and nothing about the paths below it.
     set(&shared, NoList, 9);
-    let scene = Scene::prepared(|confdir| {
+    let fixture = Fixture::prepared(|confdir| {
         confdir.add("absent", "/kv/app", "{{ exists(key='/kv/app') }}", "");
         confdir.add("below", "/kv/app", "{{ exists(key='/kv/app/a') }}", "");
     });
-    let scene = scene.started(&flags, "/kv/app", "old");
-    scene.confdir.becomes("absent", "false");
-    let status = scene.agent.as_ref().unwrap().status();
+    let fixture = fixture.started(&flags, "/kv/app", "old");
+    fixture.confdir.becomes("absent", "false");
+    let status = fixture.agent.as_ref().unwrap().status();
     wait::until("the other two to be refused", wait::LONG, || {
         let stale = status
             .borrow()
@@ -425,12 +425,12 @@ fn vault_failures_keep_the_last_good_file() {
         (stale == 2).then_some(()).ok_or(stale.to_string())
     });
     assert_eq!(
-        (scene.file().as_str(), scene.confdir.rendered("below")),
+        (fixture.file().as_str(), fixture.confdir.rendered("below")),
         ("old", None)
     );
-    set(&shared, Well, 9);
-    scene.confdir.becomes("below", "true");
-    scene.confdir.becomes("out", "9 9 ");
+    set(&shared, Healthy, 9);
+    fixture.confdir.becomes("below", "true");
+    fixture.confdir.becomes("out", "9 9 ");
 }
 
 fn backend(server: &MockHttp, token: usize) -> Consul {

@@ -194,21 +194,21 @@ mod tests {
             readings in prop::collection::vec(prop::collection::vec((0..6u8, 0..3u8), 0..6), 1..8)
         ) {
             let mut differ = Differ::new(vec![KeyRange::tree("/k")]);
-            let mut twin = Keys::new();
+            let mut model = Keys::new();
             for reading in &readings {
                 let read = keys(reading);
                 if let Some(event) = differ.advance(whole(read.clone())) {
                     let (_, snapshot, changes) = parts(event);
                     for change in changes {
-                        let before = twin.get(&change.key).cloned();
+                        let before = model.get(&change.key).cloned();
                         prop_assert_eq!(before, change.before.map(|entry| entry.value));
                         match change.after {
                             Some(entry) => {
                                 prop_assert_eq!(entry.mod_revision, snapshot.revision());
-                                twin.insert(change.key, entry.value);
+                                model.insert(change.key, entry.value);
                             }
                             None => {
-                                twin.remove(&change.key);
+                                model.remove(&change.key);
                             }
                         }
                     }
@@ -216,9 +216,9 @@ mod tests {
                         .iter()
                         .map(|(key, entry)| (key.clone(), entry.value.clone()))
                         .collect();
-                    prop_assert_eq!(&shown, &twin);
+                    prop_assert_eq!(&shown, &model);
                 }
-                prop_assert_eq!(&twin, &read);
+                prop_assert_eq!(&model, &read);
             }
         }
     }

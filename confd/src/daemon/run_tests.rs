@@ -106,14 +106,14 @@ fn event(first: bool, before: &Keys, after: &Keys, revision: i64) -> Event {
 impl Backend for Memory {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         assert_ne!(seed, 0, "every host would wait the same times");
-        let (tell, events) = mpsc::channel(4);
+        let (sender, events) = mpsc::channel(4);
         let mut keys = self.keys.subscribe();
         let task = tokio::spawn(async move {
             let (mut before, mut first) = (Keys::new(), true);
             loop {
                 let (revision, mut after) = keys.borrow_and_update().clone();
                 after.retain(|key, _| ranges.iter().any(|range| range.contains(key.as_bytes())));
-                if tell
+                if sender
                     .send(event(first, &before, &after, revision))
                     .await
                     .is_err()
@@ -150,21 +150,21 @@ impl Drop for MemorySource {
 }
 
 /// A configuration directory, a place for files, keys, and perhaps a running agent.
-struct Home {
+struct Fixture {
     directory: TempDir,
     memory: Memory,
 }
 
-impl Home {
+impl Fixture {
     fn new() -> Self {
-        let home = Self {
+        let fixture = Self {
             directory: tempfile::tempdir().unwrap(),
             memory: Memory::new(),
         };
         for name in ["confd/conf.d", "confd/templates", "out"] {
-            std::fs::create_dir_all(home.path(name)).unwrap();
+            std::fs::create_dir_all(fixture.path(name)).unwrap();
         }
-        home
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -239,29 +239,29 @@ fn names(directory: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn keys_become_files_and_reloads() {
-    let home = Home::new();
-    home.template("web", "a={{ getv(key='/a') }}\n");
-    let log = home.path("log");
+    let fixture = Fixture::new();
+    fixture.template("web", "a={{ getv(key='/a') }}\n");
+    let log = fixture.path("log");
     let commands = format!(
         "check_cmd: grep -q a= {{{{src}}}}\nreload_cmd: cat {{{{dest}}}} >> {}\n",
         log.display()
     );
-    home.resource("web", &commands);
-    home.memory.put(&[("/a", "1")]);
-    let agent = home.start().await;
+    fixture.resource("web", &commands);
+    fixture.memory.put(&[("/a", "1")]);
+    let agent = fixture.start().await;
     wait_for(&agent, "first file", |status| status.ready).await;
-    assert_eq!(home.read("out/web"), "a=1\n");
-    home.memory.put(&[("/a", "2")]);
+    assert_eq!(fixture.read("out/web"), "a=1\n");
+    fixture.memory.put(&[("/a", "2")]);
     let status = wait_for(&agent, "second file", |status| {
         resource(status, "web").reloads == 2
     })
     .await;
-    assert_eq!(home.read("log"), "a=1\na=2\n");
+    assert_eq!(fixture.read("log"), "a=1\na=2\n");
     assert_eq!(
         resource(&status, "web").applied,
         resource(&status, "web").reloaded
     );
-    home.memory.put(&[("/other", "x")]);
+    fixture.memory.put(&[("/other", "x")]);
     let status = wait_for(&agent, "newest revision", |status| {
         resource(status, "web").revision == 4
     })
@@ -272,24 +272,24 @@ async fn keys_become_files_and_reloads() {
         "a key that the resource does not read triggers no pass"
     );
     agent.stop().await;
-    assert_eq!(names(&home.path("out")), ["web"]);
+    assert_eq!(names(&fixture.path("out")), ["web"]);
 }
 
 #[tokio::test]
 async fn a_failed_check_keeps_the_old_file_until_its_cause_is_fixed() {
-    let home = Home::new();
-    home.template("web", "{{ getv(key='/a') }}");
-    let allowed = home.path("allowed");
-    home.resource(
+    let fixture = Fixture::new();
+    fixture.template("web", "{{ getv(key='/a') }}");
+    let allowed = fixture.path("allowed");
+    fixture.resource(
         "web",
         &format!(
             "check_cmd: \"echo '[emerg] not now'; test -e {}\"\n",
             allowed.display()
         ),
     );
-    home.write("out/web", "old");
-    home.memory.put(&[("/a", "new")]);
-    let agent = home.start().await;
+    fixture.write("out/web", "old");
+    fixture.memory.put(&[("/a", "new")]);
+    let agent = fixture.start().await;
     let status = wait_for(&agent, "fault", |status| {
         resource(status, "web").attempts >= 2
     })
@@ -300,35 +300,35 @@ async fn a_failed_check_keeps_the_old_file_until_its_cause_is_fixed() {
         stale.problem.message,
         "check_cmd failed (exit status: 1): [emerg] not now"
     );
-    assert_eq!(home.read("out/web"), "old");
+    assert_eq!(fixture.read("out/web"), "old");
     // The next attempt may have staged its file already.
     wait_for(&agent, "removal of the staged file", |_| {
-        names(&home.path("out")) == ["web"]
+        names(&fixture.path("out")) == ["web"]
     })
     .await;
     assert!(!status.ready);
     std::fs::write(allowed, "").unwrap();
     wait_for(&agent, "new file", |status| status.ready).await;
-    assert_eq!(home.read("out/web"), "new");
+    assert_eq!(fixture.read("out/web"), "new");
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_failed_reload_is_retried_even_after_a_restart() {
-    let home = Home::new();
-    home.template("web", "{{ getv(key='/a') }}");
-    let up = home.path("up");
-    home.resource("web", &format!("reload_cmd: test -e {}\n", up.display()));
-    home.memory.put(&[("/a", "1")]);
-    let agent = home.start().await;
+    let fixture = Fixture::new();
+    fixture.template("web", "{{ getv(key='/a') }}");
+    let up = fixture.path("up");
+    fixture.resource("web", &format!("reload_cmd: test -e {}\n", up.display()));
+    fixture.memory.put(&[("/a", "1")]);
+    let agent = fixture.start().await;
     wait_for(&agent, "fault", |status| {
         resource(status, "web").stale.is_some()
     })
     .await;
-    assert_eq!(home.read("out/web"), "1", "the file is in place");
+    assert_eq!(fixture.read("out/web"), "1", "the file is in place");
     agent.stop().await;
     std::fs::write(up, "").unwrap();
-    let agent = home.start().await;
+    let agent = fixture.start().await;
     let status = wait_for(&agent, "reload", |status| status.ready).await;
     let web = resource(&status, "web");
     assert_eq!(
@@ -337,7 +337,7 @@ async fn a_failed_reload_is_retried_even_after_a_restart() {
         "only the reload was missing"
     );
     agent.stop().await;
-    let agent = home.start().await;
+    let agent = fixture.start().await;
     let status = wait_for(&agent, "third life", |status| status.ready).await;
     assert_eq!(
         resource(&status, "web").reloads,
@@ -349,58 +349,58 @@ async fn a_failed_reload_is_retried_even_after_a_restart() {
 
 #[tokio::test]
 async fn a_template_that_does_not_render_changes_nothing_until_it_does() {
-    let home = Home::new();
-    home.template("web", "a={{ getv(key='/a') }}");
-    home.resource("web", "");
-    home.memory.put(&[("/a", "1")]);
-    let agent = home.start().await;
+    let fixture = Fixture::new();
+    fixture.template("web", "a={{ getv(key='/a') }}");
+    fixture.resource("web", "");
+    fixture.memory.put(&[("/a", "1")]);
+    let agent = fixture.start().await;
     wait_for(&agent, "first file", |status| status.ready).await;
-    home.template("web", "{{ getv(key='/a') }}{{ getv(key='/b') }}");
+    fixture.template("web", "{{ getv(key='/a') }}{{ getv(key='/b') }}");
     wait_for(&agent, "fault", |status| {
         resource(status, "web").load_fault.is_some()
     })
     .await;
-    home.memory.put(&[("/a", "2")]);
+    fixture.memory.put(&[("/a", "2")]);
     let status = wait_for(&agent, "change", |status| {
         resource(status, "web").replaced == 2
     })
     .await;
-    assert_eq!(home.read("out/web"), "a=2", "by the template in force");
+    assert_eq!(fixture.read("out/web"), "a=2", "by the template in force");
     assert!(resource(&status, "web").stale.is_none());
-    home.memory.put(&[("/b", "3")]);
+    fixture.memory.put(&[("/b", "3")]);
     wait_for(&agent, "new template", |status| {
         let web = resource(status, "web");
         web.replaced == 3 && web.load_fault.is_none()
     })
     .await;
-    assert_eq!(home.read("out/web"), "23");
+    assert_eq!(fixture.read("out/web"), "23");
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_failed_render_that_depends_on_a_local_file_is_retried() {
-    let home = Home::new();
-    let there = home.path("there");
+    let fixture = Fixture::new();
+    let there = fixture.path("there");
     let text = "{% if file_exists(path='THERE') %}there{% else %}{{ getv(key='/no') }}{% endif %}";
-    home.template("web", &text.replace("THERE", &there.display().to_string()));
-    home.resource("web", "");
-    let agent = home.start().await;
+    fixture.template("web", &text.replace("THERE", &there.display().to_string()));
+    fixture.resource("web", "");
+    let agent = fixture.start().await;
     wait_for(&agent, "second fault", |status| {
         resource(status, "web").attempts >= 2
     })
     .await;
     std::fs::write(there, "").unwrap();
     wait_for(&agent, "file", |status| status.ready).await;
-    assert_eq!(home.read("out/web"), "there");
+    assert_eq!(fixture.read("out/web"), "there");
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn missing_keys_keep_is_ready_only_once_the_file_exists() {
-    let home = Home::new();
-    home.template("web", "{{ getv(key='/a') }}");
-    home.resource("web", "missing_keys: keep\n");
-    let agent = home.start().await;
+    let fixture = Fixture::new();
+    fixture.template("web", "{{ getv(key='/a') }}");
+    fixture.resource("web", "missing_keys: keep\n");
+    let agent = fixture.start().await;
     let status = wait_for(&agent, "pass", |status| {
         let all = &status.resources;
         all.iter()
@@ -408,24 +408,24 @@ async fn missing_keys_keep_is_ready_only_once_the_file_exists() {
     })
     .await;
     assert!(!status.ready, "{}", status.to_json());
-    home.write("out/web", "by hand");
+    fixture.write("out/web", "by hand");
     wait_for(&agent, "file", |status| status.ready).await;
-    assert_eq!(home.read("out/web"), "by hand");
+    assert_eq!(fixture.read("out/web"), "by hand");
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_command_that_hangs_is_killed_and_the_others_go_on() {
-    let home = Home::new();
-    home.template("slow", "x");
-    home.template("fast", "{{ getv(key='/a') }}");
-    home.resource(
+    let fixture = Fixture::new();
+    fixture.template("slow", "x");
+    fixture.template("fast", "{{ getv(key='/a') }}");
+    fixture.resource(
         "slow",
         "reload_cmd: sleep 1000\nreload_cmd_timeout: 200ms\n",
     );
-    home.resource("fast", "");
-    home.memory.put(&[("/a", "1")]);
-    let agent = home.start().await;
+    fixture.resource("fast", "");
+    fixture.memory.put(&[("/a", "1")]);
+    let agent = fixture.start().await;
     wait_for(&agent, "fast", |status| {
         resource(status, "fast").state == Phase::Current
     })
@@ -441,17 +441,17 @@ async fn a_command_that_hangs_is_killed_and_the_others_go_on() {
 
 #[tokio::test]
 async fn a_folder_that_comes_later_is_noticed() {
-    let home = Home::new();
-    home.template("web", "one");
-    home.resource("web", "");
-    let (confdir, away) = (home.path("confd"), home.path("away"));
+    let fixture = Fixture::new();
+    fixture.template("web", "one");
+    fixture.resource("web", "");
+    let (confdir, away) = (fixture.path("confd"), fixture.path("away"));
     std::fs::rename(&confdir, &away).unwrap();
-    let agent = home.start().await;
+    let agent = fixture.start().await;
     std::fs::rename(&away, &confdir).unwrap();
     wait_for(&agent, "the file", |status| status.resources.len() == 1).await;
-    home.template("web", "two");
+    fixture.template("web", "two");
     wait_for(&agent, "the edited template", |status| {
-        resource(status, "web").state == Phase::Current && home.read("out/web") == "two"
+        resource(status, "web").state == Phase::Current && fixture.read("out/web") == "two"
     })
     .await;
     agent.stop().await;
@@ -459,19 +459,19 @@ async fn a_folder_that_comes_later_is_noticed() {
 
 #[tokio::test]
 async fn edits_are_noticed_and_bad_ones_keep_the_old_set() {
-    let home = Home::new();
-    home.template("web", "one {{ getv(key='/a') }}");
-    home.resource("web", "");
-    home.memory.put(&[("/a", "1")]);
-    let agent = home.start().await;
+    let fixture = Fixture::new();
+    fixture.template("web", "one {{ getv(key='/a') }}");
+    fixture.resource("web", "");
+    fixture.memory.put(&[("/a", "1")]);
+    let agent = fixture.start().await;
     wait_for(&agent, "first file", |status| status.ready).await;
-    home.template("web", "two {{ getv(key='/a') }}");
+    fixture.template("web", "two {{ getv(key='/a') }}");
     wait_for(&agent, "edited template", |status| {
         resource(status, "web").replaced == 2
     })
     .await;
-    assert_eq!(home.read("out/web"), "two 1");
-    home.template("web", "three {{ getv(key='/a' }}");
+    assert_eq!(fixture.read("out/web"), "two 1");
+    fixture.template("web", "three {{ getv(key='/a' }}");
     let status = wait_for(&agent, "fault", |status| {
         resource(status, "web").load_fault.is_some()
     })
@@ -482,16 +482,16 @@ async fn edits_are_noticed_and_bad_ones_keep_the_old_set() {
         "{}",
         fault.message
     );
-    home.memory.put(&[("/a", "2")]);
+    fixture.memory.put(&[("/a", "2")]);
     wait_for(&agent, "old template on", |status| {
         resource(status, "web").replaced == 3
     })
     .await;
-    assert_eq!(home.read("out/web"), "two 2");
+    assert_eq!(fixture.read("out/web"), "two 2");
     // The new resource comes last, so a load that finds it finds both templates.
-    home.template("web", "four");
-    home.template("new", "n");
-    home.resource("new", "");
+    fixture.template("web", "four");
+    fixture.template("new", "n");
+    fixture.resource("new", "");
     wait_for(&agent, "mended", |status| {
         status.resources.len() == 2
             && status
@@ -501,7 +501,7 @@ async fn edits_are_noticed_and_bad_ones_keep_the_old_set() {
     })
     .await;
     assert_eq!(
-        (home.read("out/web"), home.read("out/new")),
+        (fixture.read("out/web"), fixture.read("out/new")),
         ("four".to_owned(), "n".to_owned())
     );
     agent.stop().await;
@@ -509,62 +509,66 @@ async fn edits_are_noticed_and_bad_ones_keep_the_old_set() {
 
 #[tokio::test]
 async fn a_part_is_checked_within_a_whole_and_partials_are_noticed() {
-    let home = Home::new();
-    home.template("part", "{{ getv(key='/a') }}");
-    home.template("web", "{% include 'part.tera' %}");
+    let fixture = Fixture::new();
+    fixture.template("part", "{{ getv(key='/a') }}");
+    fixture.template("web", "{% include 'part.tera' %}");
     // The whole names the part by its path; the check reads both.
-    home.resource(
+    fixture.resource(
         "web",
         "check_wrap: 'begin {{src}} end'\ncheck_cmd: 'grep -q ^begin {{wrap}} && grep -qv bad $(cut -d\" \" -f2 {{wrap}})'\n",
     );
-    home.memory.put(&[("/a", "1")]);
-    let agent = home.start().await;
+    fixture.memory.put(&[("/a", "1")]);
+    let agent = fixture.start().await;
     wait_for(&agent, "first file", |status| status.ready).await;
-    home.memory.put(&[("/a", "bad")]);
+    fixture.memory.put(&[("/a", "bad")]);
     wait_for(&agent, "the refusal", |status| {
         resource(status, "web").stale.is_some()
     })
     .await;
-    assert_eq!(home.read("out/web"), "1");
-    home.template("part", "not {{ getv(key='/a') | length }}");
+    assert_eq!(fixture.read("out/web"), "1");
+    fixture.template("part", "not {{ getv(key='/a') | length }}");
     wait_for(&agent, "the partial", |status| {
         resource(status, "web").state == Phase::Current
     })
     .await;
-    assert_eq!(home.read("out/web"), "not 3");
-    assert_eq!(names(&home.path("out")), ["web"], "nothing stays beside it");
+    assert_eq!(fixture.read("out/web"), "not 3");
+    assert_eq!(
+        names(&fixture.path("out")),
+        ["web"],
+        "nothing stays beside it"
+    );
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn once_ends_with_its_outcome_and_noop_changes_nothing() {
-    let home = Home::new();
-    home.template("web", "{{ getv(key='/a') }}");
-    home.resource("web", "");
-    home.memory.put(&[("/a", "1")]);
+    let fixture = Fixture::new();
+    fixture.template("web", "{{ getv(key='/a') }}");
+    fixture.resource("web", "");
+    fixture.memory.put(&[("/a", "1")]);
     let noop = Config {
         noop: true,
         onetime: true,
-        ..home.config()
+        ..fixture.config()
     };
-    let agent = home.start_as(noop).await;
+    let agent = fixture.start_as(noop).await;
     let status = wait_for(&agent, "outcome", |status| status.finished.is_some()).await;
-    assert!(resource(&status, "web").would_change && !home.path("out/web").exists());
+    assert!(resource(&status, "web").would_change && !fixture.path("out/web").exists());
     agent.stop().await;
 
     let once = Config {
         onetime: true,
-        ..home.config()
+        ..fixture.config()
     };
-    let agent = home.start_as(once.clone()).await;
+    let agent = fixture.start_as(once.clone()).await;
     let status = wait_for(&agent, "outcome", |status| status.finished.is_some()).await;
     assert_eq!(status.finished, Some(true));
-    assert_eq!(home.read("out/web"), "1");
+    assert_eq!(fixture.read("out/web"), "1");
     agent.stop().await;
 
-    home.template("bad", "{{ nope }}");
-    home.resource("bad", "");
-    let agent = home.start_as(once).await;
+    fixture.template("bad", "{{ nope }}");
+    fixture.resource("bad", "");
+    let agent = fixture.start_as(once).await;
     let status = wait_for(&agent, "outcome", |status| status.finished.is_some()).await;
     assert_eq!(status.finished, Some(false));
     agent.stop().await;
@@ -572,13 +576,13 @@ async fn once_ends_with_its_outcome_and_noop_changes_nothing() {
 
 #[tokio::test]
 async fn a_port_in_use_is_an_error_with_a_hint() {
-    let home = Home::new();
+    let fixture = Fixture::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let config = Config {
         listen: Some(taken.local_addr().unwrap()),
-        ..home.config()
+        ..fixture.config()
     };
-    let error = Agent::start_with(config, Box::new(home.memory.clone()))
+    let error = Agent::start_with(config, Box::new(fixture.memory.clone()))
         .await
         .unwrap_err();
     assert!(
@@ -591,14 +595,14 @@ async fn a_port_in_use_is_an_error_with_a_hint() {
 
 #[tokio::test]
 async fn an_unusable_state_directory_is_reported_and_not_fatal() {
-    let home = Home::new();
-    home.template("web", "x");
-    home.resource("web", "");
+    let fixture = Fixture::new();
+    fixture.template("web", "x");
+    fixture.resource("web", "");
     let config = Config {
         state_dir: Some("/dev/null/state".into()),
-        ..home.config()
+        ..fixture.config()
     };
-    let agent = home.start_as(config).await;
+    let agent = fixture.start_as(config).await;
     let status = wait_for(&agent, "file", |status| status.ready).await;
     assert!(
         status.problems[0].starts_with("state directory /dev/null/state cannot be used"),
@@ -610,23 +614,23 @@ async fn an_unusable_state_directory_is_reported_and_not_fatal() {
 
 #[tokio::test]
 async fn three_hundred_changes_in_a_burst_are_few_passes() {
-    let home = Home::new();
-    home.template(
+    let fixture = Fixture::new();
+    fixture.template(
         "web",
         "{% for p in gets(pattern='/s/*') %}{{ p.key }}\n{% endfor %}",
     );
     let text = format!(
         "src: web.tera\ndest: {}\nkeys: [/]\n",
-        home.path("out/web").display()
+        fixture.path("out/web").display()
     );
-    home.write("confd/conf.d/web.yaml", &text);
-    let agent = home.start().await;
+    fixture.write("confd/conf.d/web.yaml", &text);
+    let agent = fixture.start().await;
     wait_for(&agent, "first file", |status| status.ready).await;
     let before = resource(&agent.status().borrow(), "web").passes;
     // A pause of this thread can end the quiet period, which costs one more pass.
     let (mut last, mut pauses) = (Instant::now(), 0);
     for number in 0..300 {
-        home.memory.put(&[(&format!("/s/{number}"), "x")]);
+        fixture.memory.put(&[(&format!("/s/{number}"), "x")]);
         tokio::task::yield_now().await;
         pauses += u64::from(last.elapsed() > Duration::from_millis(25));
         last = Instant::now();
@@ -636,7 +640,7 @@ async fn three_hundred_changes_in_a_burst_are_few_passes() {
         web.state == Phase::Current && web.revision == 301
     })
     .await;
-    assert_eq!(home.read("out/web").lines().count(), 300);
+    assert_eq!(fixture.read("out/web").lines().count(), 300);
     assert!(
         resource(&status, "web").passes - before <= 3 + pauses,
         "{} passes, {pauses} pauses",
@@ -647,28 +651,28 @@ async fn three_hundred_changes_in_a_burst_are_few_passes() {
 
 #[tokio::test]
 async fn a_resource_sees_its_own_backends_on_top_of_each_other() {
-    let home = Home::new();
-    let (base, live) = (home.path("base.yaml"), home.path("live.yaml"));
-    home.write("base.yaml", "name: base\nport: 80\n");
-    home.write("live.yaml", "name: live\n");
+    let fixture = Fixture::new();
+    let (base, live) = (fixture.path("base.yaml"), fixture.path("live.yaml"));
+    fixture.write("base.yaml", "name: base\nport: 80\n");
+    fixture.write("live.yaml", "name: live\n");
     let named = format!("[backends.base]\nbackend = \"file\"\nfile = [{base:?}]\n");
-    home.write("confd/confd.toml", &named);
+    fixture.write("confd/confd.toml", &named);
     let text = "{{ getv(key='/name') }}:{{ getv(key='/port', default='-') }}";
     for name in ["own", "all", "bad"] {
-        home.template(name, text);
+        fixture.template(name, text);
     }
     let layers = format!("[base, {{backend: file, file: [{}]}}]", live.display());
-    home.resource("own", &format!("backends: {layers}\n"));
-    home.resource("all", "");
-    home.resource("bad", "backends: bsae\n");
-    home.memory.put(&[("/name", "all")]);
+    fixture.resource("own", &format!("backends: {layers}\n"));
+    fixture.resource("all", "");
+    fixture.resource("bad", "backends: bsae\n");
+    fixture.memory.put(&[("/name", "all")]);
     let args = crate::Args {
-        confdir: Some(home.path("confd")),
-        state_dir: Some(home.path("state")),
+        confdir: Some(fixture.path("confd")),
+        state_dir: Some(fixture.path("state")),
         publish_status: Some(false),
         ..crate::Args::default()
     };
-    let agent = home.start_as(args.resolve().unwrap()).await;
+    let agent = fixture.start_as(args.resolve().unwrap()).await;
     let applied = |status: &Status, name: &str| resource(status, name).succeeded_unix_ms.is_some();
     let status = wait_for(&agent, "two files", |status| {
         status.resources.len() == 3 && applied(status, "own") && applied(status, "all")
@@ -676,39 +680,39 @@ async fn a_resource_sees_its_own_backends_on_top_of_each_other() {
     .await;
     let fault = resource(&status, "bad").load_fault.clone().unwrap();
     assert!(fault.message.contains("backend bsae"), "{fault:?}");
-    assert_eq!(home.read("out/own"), "live:80");
-    assert_eq!(home.read("out/all"), "all:-");
-    home.write("live.yaml", "port: 81\n");
+    assert_eq!(fixture.read("out/own"), "live:80");
+    assert_eq!(fixture.read("out/all"), "all:-");
+    fixture.write("live.yaml", "port: 81\n");
     wait_for(&agent, "the one below", |_| {
-        home.read("out/own") == "base:81"
+        fixture.read("out/own") == "base:81"
     })
     .await;
-    home.memory.put(&[("/port", "1")]);
-    wait_for(&agent, "the other", |_| home.read("out/all") == "all:1").await;
+    fixture.memory.put(&[("/port", "1")]);
+    wait_for(&agent, "the other", |_| fixture.read("out/all") == "all:1").await;
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn an_unreachable_backend_blocks_only_the_resources_that_use_it() {
-    let home = Home::new();
+    let fixture = Fixture::new();
     for name in ["all", "own"] {
-        home.template(name, "{{ getv(key='/name') }}");
+        fixture.template(name, "{{ getv(key='/name') }}");
     }
-    home.template("each", "{{ vars.each }}");
-    home.resource("all", "");
+    fixture.template("each", "{{ vars.each }}");
+    fixture.resource("all", "");
     let away = "backends: [{backend: consul, nodes: ['127.0.0.1:1']}]\n";
-    home.resource("own", away);
-    let each = home.path("out/{{name}}.conf");
+    fixture.resource("own", away);
+    let each = fixture.path("out/{{name}}.conf");
     let each = format!(
         "src: each.tera\ndest: {}\nkeys: [/]\nfor_each: /sites\n",
         each.display()
     );
-    home.write("confd/conf.d/each.yaml", &(each.clone() + away));
-    home.memory.put(&[("/name", "one"), ("/sites/a", "")]);
-    let agent = home.start().await;
+    fixture.write("confd/conf.d/each.yaml", &(each.clone() + away));
+    fixture.memory.put(&[("/name", "one"), ("/sites/a", "")]);
+    let agent = fixture.start().await;
     for name in ["one", "two"] {
-        home.memory.put(&[("/name", name)]);
-        wait_for(&agent, name, |_| home.read("out/all") == name).await;
+        fixture.memory.put(&[("/name", name)]);
+        wait_for(&agent, name, |_| fixture.read("out/all") == name).await;
     }
     let status = wait_for(&agent, "the trouble", |status| {
         status.source.error.is_some()
@@ -719,20 +723,20 @@ async fn an_unreachable_backend_blocks_only_the_resources_that_use_it() {
     }
     assert!(!status.ready, "{status:?}");
     // The backend is available, so the waiting resources proceed. When it disappears again, its names are kept.
-    home.write("live.yaml", "name: live\nsites: {a: ''}\n");
+    fixture.write("live.yaml", "name: live\nsites: {a: ''}\n");
     let here = format!(
         "backends: [{{backend: file, file: ['{}']}}]\n",
-        home.path("live.yaml").display()
+        fixture.path("live.yaml").display()
     );
-    home.resource("own", &here);
-    home.write("confd/conf.d/each.yaml", &(each.clone() + &here));
+    fixture.resource("own", &here);
+    fixture.write("confd/conf.d/each.yaml", &(each.clone() + &here));
     wait_for(&agent, "all files", |status| status.ready).await;
-    assert_eq!(home.read("out/own"), "live");
-    home.write("confd/conf.d/each.yaml", &(each + away));
-    home.resource("own", away);
-    home.memory.put(&[("/name", "three")]);
-    wait_for(&agent, "three", |_| home.read("out/all") == "three").await;
-    assert_eq!(home.read("out/a.conf"), "a");
+    assert_eq!(fixture.read("out/own"), "live");
+    fixture.write("confd/conf.d/each.yaml", &(each + away));
+    fixture.resource("own", away);
+    fixture.memory.put(&[("/name", "three")]);
+    wait_for(&agent, "three", |_| fixture.read("out/all") == "three").await;
+    assert_eq!(fixture.read("out/a.conf"), "a");
     agent.stop().await;
 }
 
@@ -743,16 +747,17 @@ async fn generations_are_kept_only_with_a_reload_or_verify_command() {
         ("verify_cmd: 'true'\n", true),
         ("", false),
     ] {
-        let home = Home::new();
-        home.resource("web", more);
-        home.template("web", "{{ getv(key='/a') }}");
-        let agent = home.start().await;
+        let fixture = Fixture::new();
+        fixture.resource("web", more);
+        fixture.template("web", "{{ getv(key='/a') }}");
+        let agent = fixture.start().await;
         for value in ["one", "two"] {
-            home.memory.put(&[("/a", value)]);
+            fixture.memory.put(&[("/a", value)]);
             wait_for(&agent, value, |status| {
                 // Its pass has ended: a rollback is not possible during a pass.
                 let web = status.resources.iter().find(|one| one.name == "web");
-                web.is_some_and(|web| web.state == Phase::Current) && home.read("out/web") == value
+                web.is_some_and(|web| web.state == Phase::Current)
+                    && fixture.read("out/web") == value
             })
             .await;
         }
@@ -760,15 +765,18 @@ async fn generations_are_kept_only_with_a_reload_or_verify_command() {
             name: "web".to_owned(),
             to: None,
         };
-        let state = home.path("state");
+        let state = fixture.path("state");
         let answer = requests::send_request(&state, &request).await.unwrap();
         assert_eq!(answer.is_ok(), goes_back, "{more}: {answer:?}");
         if goes_back {
-            wait_for(&agent, "the old content", |_| home.read("out/web") == "one").await;
+            wait_for(&agent, "the old content", |_| {
+                fixture.read("out/web") == "one"
+            })
+            .await;
         }
         agent.stop().await;
         let manifest = StateFile::read(Some(&state)).unwrap();
-        let record = manifest.record(&home.path("out/web")).unwrap();
+        let record = manifest.record(&fixture.path("out/web")).unwrap();
         let generations = Generations::open(Some(state)).unwrap();
         let whole = |good: &crate::decide::plan::Generation| generations.content(good.hash).is_ok();
         assert!(record.good.iter().all(whole), "{more}: {record:?}");

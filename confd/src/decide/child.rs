@@ -204,7 +204,7 @@ mod tests {
     }
 
     /// Feeds inputs at the given seconds. Returns the effects, one line per input.
-    fn told(machine: &mut Machine, inputs: &[(u64, Input)]) -> Vec<String> {
+    fn effects_of(machine: &mut Machine, inputs: &[(u64, Input)]) -> Vec<String> {
         let step = |(at, input): &(u64, Input)| {
             let mut effects = Vec::new();
             machine.step(Duration::from_secs(*at), *input, &mut effects);
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn the_child_starts_when_all_files_exist_and_is_signalled_on_changes() {
         let mut child = machine(Some("HUP"));
-        let lines = told(
+        let lines = effects_of(
             &mut child,
             &[
                 (0, Input::Tick),
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn a_child_without_a_reload_signal_is_stopped_before_its_restart() {
         let mut child = machine(None);
-        let lines = told(
+        let lines = effects_of(
             &mut child,
             &[
                 (0, Input::Changed),

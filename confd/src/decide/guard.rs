@@ -226,9 +226,9 @@ mod tests {
             keep_min: 1,
             gone_max_percent: Some(100),
         };
-        let nobody = "upstream shop {\n  server 127.0.0.1:1 down;\n}\n";
-        assert!(guard.violation(&nginx(4), nobody).is_some());
-        assert_eq!(guard.violation(nobody, &nginx(4)), None);
+        let no_servers = "upstream shop {\n  server 127.0.0.1:1 down;\n}\n";
+        assert!(guard.violation(&nginx(4), no_servers).is_some());
+        assert_eq!(guard.violation(no_servers, &nginx(4)), None);
     }
 
     #[test]

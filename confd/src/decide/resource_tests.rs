@@ -72,10 +72,10 @@ fn defaults() {
         (Duration::from_millis(50), Duration::from_secs(1))
     );
     assert!(resource.trim_blocks && resource.warnings.is_empty());
-    let patient = yaml(&format!("{MINIMAL}quiet_min: 1s\n")).unwrap();
-    assert_eq!(patient.quiet_max, Duration::from_secs(4));
-    let hasty = yaml(&format!("{MINIMAL}quiet_min: 0\n")).unwrap();
-    assert_eq!(hasty.quiet_min, Duration::ZERO);
+    let long_timeout = yaml(&format!("{MINIMAL}quiet_min: 1s\n")).unwrap();
+    assert_eq!(long_timeout.quiet_max, Duration::from_secs(4));
+    let short_timeout = yaml(&format!("{MINIMAL}quiet_min: 0\n")).unwrap();
+    assert_eq!(short_timeout.quiet_min, Duration::ZERO);
 }
 
 #[test]

@@ -262,12 +262,12 @@ mod tests {
     use super::*;
 
     async fn change(changes: &mpsc::Sender<Change>) {
-        let (answer, told) = oneshot::channel();
+        let (answer, response) = oneshot::channel();
         changes.send(answer).await.unwrap();
-        told.await.unwrap().unwrap();
+        response.await.unwrap().unwrap();
     }
 
-    async fn says(log: &std::path::Path, text: &str) {
+    async fn wait_for_log(log: &std::path::Path, text: &str) {
         let holds = async {
             while std::fs::read_to_string(log).unwrap_or_default() != text {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -304,26 +304,26 @@ mod tests {
         let (order, orders) = mpsc::channel(1);
         let running = tokio::spawn(supervise(settings, changed, orders));
         change(&changes).await;
-        says(&log, "start\n").await;
+        wait_for_log(&log, "start\n").await;
         change(&changes).await;
-        says(&log, "start\ntold\n").await;
+        wait_for_log(&log, "start\ntold\n").await;
         order
             .send(SupervisorCommand::Signal(Signal::USR1))
             .await
             .unwrap();
-        says(&log, "start\ntold\nother\n").await;
+        wait_for_log(&log, "start\ntold\nother\n").await;
         // The child exits and is restarted.
         order
             .send(SupervisorCommand::Signal(Signal::TERM))
             .await
             .unwrap();
-        says(&log, "start\ntold\nother\nend\nstart\n").await;
+        wait_for_log(&log, "start\ntold\nother\nend\nstart\n").await;
         order.send(SupervisorCommand::Stop).await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), running)
             .await
             .expect("it ends")
             .unwrap();
-        says(&log, "start\ntold\nother\nend\nstart\nend\n").await;
+        wait_for_log(&log, "start\ntold\nother\nend\nstart\nend\n").await;
     }
 
     #[tokio::test]
@@ -346,20 +346,20 @@ mod tests {
         // An invalid env file delays the start until it is fixed.
         std::fs::write(&file, "SHOP\n").unwrap();
         let running = tokio::spawn(supervise(settings, changed, orders));
-        let (answer, told) = oneshot::channel();
+        let (answer, response) = oneshot::channel();
         changes.send(answer).await.unwrap();
         std::fs::write(&file, "SHOP=open all day\nPLACE=here\n").unwrap();
-        told.await.unwrap().unwrap();
-        says(&log, "open all day here\n").await;
+        response.await.unwrap().unwrap();
+        wait_for_log(&log, "open all day here\n").await;
         // A running child keeps running when the file becomes invalid.
         std::fs::write(&file, "SHOP=a\nexport SHOP=b\n").unwrap();
-        let (answer, told) = oneshot::channel();
+        let (answer, response) = oneshot::channel();
         changes.send(answer).await.unwrap();
-        let refused = told.await.unwrap().unwrap_err();
+        let refused = response.await.unwrap().unwrap_err();
         assert!(refused.ends_with("line 2 is not NAME=value"), "{refused}");
         std::fs::write(&file, "SHOP=closed\n").unwrap();
         change(&changes).await;
-        says(&log, "open all day here\nclosed\n").await;
+        wait_for_log(&log, "open all day here\nclosed\n").await;
         order.send(SupervisorCommand::Stop).await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), running)
             .await

@@ -202,18 +202,18 @@ mod tests {
     }
 
     /// The rules written down as plain recursion.
-    fn twin(parts: &[Part], text: &[char]) -> bool {
+    fn model(parts: &[Part], text: &[char]) -> bool {
         match parts.split_first() {
             None => text.is_empty(),
             Some((Part::AnySequence, rest)) => {
-                twin(rest, text)
+                model(rest, text)
                     || text
                         .split_first()
-                        .is_some_and(|(char, tail)| *char != '/' && twin(parts, tail))
+                        .is_some_and(|(char, tail)| *char != '/' && model(parts, tail))
             }
             Some((part, rest)) => text
                 .split_first()
-                .is_some_and(|(char, tail)| part.matches_char(*char) && twin(rest, tail)),
+                .is_some_and(|(char, tail)| part.matches_char(*char) && model(rest, tail)),
         }
     }
 
@@ -222,7 +222,7 @@ mod tests {
         fn matches_like_the_recursive_twin(pattern in "[ab/*?]{0,8}", text in "[ab/]{0,10}") {
             let glob = Glob::parse(&pattern).unwrap();
             let chars: Vec<char> = text.chars().collect();
-            prop_assert_eq!(glob.matches(&text), twin(&glob.parts, &chars));
+            prop_assert_eq!(glob.matches(&text), model(&glob.parts, &chars));
             if glob.matches(&text) {
                 prop_assert!(text.starts_with(&glob.literal_prefix()));
             }

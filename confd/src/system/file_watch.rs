@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn without_inotify_files_are_polled() {
         let home = tempfile::tempdir().unwrap();
-        let (on_event, told) = mpsc::channel();
+        let (on_event, events) = mpsc::channel();
         let mut tries = 0;
         let watched = watch_every(
             Duration::from_millis(50),
@@ -97,7 +97,10 @@ mod tests {
         let (_watcher, (), slow) = watched.unwrap();
         assert!(slow.unwrap().hint.contains("max_user_watches"));
         std::fs::write(home.path().join("new"), "x").unwrap();
-        let event = told.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
+        let event = events
+            .recv_timeout(Duration::from_secs(60))
+            .unwrap()
+            .unwrap();
         assert!(event.paths.iter().any(|path| path.starts_with(home.path())));
     }
 

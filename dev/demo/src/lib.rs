@@ -140,7 +140,7 @@ fn kill_one(
     let Some(container) = deployment.take_container() else {
         return Ok(());
     };
-    container.try_does(&["kill"])?;
+    container.try_docker(&["kill"])?;
     finish_step(deployment, number, failed_checks, Failures::Reported)?;
     report::print_stop_latency(
         container.short_id(),
@@ -165,7 +165,7 @@ fn stop_one(
     let Some(container) = deployment.take_container() else {
         return Ok(());
     };
-    container.try_does(&["stop"])?;
+    container.try_docker(&["stop"])?;
     finish_step(deployment, number, failed_checks, Failures::Counted)?;
     report::print_stop_latency(
         container.short_id(),

@@ -1,6 +1,6 @@
 //! Transcripts: each file in `testdata/agent` is a sequence of inputs, each followed by `----` and the agent's effects.
 //! `MUSTER_REWRITE=1 cargo test -p registrator transcripts` rewrites them.
-//! The words of the inputs are those of [`Story::input`]; times are milliseconds on both clocks.
+//! The words of the inputs are those of [`Transcript::input`]; times are milliseconds on both clocks.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -62,7 +62,7 @@ pub(crate) fn web(id: &str, started_ms: i64) -> Container {
     }
 }
 
-struct Story {
+struct Transcript {
     agent: Agent,
     now_ms: u64,
     revision: i64,
@@ -70,7 +70,7 @@ struct Story {
     open: BTreeMap<Token, String>,
 }
 
-impl Story {
+impl Transcript {
     fn new() -> Self {
         Self {
             agent: Agent::new(rules(Kind::Registrator), SETTINGS),
@@ -262,11 +262,11 @@ impl Story {
                     let (key, value) = word.split_once('=').unwrap();
                     (format!("/muster/overrides/{key}"), value.to_owned())
                 };
-                let said: Vec<(String, String)> = rest.iter().map(split).collect();
-                let said = said
+                let reported: Vec<(String, String)> = rest.iter().map(split).collect();
+                let reported = reported
                     .iter()
                     .map(|(key, value)| (key.as_str(), value.as_bytes()));
-                Input::Overrides(catalog::overrides::Overrides::read(said))
+                Input::Overrides(catalog::overrides::Overrides::read(reported))
             }
             // probed <instance> ok, probed <instance> <error>
             "probed" => Input::Probed {
@@ -341,8 +341,8 @@ fn held(word: &str) -> Option<(String, Option<StoredKey>)> {
 }
 
 /// Runs a transcript and returns it with the actual effects after each input.
-fn retell(text: &str) -> String {
-    let mut story = Story::new();
+fn replay(text: &str) -> String {
+    let mut transcript = Transcript::new();
     let mut out = String::new();
     let mut answering = false;
     for line in text.lines() {
@@ -358,7 +358,7 @@ fn retell(text: &str) -> String {
         out.push_str(line);
         out.push('\n');
         if !line.is_empty() && !line.starts_with('#') {
-            let effects = story.run(line);
+            let effects = transcript.run(line);
             if !line.starts_with("at ") && !line.starts_with("keep-failed ") {
                 out.push_str("----\n");
                 out.push_str(&effects);
@@ -371,25 +371,25 @@ fn retell(text: &str) -> String {
 #[test]
 fn transcripts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/agent");
-    let mut stories: Vec<_> = std::fs::read_dir(folder)
+    let mut paths: Vec<_> = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
-    stories.sort();
-    assert!(stories.len() >= 10, "{stories:?}");
+    paths.sort();
+    assert!(paths.len() >= 10, "{paths:?}");
     let mut wrong = String::new();
-    for path in stories {
+    for path in paths {
         let text = std::fs::read_to_string(&path).unwrap();
-        let told = retell(&text);
+        let actual = replay(&text);
         if std::env::var_os("MUSTER_REWRITE").is_some() {
-            std::fs::write(&path, &told).unwrap();
-        } else if told != text {
-            let at = told
+            std::fs::write(&path, &actual).unwrap();
+        } else if actual != text {
+            let at = actual
                 .lines()
                 .zip(text.lines())
                 .position(|(a, b)| a != b)
                 .unwrap_or_default();
-            write!(wrong, "\n{}:{}\n{told}", path.display(), at + 1).unwrap();
+            write!(wrong, "\n{}:{}\n{actual}", path.display(), at + 1).unwrap();
         }
     }
     assert!(

@@ -59,7 +59,7 @@ impl World {
         i64::try_from(self.now_ms).unwrap() * 1_000_000
     }
 
-    fn tell(&mut self, input: Input) {
+    fn deliver(&mut self, input: Input) {
         let now = Now {
             mono_ms: self.now_ms,
             wall_nanos: self.nanos(),
@@ -78,7 +78,7 @@ impl World {
         self.now_ms += 1;
         if self.engine_up {
             let time_nanos = self.nanos();
-            self.tell(Input::Event(Event {
+            self.deliver(Input::Event(Event {
                 time_nanos,
                 id: id.to_owned(),
                 action,
@@ -149,7 +149,7 @@ impl World {
                     fingerprint: String::new(),
                 };
                 let containers = running.keys().map(|id| summary(id)).collect();
-                self.tell(if fail || !self.engine_up {
+                self.deliver(if fail || !self.engine_up {
                     Input::ListFailed {
                         token,
                         reason: "no".into(),
@@ -164,7 +164,7 @@ impl World {
                     Some(started) => Inspected::Found(Box::new(self.container(&id, *started))),
                     None => Inspected::NotFound,
                 };
-                self.tell(Input::Inspected { token, id, result });
+                self.deliver(Input::Inspected { token, id, result });
             }
             Effect::Registry(RegistryRequest::Commit { token, txn }) => {
                 self.commit(token, &txn, fail);
@@ -173,7 +173,7 @@ impl World {
                 if self.store_up {
                     let leased = self.keys.iter().filter(|(_, held)| held.leased);
                     let keys = leased.map(|(key, _)| key.clone()).collect();
-                    self.tell(Input::LeaseKeys(keys));
+                    self.deliver(Input::LeaseKeys(keys));
                 }
             }
             Effect::Registry(RegistryRequest::Reload) => self.lease(),
@@ -201,7 +201,7 @@ impl World {
             return;
         }
         if fail && self.roll(2) == 0 {
-            return self.tell(Input::CommitFailed {
+            return self.deliver(Input::CommitFailed {
                 token,
                 reason: "busy".into(),
             });
@@ -216,7 +216,7 @@ impl World {
                 .iter()
                 .map(|w| (w.key.clone(), actual(self, &w.key)))
                 .collect();
-            return self.tell(Input::Conflicted { token, actual });
+            return self.deliver(Input::Conflicted { token, actual });
         }
         self.revision += 1;
         for write in &txn.writes {
@@ -234,12 +234,12 @@ impl World {
         }
         if fail {
             // The commit succeeded, but its response is lost.
-            return self.tell(Input::CommitFailed {
+            return self.deliver(Input::CommitFailed {
                 token,
                 reason: "no answer".into(),
             });
         }
-        self.tell(Input::Committed {
+        self.deliver(Input::Committed {
             token,
             revision: self.revision,
         });
@@ -258,14 +258,14 @@ impl World {
             .filter(|(_, stored)| stored.leased)
             .map(|(key, stored)| (key.clone(), stored.clone()))
             .collect();
-        self.tell(Input::Leased {
+        self.deliver(Input::Leased {
             lease: 7,
             adopted,
             stored,
         });
     }
 
-    fn store_goes(&mut self) {
+    fn lose_store(&mut self) {
         if self.store_up {
             self.store_up = false;
             self.open.retain(|effect| {
@@ -276,7 +276,7 @@ impl World {
                         | Effect::Registry(RegistryRequest::Reload)
                 )
             });
-            self.tell(Input::StoreDown {
+            self.deliver(Input::StoreDown {
                 reason: "gone".into(),
                 standby: false,
             });
@@ -289,35 +289,35 @@ impl World {
 
     /// The process dies and another one takes its place; the lease may or may not outlive the gap.
     fn agent_restarts(&mut self) {
-        self.store_goes();
+        self.lose_store();
         self.engine_up = false;
         self.open.clear();
         self.agent = Agent::new(rules(Kind::Registrator), SETTINGS);
     }
 
-    fn misfortune(&mut self) {
+    fn inject_fault(&mut self) {
         match self.roll(41) {
             0..=9 => self.live(),
             10..=29 => self.answer(false),
             30 | 31 => self.answer(true),
             32 if self.engine_up => {
                 self.engine_up = false;
-                self.tell(Input::EngineDown {
+                self.deliver(Input::EngineDown {
                     reason: "gone".into(),
                 });
             }
             33 | 34 if !self.engine_up => {
                 self.engine_up = true;
-                self.tell(Input::EngineUp);
+                self.deliver(Input::EngineUp);
             }
-            35 => self.store_goes(),
+            35 => self.lose_store(),
             36 | 37 if !self.store_up => {
                 self.store_up = true;
                 self.lease();
             }
             38 => {
                 self.now_ms += self.roll(3_000);
-                self.tell(Input::Tick);
+                self.deliver(Input::Tick);
             }
             40 if self.roll(4) == 0 => self.agent_restarts(),
             // A second writer deletes the agent's keys, or writes its own value to one of them.
@@ -340,10 +340,10 @@ impl World {
     }
 
     /// Runs without faults until the agent is idle.
-    fn calm(&mut self) {
+    fn run_until_idle(&mut self) {
         if !self.engine_up {
             self.engine_up = true;
-            self.tell(Input::EngineUp);
+            self.deliver(Input::EngineUp);
         }
         if !self.store_up {
             self.store_up = true;
@@ -356,7 +356,7 @@ impl World {
                 self.answer(false);
             }
             self.now_ms = self.agent.next_deadline().unwrap_or(until).max(self.now_ms);
-            self.tell(Input::Tick);
+            self.deliver(Input::Tick);
         }
         while !self.open.is_empty() {
             self.answer(false);
@@ -381,11 +381,11 @@ proptest! {
     fn after_any_faults_the_store_matches_the_running_containers(seed: u64, steps in 1_usize..400) {
         let mut world = World::new(seed);
         for _ in 0..steps {
-            world.misfortune();
+            world.inject_fault();
         }
-        world.calm();
+        world.run_until_idle();
         let expected = world.expected();
-        let ours: BTreeMap<String, String> = world
+        let own: BTreeMap<String, String> = world
             .keys
             .iter()
             .filter(|(_, held)| held.leased)
@@ -395,17 +395,17 @@ proptest! {
             // The twins have two values for one key; either is right.
             let twin = key.ends_with("/twin");
             prop_assert!(
-                ours.get(key).is_some_and(|found| twin || found == value),
-                "{key} should be {value}: {ours:?}"
+                own.get(key).is_some_and(|found| twin || found == value),
+                "{key} should be {value}: {own:?}"
             );
         }
-        for key in ours.keys() {
+        for key in own.keys() {
             prop_assert!(expected.contains_key(key), "{key} is left over");
         }
         prop_assert!(world.agent.status().is_ready(), "{:?}", world.agent.status());
         // And then nothing is written any more.
         let revision = world.revision;
-        world.calm();
+        world.run_until_idle();
         prop_assert_eq!(world.revision, revision);
     }
 }

@@ -40,7 +40,7 @@ impl Model {
 }
 
 /// The reference model: examines every mentioned key one by one.
-fn twin(
+fn reference_plan(
     wanted: &BTreeMap<String, String>,
     held: &BTreeMap<String, StoredKey>,
 ) -> BTreeMap<String, Option<String>> {
@@ -84,7 +84,7 @@ proptest! {
             .iter()
             .flat_map(|txn| txn.writes.iter().map(|w| (w.key.clone(), w.value.clone())))
             .collect();
-        prop_assert_eq!(&writes, &twin(&wanted, &held));
+        prop_assert_eq!(&writes, &reference_plan(&wanted, &held));
         let mut model = Model { keys: held, revision: 100 };
         for txn in &plan_now {
             prop_assert!(!txn.writes.is_empty());

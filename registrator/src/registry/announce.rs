@@ -129,9 +129,9 @@ mod tests {
             }],
             ..Status::default()
         };
-        let said = status_value(registrator(&status, "2026-11-20T04:48:44.123Z", 9));
-        let Some(Agent::Registrator(read)) = Agent::from_json(said.value.as_bytes()) else {
-            panic!("{}", said.value);
+        let actual = status_value(registrator(&status, "2026-11-20T04:48:44.123Z", 9));
+        let Some(Agent::Registrator(read)) = Agent::from_json(actual.value.as_bytes()) else {
+            panic!("{}", actual.value);
         };
         assert_eq!(
             (

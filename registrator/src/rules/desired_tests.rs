@@ -55,11 +55,11 @@ fn base() -> Container {
     }
 }
 
-fn rules(told: &[&str], detected: &[&str]) -> Rules {
+fn rules(given: &[&str], detected: &[&str]) -> Rules {
     let parse = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();
     Rules {
         host: HostAddresses {
-            configured: parse(told),
+            configured: parse(given),
             detected: parse(detected),
         },
         ..Rules::new("h1", vec![Layout::new(Kind::Registrator, "s")])
@@ -199,12 +199,12 @@ fn addresses_of_published_ports() {
             "no address of this host is known",
         ),
     ];
-    for (what, bindings, told, detected, want) in known {
+    for (what, bindings, configured, detected, want) in known {
         let mut container = base();
         container.exposed.insert(port("80"));
         let bindings = bindings.iter().map(|text| binding(text)).collect();
         container.published.insert(port("80"), bindings);
-        let decided = decide(&container, &rules(told, detected));
+        let decided = decide(&container, &rules(configured, detected));
         assert!(decided.contains(want), "{what}: {decided}");
         assert_eq!(decided.lines().count(), 1, "{what}: {decided}");
     }
@@ -246,7 +246,7 @@ fn several_bindings_of_one_port_are_several_instances() {
 
 #[test]
 fn names() {
-    let told = rules(&["10.0.0.1"], &[]);
+    let configured = rules(&["10.0.0.1"], &[]);
     let two_ports = |labels: &[(&str, &str)]| {
         let mut container = base();
         container
@@ -260,7 +260,7 @@ fn names() {
                 .labels
                 .insert((*key).to_owned(), (*value).to_owned());
         }
-        decide(&container, &told)
+        decide(&container, &configured)
     };
     for (labels, want) in [
         (
@@ -332,15 +332,15 @@ fn default_names() {
 
 #[test]
 fn container_addresses() {
-    let mut told = rules(&["10.0.0.1"], &[]);
-    told.internal = true;
+    let mut configured = rules(&["10.0.0.1"], &[]);
+    configured.internal = true;
     let mut container = base();
     container.exposed.extend([port("80"), port("53/udp")]);
     container
         .published
         .insert(port("80"), vec![binding("0.0.0.0:1080")]);
     assert_eq!(
-        decide(&container, &told),
+        decide(&container, &configured),
         "/s/nginx-53/h1:front:53:udp = 172.17.0.2:53\n/s/nginx-80/h1:front:80 = 172.17.0.2:80"
     );
     // A label may name an undeclared port.
@@ -350,7 +350,7 @@ fn container_addresses() {
         .labels
         .insert("SERVICE_9000_NAME".into(), "app".into());
     assert_eq!(
-        decide(&container, &told),
+        decide(&container, &configured),
         "/s/app/h1:front:9000 = 172.17.0.2:9000"
     );
     // The first network with an address counts, in the engine's order of preference.
@@ -371,7 +371,7 @@ fn container_addresses() {
         },
     );
     assert_eq!(
-        decide(&container, &told),
+        decide(&container, &configured),
         "/s/app/h1:front:9000 = [fd00::7]:9000"
     );
     // Swarm's mesh is the last choice, unless it is named explicitly.
@@ -385,22 +385,22 @@ fn container_addresses() {
         network("shop", [10, 0, 1, 5]),
     ];
     let at = |address: &str| format!("/s/app/h1:front:9000 = {address}:9000");
-    assert_eq!(decide(&container, &told), at("10.0.0.5"));
+    assert_eq!(decide(&container, &configured), at("10.0.0.5"));
     let task = "com.docker.swarm.task.id";
     container.labels.insert(task.into(), "t1".into());
-    assert_eq!(decide(&container, &told), at("10.0.1.5"));
-    told.preference.networks = vec!["ingress".into()];
-    assert_eq!(decide(&container, &told), at("10.0.0.5"));
+    assert_eq!(decide(&container, &configured), at("10.0.1.5"));
+    configured.preference.networks = vec!["ingress".into()];
+    assert_eq!(decide(&container, &configured), at("10.0.0.5"));
     container.networks.clear();
     assert_eq!(
-        decide(&container, &told),
+        decide(&container, &configured),
         "9000/tcp: the container has no address on any network"
     );
 }
 
 #[test]
 fn other_ways_to_be_attached() {
-    let told = rules(&["10.0.0.1"], &[]);
+    let configured = rules(&["10.0.0.1"], &[]);
     let mut container = base();
     container.exposed.insert(port("80"));
     for (mode, want) in [
@@ -419,18 +419,18 @@ fn other_ways_to_be_attached() {
         ),
     ] {
         container.network_mode = mode;
-        assert_eq!(decide(&container, &told), want);
+        assert_eq!(decide(&container, &configured), want);
     }
     container.network_mode = NetworkMode::Host;
     container.listening = Some(BTreeSet::new());
     assert_eq!(
-        decide(&container, &told),
+        decide(&container, &configured),
         format!("80/tcp: {}", SkipReason::NotListening)
     );
-    assert!(evaluate(&container, &told, State::Up, "now").waits_for_listener());
+    assert!(evaluate(&container, &configured, State::Up, "now").waits_for_listener());
     container.listening = Some([port("80")].into());
     let want = "/s/nginx/h1:front:80 = 10.0.0.1:80";
-    assert_eq!(decide(&container, &told), want);
+    assert_eq!(decide(&container, &configured), want);
     // A label on the port, or a name where only one port can be meant, has the same effect.
     container.listening = None;
     for (label, want) in [
@@ -438,7 +438,7 @@ fn other_ways_to_be_attached() {
         ("SERVICE_NAME", "/s/x/h1:front:80 = 10.0.0.1:80"),
     ] {
         container.labels = BTreeMap::from([(label.to_owned(), "x".to_owned())]);
-        assert_eq!(decide(&container, &told), want);
+        assert_eq!(decide(&container, &configured), want);
     }
     container.labels.clear();
     container.listening = Some([port("80")].into());
@@ -448,7 +448,7 @@ fn other_ways_to_be_attached() {
     );
     container.exposed.clear();
     assert_eq!(
-        decide(&container, &told),
+        decide(&container, &configured),
         "skipped: it exposes and publishes no port"
     );
 }
@@ -569,10 +569,10 @@ fn a_record_refused_by_one_layout_is_still_written_to_the_others() {
     container.labels = [("SERVICE_LONG".to_owned(), "x".repeat(VALUE_BYTES_MAX))].into();
     let evaluation = evaluate(&container, &rules, State::Up, "now");
     assert_eq!(evaluation.wanted.len(), 2);
-    let told = &evaluation.verdicts[0].warnings;
+    let configured = &evaluation.verdicts[0].warnings;
     assert!(
-        told[0].starts_with("not written under /n/: its value would have"),
-        "{told:?}"
+        configured[0].starts_with("not written under /n/: its value would have"),
+        "{configured:?}"
     );
 }
 
@@ -581,9 +581,9 @@ proptest! {
     fn every_registered_record_is_reachable_and_readable(
         container in any_container(),
         internal: bool,
-        told: bool,
+        configured: bool,
     ) {
-        let mut rules = rules(if told { &["10.0.0.1"] } else { &[] }, &["10.0.0.2", "fd00::2"]);
+        let mut rules = rules(if configured { &["10.0.0.1"] } else { &[] }, &["10.0.0.2", "fd00::2"]);
         rules.internal = internal;
         rules.layouts = vec![Layout::new(Kind::Registrator, "s"), Layout::new(Kind::Native, "n")];
         let evaluation = evaluate(&container, &rules, State::Up, "2026-11-20T04:48:44.123Z");
@@ -608,8 +608,8 @@ proptest! {
             }
             for (layout, key) in rules.layouts.iter().zip(["/s", "/n"]) {
                 let Ok(mut entries) = layout.entries(record) else {
-                    let told = format!("not written under {}", layout.root());
-                    prop_assert!(verdict.warnings.iter().any(|text| text.starts_with(&told)));
+                    let configured = format!("not written under {}", layout.root());
+                    prop_assert!(verdict.warnings.iter().any(|text| text.starts_with(&configured)));
                     continue;
                 };
                 let entry = entries.remove(0);

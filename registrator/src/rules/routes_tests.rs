@@ -4,7 +4,7 @@ use super::*;
 
 /// The routes of a container with these ports as `port host/path`, then faults and unsupported settings. Lines with a name in
 /// capitals are its environment, others its labels.
-fn told_of(ports: &[&str], settings: &[&str], allowed: Option<&str>) -> Vec<String> {
+fn describe_ports(ports: &[&str], settings: &[&str], allowed: Option<&str>) -> Vec<String> {
     let (env, labels): (Vec<&str>, Vec<&str>) = settings
         .iter()
         .partition(|setting| setting.starts_with(|char: char| char.is_ascii_uppercase()));
@@ -35,13 +35,13 @@ fn told_of(ports: &[&str], settings: &[&str], allowed: Option<&str>) -> Vec<Stri
     routes.chain(faults.cloned()).collect()
 }
 
-fn told(settings: &[&str]) -> Vec<String> {
-    told_of(&["80"], settings, None)
+fn describe(settings: &[&str]) -> Vec<String> {
+    describe_ports(&["80"], settings, None)
 }
 
 /// Routes and the beginnings of faults, in order.
 fn check(settings: &[&str], want: &[&str]) {
-    let found = told(settings);
+    let found = describe(settings);
     let same = found.len() == want.len()
         && found
             .iter()
@@ -170,7 +170,7 @@ fn the_port_is_never_guessed() {
             "no route from VIRTUAL_HOST: a.test: port 8080 is not registered; registered ports: 80",
         ),
     ] {
-        let found = told_of(ports, settings, None);
+        let found = describe_ports(ports, settings, None);
         let fits = match want.strip_suffix('…') {
             Some(beginning) => found[0].starts_with(beginning),
             None => found[0] == want,
@@ -337,7 +337,7 @@ fn routers_of_traefik() {
     ] {
         check(&[&rule(text)], want);
     }
-    assert!(told(&[&rule(&"(".repeat(10_000))])[0].contains("too many parentheses"));
+    assert!(describe(&[&rule(&"(".repeat(10_000))])[0].contains("too many parentheses"));
 }
 
 #[test]
@@ -579,7 +579,7 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
         check(base, &["80 a.test"]);
         for setting in settings.split_whitespace() {
             let name = setting.trim_start_matches('!');
-            let found = told(&[base, &[&format!("{name}=secret")]].concat());
+            let found = describe(&[base, &[&format!("{name}=secret")]].concat());
             let expected = if name == setting { "80 a.test" } else { "80 a.test (closed)" };
             let report = found[1..].join("\n");
             assert_eq!(found[0], expected, "{name}: {report}");
@@ -591,7 +591,7 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
 #[test]
 fn the_routes_flag_limits_the_routes_that_containers_claim() {
     let of = |allowed: &str, route: &str| {
-        told_of(&["80"], &[&format!("muster.route={route}")], Some(allowed))[0].clone()
+        describe_ports(&["80"], &[&format!("muster.route={route}")], Some(allowed))[0].clone()
     };
     let refused = "label muster.route: --routes of the agent does not allow it";
     for (allowed, route, good) in [

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
 use transport::tls::{CertificateFiles, Material, Settings};
 
-use crate::scene::{GENTLE, Running, Scene, faults_of};
+use crate::fixture::{EXITS_ON_TERM, Fixture, Running, faults_of};
 
 /// The machine's engine behind a TLS port that requires a client certificate, as dockerd's own does.
 struct Secured {
@@ -68,13 +68,13 @@ impl Secured {
 
 #[test]
 fn each_engine_has_its_own_node_and_lease() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let folder = tempfile::tempdir().unwrap();
-    let address = scene.engine.address();
+    let address = fixture.engine.address();
     let socket = address.strip_prefix("unix://").unwrap();
     let secured = Secured::new(Path::new(socket), folder.path());
-    let far = format!("{}-far", scene.service);
-    let mut config = scene.config();
+    let far = format!("{}-far", fixture.service);
+    let mut config = fixture.config();
     config.docker_tls = Some(EngineTls::in_folder(folder.path()));
     config.listen = Some(([127, 0, 0, 1], 0).into());
     config.additional_engines = vec![EngineEndpoint {
@@ -82,15 +82,15 @@ fn each_engine_has_its_own_node_and_lease() {
         node: Some(far.clone()),
     }];
     let agent = Running::start(config.clone()).ready();
-    let container = scene.container(
+    let container = fixture.container(
         &[
             "--label=muster.check.exec=true",
             "--label=muster.route=engines.test",
         ],
-        GENTLE,
+        EXITS_ON_TERM,
     );
     let nodes = || -> Vec<String> {
-        let records = scene.keys();
+        let records = fixture.keys();
         let mut nodes: Vec<String> = records
             .iter()
             .map(|(_, value)| Record::from_json(value.as_bytes()).unwrap().node)
@@ -98,7 +98,7 @@ fn each_engine_has_its_own_node_and_lease() {
         nodes.sort();
         nodes
     };
-    let both = [scene.service.clone(), far.clone()];
+    let both = [fixture.service.clone(), far.clone()];
     wait::until("the container under both nodes", wait::LONG, || {
         if nodes() == both {
             Ok(())
@@ -107,16 +107,16 @@ fn each_engine_has_its_own_node_and_lease() {
         }
     });
     agent.shows("both instances", |status| {
-        let instances = status.services.get(&scene.service);
+        let instances = status.services.get(&fixture.service);
         instances.is_some_and(|instances| instances.len() == 2)
     });
-    assert_eq!(agent.status().node, format!("{} {far}", scene.service));
-    let leases = scene.leases();
+    assert_eq!(agent.status().node, format!("{} {far}", fixture.service));
+    let leases = fixture.leases();
     assert_eq!(leases.len(), 2, "{leases:?}");
     let name = container.inspect("{{.Name}}");
     let path = format!("/explain/{}", name.trim().trim_start_matches('/'));
-    let told = end_to_end::http::get(agent.listening(), &path).unwrap();
-    assert_eq!(told.status, 200, "{}", told.body);
+    let reported = end_to_end::http::get(agent.listening(), &path).unwrap();
+    assert_eq!(reported.status, 200, "{}", reported.body);
 
     // An unreachable engine does not block the other engines.
     drop(secured);
@@ -127,7 +127,7 @@ fn each_engine_has_its_own_node_and_lease() {
             Ok(())
         }
     });
-    container.does(&["stop"]);
+    container.docker(&["stop"]);
     wait::until("the near node's key to go", wait::LONG, || {
         if nodes() == [far.clone()] {
             Ok(())
@@ -139,9 +139,9 @@ fn each_engine_has_its_own_node_and_lease() {
     // Without certificates the agent is refused, and reports it.
     let folder = tempfile::tempdir().unwrap();
     let secured = Secured::new(Path::new(socket), folder.path());
-    let stranger = Running::start(registrator::Config {
+    let outsider = Running::start(registrator::Config {
         docker_host: format!("tcp://{}", secured.at),
-        node: Some(format!("{}-stranger", scene.service)),
+        node: Some(format!("{}-stranger", fixture.service)),
         additional_engines: Vec::new(),
         listen: None,
         docker_tls: Some(EngineTls {
@@ -151,7 +151,7 @@ fn each_engine_has_its_own_node_and_lease() {
         ..config
     });
     wait::until("the engine to refuse", wait::LONG, || {
-        let status = stranger.status();
+        let status = outsider.status();
         match status.faults.iter().find(|fault| fault.subject == "engine") {
             Some(_) if !status.engine.up => Ok(()),
             _ => Err(format!("{status:?}")),
@@ -161,9 +161,9 @@ fn each_engine_has_its_own_node_and_lease() {
 
 #[test]
 fn an_engine_behind_a_shell_on_another_host() {
-    let scene = Scene::new();
-    let shells = Sshd::start(&scene.engine.address());
-    let mut config = scene.config();
+    let fixture = Fixture::new();
+    let shells = Sshd::start(&fixture.engine.address());
+    let mut config = fixture.config();
     config.docker_host = shells.url();
     config.docker_ssh_config = Some(shells.client_settings());
     let agent = Running::start(config.clone()).ready();
@@ -173,21 +173,23 @@ fn an_engine_behind_a_shell_on_another_host() {
         "--label=muster.check.exec=true",
         "--label=muster.check.timeout=30s",
     ];
-    let containers: Vec<_> = (0..12).map(|_| scene.container(&labels, GENTLE)).collect();
-    scene.becomes(&containers.iter().collect::<Vec<_>>());
+    let containers: Vec<_> = (0..12)
+        .map(|_| fixture.container(&labels, EXITS_ON_TERM))
+        .collect();
+    fixture.becomes(&containers.iter().collect::<Vec<_>>());
     agent.kill();
     let agent = Running::start(config.clone()).ready();
-    containers[0].does(&["kill"]);
-    scene.becomes(&containers[1..].iter().collect::<Vec<_>>());
+    containers[0].docker(&["kill"]);
+    fixture.becomes(&containers[1..].iter().collect::<Vec<_>>());
     let rest: Vec<_> = containers[1..].iter().collect();
     agent.shows("no fault", |status| faults_of(status, &rest).is_empty());
 
     // A refused login is reported with ssh's own message.
-    config.docker_ssh_config = Some(shells.stranger_s_settings());
-    config.node = Some(format!("{}-stranger", scene.service));
-    let stranger = Running::start(config);
+    config.docker_ssh_config = Some(shells.unknown_client_settings());
+    config.node = Some(format!("{}-stranger", fixture.service));
+    let outsider = Running::start(config);
     wait::until("the server to refuse", wait::LONG, || {
-        let status = stranger.status();
+        let status = outsider.status();
         match status.faults.iter().find(|fault| fault.subject == "engine") {
             Some(fault) if fault.text.contains("Permission denied") => Ok(()),
             _ => Err(format!("{status:?}")),

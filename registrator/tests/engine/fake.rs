@@ -11,7 +11,7 @@ use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::{http, wait};
 use serde_json::{Value, json};
 
-use crate::scene::{Running, Scene};
+use crate::fixture::{Fixture, Running};
 
 const ID: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
@@ -29,7 +29,7 @@ fn happens(fake: &FakeEngine, inspection: Option<Value>, event: Value) {
         Some(inspection) => fake.put(inspection),
         None => fake.remove(ID),
     }
-    fake.say(event);
+    fake.emit(event);
 }
 
 /// An inspection from engine 29: no legacy addresses, and new mount and platform types.
@@ -98,9 +98,9 @@ fn event(action: &str, nanos: i64, attributes: &Value, podman: bool) -> Value {
 #[test]
 fn docker_and_podman_event_formats_are_understood() {
     for (podman, address, end) in [(false, "10.0.1.2", "die"), (true, "10.88.0.5", "died")] {
-        let scene = Scene::new();
+        let fixture = Fixture::new();
         let fake = FakeEngine::start();
-        let mut config = scene.config();
+        let mut config = fixture.config();
         config.docker_host = fake.address();
         let _agent = Running::start(config).ready();
         wait_for_stream(&fake);
@@ -113,7 +113,7 @@ fn docker_and_podman_event_formats_are_understood() {
         };
         // 2026-11-20T04:48:44.2Z, just after the start time in the inspection.
         let start = 1_795_150_124_200_000_000;
-        let running = container(&scene.service);
+        let running = container(&fixture.service);
         happens(
             &fake,
             Some(running.clone()),
@@ -121,7 +121,7 @@ fn docker_and_podman_event_formats_are_understood() {
         );
         let address_is = |want: Option<&str>| {
             wait::until("the right address", wait::LONG, || {
-                let found: Vec<String> = scene
+                let found: Vec<String> = fixture
                     .keys()
                     .iter()
                     .map(|(_, value)| {
@@ -169,19 +169,19 @@ fn docker_and_podman_event_formats_are_understood() {
 
 /// 300 containers within 5 s, each with a health check that the engine runs five times a second in the container: three
 /// events for each time, of which the agent wants none.
-const CROWD: usize = 300;
-const CROWD_TIME: Duration = Duration::from_secs(5);
+const CONTAINER_COUNT: usize = 300;
+const START_PERIOD: Duration = Duration::from_secs(5);
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
 fn id_of(number: usize) -> String {
     format!("{number:012x}{:052x}", 0)
 }
 
-fn crowded(scene: &Scene, number: usize, health: &str) -> Value {
+fn crowded(fixture: &Fixture, number: usize, health: &str) -> Value {
     let address = format!("10.9.{}.{}", number / 250, number % 250 + 1);
     let name = format!("crowd-{number}");
     let mut found = fake_engine::container(&id_of(number), &name, &address, Some(health));
-    found["Config"]["Labels"] = json!({"SERVICE_NAME": scene.service});
+    found["Config"]["Labels"] = json!({"SERVICE_NAME": fixture.service});
     if number.is_multiple_of(2) {
         // Registered at once, so that only the agent's own time is measured.
         found["Config"]["Labels"]["muster.gate"] = json!("off");
@@ -190,17 +190,18 @@ fn crowded(scene: &Scene, number: usize, health: &str) -> Value {
 }
 
 /// Starts one after the other in time, and runs the health checks of all that run; the first one makes it healthy.
-fn start_crowd(scene: &Scene, fake: &FakeEngine) {
+fn start_crowd(fixture: &Fixture, fake: &FakeEngine) {
     let begun = Instant::now();
-    let mut checked = vec![Duration::ZERO; CROWD];
-    let mut healthy = vec![false; CROWD];
+    let mut checked = vec![Duration::ZERO; CONTAINER_COUNT];
+    let mut healthy = vec![false; CONTAINER_COUNT];
     let mut started = 0;
     while healthy.contains(&false) {
         let now = begun.elapsed();
-        while started < CROWD && now >= CROWD_TIME * u32::try_from(started).unwrap() / CROWD as u32
+        while started < CONTAINER_COUNT
+            && now >= START_PERIOD * u32::try_from(started).unwrap() / CONTAINER_COUNT as u32
         {
-            fake.put(crowded(scene, started, "starting"));
-            fake.says("start", &id_of(started));
+            fake.put(crowded(fixture, started, "starting"));
+            fake.emit_action("start", &id_of(started));
             checked[started] = now;
             started += 1;
         }
@@ -210,11 +211,11 @@ fn start_crowd(scene: &Scene, fake: &FakeEngine) {
             }
             let id = id_of(number);
             for action in ["exec_create: true", "exec_start: true", "exec_die"] {
-                fake.says(action, &id);
+                fake.emit_action(action, &id);
             }
             if !std::mem::replace(&mut healthy[number], true) {
-                fake.put(crowded(scene, number, "healthy"));
-                fake.says("health_status: healthy", &id);
+                fake.put(crowded(fixture, number, "healthy"));
+                fake.emit_action("health_status: healthy", &id);
             }
             checked[number] = now;
         }
@@ -224,22 +225,22 @@ fn start_crowd(scene: &Scene, fake: &FakeEngine) {
 
 #[test]
 fn three_hundred_in_five_seconds_with_busy_health_checks() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let fake = FakeEngine::start();
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.docker_host = fake.address();
     config.listen = Some(([127, 0, 0, 1], 0).into());
     let agent = Running::start(config).ready();
     wait_for_stream(&fake);
     let before = fake.counts();
     let begun = Instant::now();
-    start_crowd(&scene, &fake);
+    start_crowd(&fixture, &fake);
     let started = begun.elapsed();
-    let want: BTreeSet<String> = (0..CROWD)
+    let want: BTreeSet<String> = (0..CONTAINER_COUNT)
         .map(|number| id_of(number)[..12].to_owned())
         .collect();
     wait::until("all of them", wait::LONG, || {
-        let keys = scene.keys();
+        let keys = fixture.keys();
         let found: BTreeSet<String> = keys
             .iter()
             .map(|(_, value)| {
@@ -247,7 +248,7 @@ fn three_hundred_in_five_seconds_with_busy_health_checks() {
                 record.container.unwrap().id[..12].to_owned()
             })
             .collect();
-        if found == want && keys.len() == CROWD {
+        if found == want && keys.len() == CONTAINER_COUNT {
             Ok(())
         } else {
             let missing: Vec<_> = want.difference(&found).take(5).collect();
@@ -259,14 +260,16 @@ fn three_hundred_in_five_seconds_with_busy_health_checks() {
     let summary = wait::until("their times", wait::LONG, || {
         let (summary, events) = (agent.status().start_to_key, agent.status().counts.events);
         // The last event may be about one that is registered already.
-        if summary.count >= CROWD as u64 / 2 && events >= 2 * CROWD as u64 {
+        if summary.count >= CONTAINER_COUNT as u64 / 2 && events >= 2 * CONTAINER_COUNT as u64 {
             Ok(summary)
         } else {
             Err(format!("{events} events, {summary:?}"))
         }
     });
     let (counts, status) = (fake.counts(), agent.status());
-    println!("{CROWD} started in {started:?}, registered after {all:?}: {summary:?}\n{counts:?}");
+    println!(
+        "{CONTAINER_COUNT} started in {started:?}, registered after {all:?}: {summary:?}\n{counts:?}"
+    );
     let metrics = http::get(agent.listening(), "/metrics").unwrap().body;
     let lines = metrics.lines();
     for line in lines.filter(|line| line.starts_with("muster_registrator_start_to_key_seconds")) {
@@ -277,7 +280,7 @@ fn three_hundred_in_five_seconds_with_busy_health_checks() {
     assert_eq!(status.counts.events, (counts.queued - before.queued) as u64);
     assert_eq!(
         status.counts.events,
-        2 * CROWD as u64,
+        2 * CONTAINER_COUNT as u64,
         "{:?}",
         status.actions
     );
@@ -289,14 +292,14 @@ fn three_hundred_in_five_seconds_with_busy_health_checks() {
         ),
         (0, 0, 0)
     );
-    assert!(counts.events > 10 * CROWD, "no storm: {counts:?}");
+    assert!(counts.events > 10 * CONTAINER_COUNT, "no storm: {counts:?}");
 }
 
 #[test]
 fn a_start_without_an_event_is_found_by_the_resync() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let fake = FakeEngine::start();
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.docker_host = fake.address();
     config.resync = Duration::from_secs(1);
     let _agent = Running::start(config).ready();
@@ -304,13 +307,13 @@ fn a_start_without_an_event_is_found_by_the_resync() {
         wait::until(
             "the resync to update the keys",
             wait::LONG,
-            || match scene.keys() {
+            || match fixture.keys() {
                 keys if keys.len() == count => Ok(()),
                 keys => Err(format!("{keys:?}")),
             },
         );
     };
-    fake.put(crowded(&scene, 0, "healthy"));
+    fake.put(crowded(&fixture, 0, "healthy"));
     registered(1);
     fake.remove(&id_of(0));
     registered(0);
@@ -318,17 +321,17 @@ fn a_start_without_an_event_is_found_by_the_resync() {
 
 #[test]
 fn an_engine_that_makes_its_socket_again_is_found_again() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let mut fake = FakeEngine::start();
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.docker_host = fake.address();
     config.resync = Duration::from_secs(3600);
     let _agent = Running::start(config).ready();
     for round in 0..3 {
         fake.make_socket_again();
-        fake.put(crowded(&scene, round, "healthy"));
-        fake.says("start", &id_of(round));
-        wait::until("the container", wait::LONG, || match scene.keys() {
+        fake.put(crowded(&fixture, round, "healthy"));
+        fake.emit_action("start", &id_of(round));
+        wait::until("the container", wait::LONG, || match fixture.keys() {
             keys if keys.len() == round + 1 => Ok(()),
             keys => Err(format!("{keys:?}")),
         });

@@ -3,7 +3,7 @@
 use catalog::record::{Record, State};
 use end_to_end::wait;
 
-use crate::scene::{Container, GENTLE, Running, Scene};
+use crate::fixture::{Container, EXITS_ON_TERM, Fixture, Running};
 
 /// Healthy as long as the file is there; the engine looks ten times a second.
 const CHECKED: [&str; 6] = [
@@ -15,13 +15,13 @@ const CHECKED: [&str; 6] = [
     "2",
 ];
 
-fn checked(scene: &Scene, more: &[&str]) -> Container {
-    scene.container(&[&CHECKED[..], more].concat(), GENTLE)
+fn checked(fixture: &Fixture, more: &[&str]) -> Container {
+    fixture.container(&[&CHECKED[..], more].concat(), EXITS_ON_TERM)
 }
 
-fn inside(scene: &Scene, container: &Container, command: &[&str]) {
+fn inside(fixture: &Fixture, container: &Container, command: &[&str]) {
     let arguments = [&["exec", &container.id, "/bin/busybox"], command].concat();
-    let answer = scene.engine.run(&arguments);
+    let answer = fixture.engine.run(&arguments);
     assert!(answer.is_ok(), "{answer:?}");
 }
 
@@ -29,10 +29,10 @@ fn reason(agent: &Running, container: &Container, part: &str) {
     let name = container.inspect("{{.Name}}");
     wait::until("the reason", wait::LONG, || {
         let skipped = agent.status().skipped;
-        let told = |entry: &registrator::decide::status::Skipped| {
+        let is_reported = |entry: &registrator::decide::status::Skipped| {
             name.ends_with(&entry.container) && entry.why.contains(part)
         };
-        if skipped.iter().any(told) {
+        if skipped.iter().any(is_reported) {
             Ok(())
         } else {
             Err(format!("{skipped:?}"))
@@ -42,36 +42,36 @@ fn reason(agent: &Running, container: &Container, part: &str) {
 
 #[test]
 fn registered_while_healthy() {
-    let scene = Scene::new();
-    let agent = scene.agent().ready();
-    let container = checked(&scene, &[]);
+    let fixture = Fixture::new();
+    let agent = fixture.agent().ready();
+    let container = checked(&fixture, &[]);
     reason(&agent, &container, "health check");
-    assert_eq!(scene.keys(), []);
-    inside(&scene, &container, &["touch", "/healthy"]);
-    scene.becomes(&[&container]);
-    inside(&scene, &container, &["rm", "/healthy"]);
-    scene.becomes(&[]);
+    assert_eq!(fixture.keys(), []);
+    inside(&fixture, &container, &["touch", "/healthy"]);
+    fixture.becomes(&[&container]);
+    inside(&fixture, &container, &["rm", "/healthy"]);
+    fixture.becomes(&[]);
     reason(&agent, &container, "its health check fails");
-    inside(&scene, &container, &["touch", "/healthy"]);
-    scene.becomes(&[&container]);
-    container.does(&["stop"]);
-    scene.becomes(&[]);
-    container.does(&["start"]);
-    scene.becomes(&[&container]);
+    inside(&fixture, &container, &["touch", "/healthy"]);
+    fixture.becomes(&[&container]);
+    container.docker(&["stop"]);
+    fixture.becomes(&[]);
+    container.docker(&["start"]);
+    fixture.becomes(&[&container]);
     // An agent that comes later finds the result without an event, and has nothing to write.
-    let before = scene.revision();
+    let before = fixture.revision();
     agent.kill();
-    let _agent = scene.agent().ready();
-    assert_eq!(scene.events_since(before), []);
+    let _agent = fixture.agent().ready();
+    assert_eq!(fixture.events_since(before), []);
 }
 
 #[test]
 fn labels_decide_for_one_container() {
-    let scene = Scene::new();
-    let _agent = scene.agent().ready();
+    let fixture = Fixture::new();
+    let _agent = fixture.agent().ready();
     let state_becomes = |want: State| {
         wait::until("the state", wait::LONG, || {
-            let keys = scene.keys();
+            let keys = fixture.keys();
             let states: Vec<State> = keys
                 .iter()
                 .map(|(_, value)| Record::from_json(value.as_bytes()).unwrap().state)
@@ -83,14 +83,14 @@ fn labels_decide_for_one_container() {
             }
         });
     };
-    let marked = checked(&scene, &["--label", "muster.gate=mark"]);
+    let marked = checked(&fixture, &["--label", "muster.gate=mark"]);
     state_becomes(State::Down);
-    inside(&scene, &marked, &["touch", "/healthy"]);
+    inside(&fixture, &marked, &["touch", "/healthy"]);
     state_becomes(State::Up);
     drop(marked);
-    scene.becomes(&[]);
-    let open = checked(&scene, &["--label", "muster.gate=off"]);
-    scene.becomes(&[&open]);
+    fixture.becomes(&[]);
+    let open = checked(&fixture, &["--label", "muster.gate=off"]);
+    fixture.becomes(&[&open]);
     drop(open);
     let slow = [
         "--health-interval",
@@ -98,31 +98,31 @@ fn labels_decide_for_one_container() {
         "--label",
         "muster.gate.timeout=1s",
     ];
-    let slow = checked(&scene, &slow);
-    scene.becomes(&[&slow]);
+    let slow = checked(&fixture, &slow);
+    fixture.becomes(&[&slow]);
 }
 
 #[test]
 fn a_crash_loop_is_held_back() {
-    let scene = Scene::new();
-    let agent = scene.agent().ready();
-    let loops = scene.container(&["--restart", "always"], "sleep 0.1; exit 1");
+    let fixture = Fixture::new();
+    let agent = fixture.agent().ready();
+    let loops = fixture.container(&["--restart", "always"], "sleep 0.1; exit 1");
     wait::until("the fault", wait::LONG, || {
         let faults = agent.status().faults;
         let name = loops.inspect("{{.Name}}");
         let held = "held back until it has run for 15 s";
-        let told = |fault: &registrator::decide::status::Fault| {
+        let is_reported = |fault: &registrator::decide::status::Fault| {
             name.ends_with(&fault.subject) && fault.text.ends_with(held)
         };
-        if faults.iter().any(told) {
+        if faults.iter().any(is_reported) {
             Ok(())
         } else {
             Err(format!("{faults:?}"))
         }
     });
-    scene.becomes(&[]);
+    fixture.becomes(&[]);
     // Further rounds write nothing.
-    let before = scene.revision();
+    let before = fixture.revision();
     let rounds = |count: &str| count.parse::<u32>().unwrap_or_default();
     let seen = rounds(&loops.inspect("{{.RestartCount}}"));
     wait::until("another round", wait::LONG, || {
@@ -133,7 +133,7 @@ fn a_crash_loop_is_held_back() {
             Err(count)
         }
     });
-    assert_eq!(scene.events_since(before), []);
+    assert_eq!(fixture.events_since(before), []);
 }
 
 /// The agent's own check, asked often enough for a test.
@@ -152,46 +152,46 @@ fn own_check(kind: &str, what: &str) -> Vec<String> {
 
 #[test]
 fn the_agent_s_own_checks_decide() {
-    let scene = Scene::new();
-    let agent = scene.agent().ready();
+    let fixture = Fixture::new();
+    let agent = fixture.agent().ready();
     let with = |kind, what, script| {
         let labels = own_check(kind, what);
         let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
-        scene.container(&labels, script)
+        fixture.container(&labels, script)
     };
     // A command inside the container.
-    let container = with("exec", "test -e /healthy", GENTLE);
+    let container = with("exec", "test -e /healthy", EXITS_ON_TERM);
     reason(&agent, &container, "its exec check");
-    assert_eq!(scene.keys(), []);
-    inside(&scene, &container, &["touch", "/healthy"]);
-    scene.becomes(&[&container]);
-    let health = Record::from_json(scene.keys()[0].1.as_bytes())
+    assert_eq!(fixture.keys(), []);
+    inside(&fixture, &container, &["touch", "/healthy"]);
+    fixture.becomes(&[&container]);
+    let health = Record::from_json(fixture.keys()[0].1.as_bytes())
         .unwrap()
         .health;
     assert_eq!(health.unwrap().source, "exec");
-    inside(&scene, &container, &["rm", "/healthy"]);
-    scene.becomes(&[]);
+    inside(&fixture, &container, &["rm", "/healthy"]);
+    fixture.becomes(&[]);
     reason(
         &agent,
         &container,
         "its exec check fails: the command ended with 1",
     );
-    inside(&scene, &container, &["touch", "/healthy"]);
-    scene.becomes(&[&container]);
+    inside(&fixture, &container, &["touch", "/healthy"]);
+    fixture.becomes(&[&container]);
     // An agent that comes later keeps the former one's results, and writes nothing.
-    let before = scene.revision();
+    let before = fixture.revision();
     agent.kill();
-    let agent = scene.agent().ready();
-    let newcomer = with("tcp", "true", "exec httpd -f -p 80 -h /");
-    scene.becomes(&[&container, &newcomer]);
+    let agent = fixture.agent().ready();
+    let new_container = with("tcp", "true", "exec httpd -f -p 80 -h /");
+    fixture.becomes(&[&container, &new_container]);
     let other = &container.id[..12];
     assert!(
-        scene
+        fixture
             .events_since(before)
             .iter()
             .all(|(_, key)| !key.contains(other))
     );
-    drop(newcomer);
+    drop(new_container);
     // Over HTTP, and a server that listens and returns an error.
     let good = with(
         "http",
@@ -199,16 +199,16 @@ fn the_agent_s_own_checks_decide() {
         "touch /healthy; exec httpd -f -p 80 -h /",
     );
     let bad = with("http", "/nothing", "exec httpd -f -p 80 -h /");
-    scene.becomes(&[&container, &good]);
+    fixture.becomes(&[&container, &good]);
     reason(
         &agent,
         &bad,
         "its http check fails: GET /nothing: 404 Not Found",
     );
-    let none = with("grpc", "", GENTLE);
+    let none = with("grpc", "", EXITS_ON_TERM);
     reason(&agent, &none, "its grpc check fails: connect to");
-    let script = with("script", "true", GENTLE);
-    scene.becomes(&[&container, &good, &script]);
+    let script = with("script", "true", EXITS_ON_TERM);
+    fixture.becomes(&[&container, &good, &script]);
     wait::until("the fault", wait::LONG, || {
         let faults = format!("{:?}", agent.status().faults);
         if faults.contains("scripts on the host need --allow-scripts") {

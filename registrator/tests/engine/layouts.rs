@@ -3,13 +3,13 @@
 use catalog::layout::Layout;
 use end_to_end::{http, wait};
 
-use crate::scene::{GENTLE, Running, Scene};
+use crate::fixture::{EXITS_ON_TERM, Fixture, Running};
 
 #[test]
 fn one_container_in_every_layout() {
-    let scene = Scene::new();
-    let node = &scene.service;
-    let mut config = scene.config();
+    let fixture = Fixture::new();
+    let node = &fixture.service;
+    let mut config = fixture.config();
     config.rules.layouts = [
         "native",
         "registrator=/compat",
@@ -24,7 +24,7 @@ fn one_container_in_every_layout() {
     let file = folder.path().join("targets.json");
     config.file_sd = Some(file.clone());
     let agent = Running::start(config).ready();
-    let container = scene.container(&[], GENTLE);
+    let container = fixture.container(&[], EXITS_ON_TERM);
     let at = container.inspect("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}");
     let prefixes = [
         format!("/services/{node}/"),
@@ -35,7 +35,7 @@ fn one_container_in_every_layout() {
     ];
     let found = |count: usize| {
         wait::until("the keys of every layout", wait::LONG, || {
-            let keys: Vec<_> = prefixes.iter().map(|p| scene.keys_below(p)).collect();
+            let keys: Vec<_> = prefixes.iter().map(|p| fixture.keys_below(p)).collect();
             if keys.iter().all(|keys| keys.len() == count) {
                 Ok(keys)
             } else {
@@ -59,9 +59,9 @@ fn one_container_in_every_layout() {
             let text = answer.body;
             // The engine is shared: only this test's containers count.
             let list: serde_json::Value = serde_json::from_str(&text).unwrap();
-            let of_scene = list.as_array().unwrap().iter();
-            let mut of_scene = of_scene.filter(|group| group["labels"]["job"] == **node);
-            let target = of_scene.next().map(|group| group["targets"][0].clone());
+            let of_fixture = list.as_array().unwrap().iter();
+            let mut of_fixture = of_fixture.filter(|group| group["labels"]["job"] == **node);
+            let target = of_fixture.next().map(|group| group["targets"][0].clone());
             // The file follows the same list.
             let kept = std::fs::read_to_string(&file).unwrap_or_default();
             if kept.contains(&format!("{at}:80")) == want.is_empty() {
@@ -75,7 +75,7 @@ fn one_container_in_every_layout() {
         });
     };
     targets(&format!("{at}:80"));
-    container.does(&["stop"]);
+    container.docker(&["stop"]);
     found(0);
     targets("");
 }

@@ -5,13 +5,13 @@ mod bad_input;
 mod consul;
 mod engines;
 mod fake;
+mod fixture;
 mod health;
 mod idle;
 mod layouts;
 mod network;
 mod podman;
 mod rights;
-mod scene;
 mod swarm;
 mod zookeeper;
 
@@ -23,132 +23,140 @@ use end_to_end::{http, wait};
 use registrator::{Config, StopPolicy};
 use store_client::endpoint::Endpoint;
 
-use scene::{DEAF, GENTLE, Running, Scene};
+use fixture::{EXITS_ON_TERM, Fixture, IGNORES_TERM, Running};
 
 #[test]
 fn before_during_and_after_the_first_sync() {
-    let scene = Scene::new();
-    let before = scene.container(&[], GENTLE);
-    let agent = scene.agent();
-    let during = scene.container(&[], GENTLE);
-    scene.becomes(&[&before, &during]);
+    let fixture = Fixture::new();
+    let before = fixture.container(&[], EXITS_ON_TERM);
+    let agent = fixture.agent();
+    let during = fixture.container(&[], EXITS_ON_TERM);
+    fixture.becomes(&[&before, &during]);
     let _agent = agent.ready();
-    let after = scene.container(&[], GENTLE);
-    scene.becomes(&[&before, &during, &after]);
-    let (key, value) = scene.keys().remove(0);
+    let after = fixture.container(&[], EXITS_ON_TERM);
+    fixture.becomes(&[&before, &during, &after]);
+    let (key, value) = fixture.keys().remove(0);
     let record = Record::from_json(value.as_bytes()).unwrap();
     assert_eq!(
         key,
-        format!("/services/{}/{}", scene.service, record.instance)
+        format!("/services/{}/{}", fixture.service, record.instance)
     );
     assert_eq!((record.port, record.state), (80, State::Up));
 }
 
 #[test]
 fn stopped_containers_are_deregistered_and_restarted_ones_registered() {
-    let scene = Scene::new();
-    let _agent = scene.agent().ready();
-    let stays = scene.container(&[], GENTLE);
+    let fixture = Fixture::new();
+    let _agent = fixture.agent().ready();
+    let stays = fixture.container(&[], EXITS_ON_TERM);
     for verb in [&["kill"][..], &["stop"], &["rm", "--force"]] {
-        let goes = scene.container(&[], GENTLE);
-        scene.becomes(&[&stays, &goes]);
-        goes.does(verb);
-        scene.becomes(&[&stays]);
+        let stopped = fixture.container(&[], EXITS_ON_TERM);
+        fixture.becomes(&[&stays, &stopped]);
+        stopped.docker(verb);
+        fixture.becomes(&[&stays]);
     }
-    stays.does(&["restart"]);
-    scene.becomes(&[&stays]);
-    stays.does(&["pause"]);
-    scene.becomes(&[]);
-    stays.does(&["unpause"]);
-    scene.becomes(&[&stays]);
-    stays.does(&["stop"]);
-    scene.becomes(&[]);
-    stays.does(&["start"]);
-    scene.becomes(&[&stays]);
+    stays.docker(&["restart"]);
+    fixture.becomes(&[&stays]);
+    stays.docker(&["pause"]);
+    fixture.becomes(&[]);
+    stays.docker(&["unpause"]);
+    fixture.becomes(&[&stays]);
+    stays.docker(&["stop"]);
+    fixture.becomes(&[]);
+    stays.docker(&["start"]);
+    fixture.becomes(&[&stays]);
 }
 
 #[test]
 fn a_container_is_deregistered_on_its_stop_signal_before_it_exits() {
-    let scene = Scene::new();
-    let _agent = scene.agent().ready();
+    let fixture = Fixture::new();
+    let _agent = fixture.agent().ready();
     // Its shutdown takes much longer than the deregistration.
-    let slow = scene.container(
+    let slow = fixture.container(
         &["--stop-timeout", "300"],
         "trap 'sleep 300; exit 0' TERM; while :; do sleep 1 & wait $!; done",
     );
-    scene.becomes(&[&slow]);
-    slow.does(&["kill", "--signal", "TERM"]);
-    scene.becomes(&[]);
+    fixture.becomes(&[&slow]);
+    slow.docker(&["kill", "--signal", "TERM"]);
+    fixture.becomes(&[]);
     assert_eq!(slow.inspect("{{.State.Running}}"), "true");
 }
 
 #[test]
 fn other_signals_change_nothing() {
-    let scene = Scene::new();
-    let _agent = scene.agent().ready();
-    let container = scene.container(&[], "trap : HUP USR1; while :; do sleep 1 & wait $!; done");
-    scene.becomes(&[&container]);
-    let before = scene.revision();
+    let fixture = Fixture::new();
+    let _agent = fixture.agent().ready();
+    let container = fixture.container(&[], "trap : HUP USR1; while :; do sleep 1 & wait $!; done");
+    fixture.becomes(&[&container]);
+    let before = fixture.revision();
     for signal in ["HUP", "USR1"] {
-        container.does(&["kill", "--signal", signal]);
+        container.docker(&["kill", "--signal", signal]);
     }
     // A newcomer is registered by events that came later on the same stream.
-    let newcomer = scene.container(&[], GENTLE);
-    scene.becomes(&[&container, &newcomer]);
-    let events = scene.events_since(before);
+    let new_container = fixture.container(&[], EXITS_ON_TERM);
+    fixture.becomes(&[&container, &new_container]);
+    let events = fixture.events_since(before);
     assert_eq!(events.len(), 1, "{events:?}");
 }
 
 #[test]
 fn a_container_that_ignores_its_stop_signal_comes_back() {
-    let scene = Scene::new();
-    let _agent = scene.agent().ready();
-    let deaf = scene.container(&["--stop-timeout", "1"], DEAF);
-    scene.becomes(&[&deaf]);
-    deaf.does(&["kill", "--signal", "TERM"]);
-    scene.becomes(&[]);
-    scene.becomes(&[&deaf]);
+    let fixture = Fixture::new();
+    let _agent = fixture.agent().ready();
+    let ignoring = fixture.container(&["--stop-timeout", "1"], IGNORES_TERM);
+    fixture.becomes(&[&ignoring]);
+    ignoring.docker(&["kill", "--signal", "TERM"]);
+    fixture.becomes(&[]);
+    fixture.becomes(&[&ignoring]);
 }
 
 #[test]
 fn an_agent_killed_and_started_again_writes_nothing() {
-    let scene = Scene::new();
-    let mut config = scene.config();
+    let fixture = Fixture::new();
+    let mut config = fixture.config();
     config.ttl_seconds = 8;
     let agent = Running::start(config.clone()).ready();
-    let (first, second) = (scene.container(&[], GENTLE), scene.container(&[], GENTLE));
-    scene.becomes(&[&first, &second]);
-    let before = scene.revision();
+    let (first, second) = (
+        fixture.container(&[], EXITS_ON_TERM),
+        fixture.container(&[], EXITS_ON_TERM),
+    );
+    fixture.becomes(&[&first, &second]);
+    let before = fixture.revision();
     agent.kill();
     let agent = Running::start(config).ready();
     // Long enough for the lease to end without keep-alives.
-    wait::stays("no key is lost", Duration::from_secs(10), || {
-        match scene.keys().len() {
+    wait::stays(
+        "no key is lost",
+        Duration::from_secs(10),
+        || match fixture.keys().len() {
             2 => Ok(()),
             count => Err(format!("{count} keys")),
-        }
-    });
-    assert_eq!(scene.events_since(before), []);
-    scene.becomes(&[&first, &second]);
-    assert_eq!(scene::faults_of(&agent.status(), &[&first, &second]), []);
+        },
+    );
+    assert_eq!(fixture.events_since(before), []);
+    fixture.becomes(&[&first, &second]);
+    assert_eq!(fixture::faults_of(&agent.status(), &[&first, &second]), []);
 }
 
 #[test]
 fn changes_made_while_the_agent_was_down_are_applied_at_its_start() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     // A lease that outlives the time the engine needs to remove and start a container.
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.ttl_seconds = 60;
     let agent = Running::start(config.clone()).ready();
-    let (stays, goes) = (scene.container(&[], GENTLE), scene.container(&[], GENTLE));
-    scene.becomes(&[&stays, &goes]);
+    let (stays, stopped) = (
+        fixture.container(&[], EXITS_ON_TERM),
+        fixture.container(&[], EXITS_ON_TERM),
+    );
+    fixture.becomes(&[&stays, &stopped]);
     agent.kill();
-    goes.does(&["rm", "--force"]);
-    let comes = scene.container(&[], GENTLE);
-    let before = scene.revision();
+    stopped.docker(&["rm", "--force"]);
+    let comes = fixture.container(&[], EXITS_ON_TERM);
+    let before = fixture.revision();
     let _agent = Running::start(config);
-    scene.becomes(&[&stays, &comes]);
-    let touched = scene.events_since(before);
+    fixture.becomes(&[&stays, &comes]);
+    let touched = fixture.events_since(before);
     assert!(
         touched
             .iter()
@@ -159,36 +167,36 @@ fn changes_made_while_the_agent_was_down_are_applied_at_its_start() {
 
 #[test]
 fn an_agent_that_stays_away_loses_its_keys() {
-    let scene = Scene::new();
-    let mut config = scene.config();
+    let fixture = Fixture::new();
+    let mut config = fixture.config();
     config.ttl_seconds = 3;
     let agent = Running::start(config).ready();
-    let container = scene.container(&[], GENTLE);
-    scene.becomes(&[&container]);
+    let container = fixture.container(&[], EXITS_ON_TERM);
+    fixture.becomes(&[&container]);
     agent.kill();
-    scene.becomes(&[]);
-    let _agent = scene.agent();
-    scene.becomes(&[&container]);
+    fixture.becomes(&[]);
+    let _agent = fixture.agent();
+    fixture.becomes(&[&container]);
 }
 
 #[test]
 fn the_stop_policy_keeps_or_revokes_the_keys() {
-    let scene = Scene::new();
-    let container = scene.container(&[], GENTLE);
-    let agent = scene.agent();
-    scene.becomes(&[&container]);
+    let fixture = Fixture::new();
+    let container = fixture.container(&[], EXITS_ON_TERM);
+    let agent = fixture.agent();
+    fixture.becomes(&[&container]);
     agent.stop(StopPolicy::Keep);
-    assert_eq!(scene.keys().len(), 1);
-    let agent = scene.agent().ready();
+    assert_eq!(fixture.keys().len(), 1);
+    let agent = fixture.agent().ready();
     agent.stop(StopPolicy::Revoke);
-    assert_eq!(scene.keys().len(), 0);
+    assert_eq!(fixture.keys().len(), 0);
 }
 
 #[test]
 fn a_stopped_crash_loop_leaves_no_registration() {
-    let scene = Scene::new();
-    let _agent = scene.agent().ready();
-    let container = scene.container(&["--restart", "always"], "sleep 0.05; exit 1");
+    let fixture = Fixture::new();
+    let _agent = fixture.agent().ready();
+    let container = fixture.container(&["--restart", "always"], "sleep 0.05; exit 1");
     wait::until("some crashes", wait::LONG, || {
         let count = container.inspect("{{.RestartCount}}");
         if count.parse::<u32>().is_ok_and(|count| count >= 4) {
@@ -197,20 +205,23 @@ fn a_stopped_crash_loop_leaves_no_registration() {
             Err(count)
         }
     });
-    let steady = scene.container(&[], GENTLE);
-    container.does(&["stop"]);
-    scene.becomes(&[&steady]);
+    let steady = fixture.container(&[], EXITS_ON_TERM);
+    container.docker(&["stop"]);
+    fixture.becomes(&[&steady]);
 }
 
 #[test]
 fn the_agent_catches_up_after_a_store_outage() {
-    let mut scene = Scene::new();
-    let agent = scene.agent().ready();
-    let (stays, goes) = (scene.container(&[], GENTLE), scene.container(&[], GENTLE));
-    scene.becomes(&[&stays, &goes]);
-    scene.store.kill();
-    goes.does(&["kill"]);
-    let comes = scene.container(&[], GENTLE);
+    let mut fixture = Fixture::new();
+    let agent = fixture.agent().ready();
+    let (stays, stopped) = (
+        fixture.container(&[], EXITS_ON_TERM),
+        fixture.container(&[], EXITS_ON_TERM),
+    );
+    fixture.becomes(&[&stays, &stopped]);
+    fixture.store.kill();
+    stopped.docker(&["kill"]);
+    let comes = fixture.container(&[], EXITS_ON_TERM);
     wait::until("the agent to notice", wait::LONG, || {
         let status = agent.status();
         if status.store.up {
@@ -219,27 +230,30 @@ fn the_agent_catches_up_after_a_store_outage() {
             Ok(())
         }
     });
-    scene.store.restart();
-    scene.becomes(&[&stays, &comes]);
+    fixture.store.restart();
+    fixture.becomes(&[&stays, &comes]);
     let _agent = agent.ready();
 }
 
 #[test]
 fn keys_deleted_or_overwritten_externally_are_restored() {
-    let scene = Scene::new();
-    let mut config = scene.config();
+    let fixture = Fixture::new();
+    let mut config = fixture.config();
     config.resync = Duration::from_secs(1);
     let _agent = Running::start(config).ready();
-    let (first, second) = (scene.container(&[], GENTLE), scene.container(&[], GENTLE));
-    scene.becomes(&[&first, &second]);
-    let before = scene.keys();
-    scene.delete(&before[0].0);
-    scene.put(&before[1].0, "nonsense");
+    let (first, second) = (
+        fixture.container(&[], EXITS_ON_TERM),
+        fixture.container(&[], EXITS_ON_TERM),
+    );
+    fixture.becomes(&[&first, &second]);
+    let before = fixture.keys();
+    fixture.delete(&before[0].0);
+    fixture.put(&before[1].0, "nonsense");
     wait::until("the same records", wait::LONG, || {
         let same = |(a, b): (&(String, String), &(String, String))| {
             a.0 == b.0 && eq_ignoring_time(a.1.as_bytes(), b.1.as_bytes())
         };
-        let keys = scene.keys();
+        let keys = fixture.keys();
         if keys.len() == 2 && keys.iter().zip(&before).all(same) {
             Ok(())
         } else {
@@ -250,24 +264,27 @@ fn keys_deleted_or_overwritten_externally_are_restored() {
 
 #[test]
 fn published_ports_in_the_layout_of_registrator() {
-    let scene = Scene::new();
-    let mut config = scene.config();
+    let fixture = Fixture::new();
+    let mut config = fixture.config();
     config.rules.internal = false;
     config.rules.host.configured = vec!["127.0.0.1".parse().unwrap()];
     config.rules.layouts = vec![Layout::new(Kind::Registrator, "/compat")];
     let agent = Running::start(config);
-    let name = format!("{}-name", scene.service);
-    let container = scene.container(&["--name", &name, "--publish", "127.0.0.1::80"], GENTLE);
-    let unpublished = scene.container(&[], GENTLE);
+    let name = format!("{}-name", fixture.service);
+    let container = fixture.container(
+        &["--name", &name, "--publish", "127.0.0.1::80"],
+        EXITS_ON_TERM,
+    );
+    let unpublished = fixture.container(&[], EXITS_ON_TERM);
     let port =
         container.inspect("{{(index (index .NetworkSettings.Ports \"80/tcp\") 0).HostPort}}");
-    let node = &scene.service;
+    let node = &fixture.service;
     let want = (
         format!("/compat/{node}/{node}:{name}:80"),
         format!("127.0.0.1:{port}"),
     );
     wait::until("the key", wait::LONG, || {
-        let keys = scene.keys_below(&format!("/compat/{node}/"));
+        let keys = fixture.keys_below(&format!("/compat/{node}/"));
         if keys == [want.clone()] {
             Ok(())
         } else {
@@ -276,13 +293,13 @@ fn published_ports_in_the_layout_of_registrator() {
     });
     // A rename moves the key.
     let renamed = format!("{name}-2");
-    scene
+    fixture
         .engine
         .run(&["rename", &container.id, &renamed])
         .unwrap();
     let want = (format!("/compat/{node}/{node}:{renamed}:80"), want.1);
     wait::until("the renamed key", wait::LONG, || {
-        let keys = scene.keys_below(&format!("/compat/{node}/"));
+        let keys = fixture.keys_below(&format!("/compat/{node}/"));
         if keys == [want.clone()] {
             Ok(())
         } else {
@@ -304,10 +321,12 @@ fn published_ports_in_the_layout_of_registrator() {
 
 #[test]
 fn start_to_key_latency_is_measured_for_consecutive_starts() {
-    let scene = Scene::new();
-    let agent = scene.agent().ready();
-    let containers: Vec<_> = (0..10).map(|_| scene.container(&[], GENTLE)).collect();
-    scene.becomes(&containers.iter().collect::<Vec<_>>());
+    let fixture = Fixture::new();
+    let agent = fixture.agent().ready();
+    let containers: Vec<_> = (0..10)
+        .map(|_| fixture.container(&[], EXITS_ON_TERM))
+        .collect();
+    fixture.becomes(&containers.iter().collect::<Vec<_>>());
     // The picture follows within its period.
     let summary = wait::until("ten measurements", wait::LONG, || {
         let summary = agent.status().start_to_key;
@@ -362,27 +381,27 @@ fn an_agent_without_engine_and_store_reports_faults_and_can_be_stopped() {
 
 #[test]
 fn services_from_a_file_without_any_engine() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("services.yaml");
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let open = listener.local_addr().unwrap().port();
     let write = |rest: &str| {
-        let name = &scene.service;
+        let name = &fixture.service;
         let checked = format!(
             "{{name: {name}, address: 127.0.0.1, port: {open}, check: {{tcp: true, interval: 100ms, fall: 1}}}}"
         );
         std::fs::write(&file, format!("services:\n  - {checked}\n{rest}")).unwrap();
     };
     write("");
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.docker_host = "none".to_owned();
     config.services = Some(file.clone());
     config.resync = Duration::from_millis(200);
     let _agent = Running::start(config).ready();
     let ports_become = |want: &[u16]| {
         wait::until("the ports", wait::LONG, || {
-            let keys = scene.keys();
+            let keys = fixture.keys();
             let mut found: Vec<u16> = keys
                 .iter()
                 .map(|(_, value)| Record::from_json(value.as_bytes()).unwrap().port)
@@ -399,13 +418,13 @@ fn services_from_a_file_without_any_engine() {
     // One more service, and an invalid one that affects no other.
     write(&format!(
         "  - {{name: {}, address: 10.0.0.9, port: 1}}\n  - {{name: x}}\n",
-        scene.service
+        fixture.service
     ));
     ports_become(&[1, open]);
     // An unreadable file changes nothing. A service is deregistered when it is removed from the file or stops responding.
     std::fs::write(&file, "services: nonsense").unwrap();
     wait::stays("both stay", Duration::from_secs(1), || {
-        match scene.keys().len() {
+        match fixture.keys().len() {
             2 => Ok(()),
             other => Err(other.to_string()),
         }

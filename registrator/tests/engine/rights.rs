@@ -7,10 +7,10 @@ use end_to_end::consul::Consul;
 use end_to_end::wait;
 use serde_json::{Value, json};
 
-use crate::scene::{GENTLE, Running, Scene};
+use crate::fixture::{EXITS_ON_TERM, Fixture, Running};
 
 #[track_caller]
-fn complains(agent: &Running, word: &str) {
+fn wait_for_fault(agent: &Running, word: &str) {
     wait::until("the agent to report the denied read", wait::LONG, || {
         let faults = agent.status().faults;
         match faults.iter().any(|fault| fault.text.contains(word)) {
@@ -22,8 +22,8 @@ fn complains(agent: &Running, word: &str) {
 
 #[test]
 fn a_revoked_etcd_permission_removes_no_registration() {
-    let mut scene = Scene::new();
-    let client = scene.store.client();
+    let mut fixture = Fixture::new();
+    let client = fixture.store.client();
     let root = |words: &[&str]| client.run(&[&["--user", "root:word"], words].concat());
     let grant = ["role", "grant-permission", "agent", "readwrite", "--prefix"];
     for line in [
@@ -39,18 +39,18 @@ fn a_revoked_etcd_permission_removes_no_registration() {
         let _ = client.run(line);
     }
     let registered = |count: usize| {
-        let below = format!("/services/{}/", scene.service);
-        let told = root(&["get", "--prefix", "--keys-only", &below]);
-        match told.lines().filter(|line| !line.is_empty()).count() {
+        let below = format!("/services/{}/", fixture.service);
+        let reported = root(&["get", "--prefix", "--keys-only", &below]);
+        match reported.lines().filter(|line| !line.is_empty()).count() {
             found if found == count => Ok(()),
-            _ => Err(told),
+            _ => Err(reported),
         }
     };
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.store.user = Some(("nora".to_owned(), "word".to_owned()));
     config.ttl_seconds = 10;
     let agent = Running::start(config).ready();
-    let _first = scene.container(&[], GENTLE);
+    let _first = fixture.container(&[], EXITS_ON_TERM);
     wait::until("the first one", wait::LONG, || registered(1));
 
     let _ = root(&[
@@ -60,8 +60,8 @@ fn a_revoked_etcd_permission_removes_no_registration() {
         "--prefix",
         "/services/",
     ]);
-    let _second = scene.container(&[], GENTLE);
-    complains(&agent, "permission denied");
+    let _second = fixture.container(&[], EXITS_ON_TERM);
+    wait_for_fault(&agent, "permission denied");
     // A new session finds the same, and keeps the lease alive on which all hangs.
     let link = |up: bool| {
         wait::until("the agent and its store", wait::LONG, || {
@@ -72,22 +72,22 @@ fn a_revoked_etcd_permission_removes_no_registration() {
             }
         });
     };
-    scene.store.kill();
+    fixture.store.kill();
     link(false);
-    scene.store.restart();
+    fixture.store.restart();
     link(true);
     let leases = root(&["lease", "list"]);
     let lease = leases.lines().last().unwrap().to_owned();
     let mut lowest = i64::MAX;
     wait::until("the lease to be renewed", wait::LONG, || {
-        let told = root(&["lease", "timetolive", &lease]);
-        let left = told.split("remaining(").nth(1);
+        let reported = root(&["lease", "timetolive", &lease]);
+        let left = reported.split("remaining(").nth(1);
         let left = left.and_then(|rest| rest.split('s').next()?.parse::<i64>().ok());
-        match left.ok_or_else(|| told.clone())? {
+        match left.ok_or_else(|| reported.clone())? {
             left if left > lowest => Ok(()),
             left => {
                 lowest = left;
-                Err(told)
+                Err(reported)
             }
         }
     });
@@ -98,7 +98,7 @@ fn a_revoked_etcd_permission_removes_no_registration() {
 
 #[test]
 fn a_revoked_consul_permission_cancels_no_override() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "ca");
     let server = authority.issue("server", Holder::default());
@@ -121,21 +121,22 @@ fn a_revoked_consul_permission_cancels_no_override() {
         "/v1/acl/token",
         &json!({"SecretID": token, "Policies": [{"Name": "agent"}]}),
     );
-    let over = format!("/v1/kv/muster/overrides/service/{}", scene.service);
+    let over = format!("/v1/kv/muster/overrides/service/{}", fixture.service);
     put(&over, &json!({"state": "maintenance"}));
 
-    let mut args = scene.args_for(&format!("consulkv://{}/services", consul.address()));
+    let mut args = fixture.args_for(&format!("consulkv://{}/services", consul.address()));
     args.consul_token = Some(token.to_owned());
     let agent = Running::start(registrator::Config::resolve(&args).unwrap()).ready();
-    let _web = scene.container(&[], GENTLE);
+    let _web = fixture.container(&[], EXITS_ON_TERM);
     let registered = |service: &str| {
         let below = format!("/v1/kv/services/{service}/?keys");
         !consul.get(&below).is_empty()
     };
     // A service without an override.
     let appears = |name: &str| {
-        let service = format!("{}-{name}", scene.service);
-        let container = scene.container(&[&format!("--label=SERVICE_NAME={service}")], GENTLE);
+        let service = format!("{}-{name}", fixture.service);
+        let container =
+            fixture.container(&[&format!("--label=SERVICE_NAME={service}")], EXITS_ON_TERM);
         wait::until(name, wait::LONG, || match registered(&service) {
             true => Ok(()),
             false => Err(format!("{:?}", agent.status())),
@@ -143,7 +144,7 @@ fn a_revoked_consul_permission_cancels_no_override() {
         container
     };
     let _before = appears("before");
-    assert!(!registered(&scene.service));
+    assert!(!registered(&fixture.service));
 
     let found = consul.get("/v1/acl/policies");
     let found: Vec<Value> = serde_json::from_str(&found).unwrap();
@@ -152,7 +153,7 @@ fn a_revoked_consul_permission_cancels_no_override() {
     put(&format!("/v1/acl/policy/{id}"), &policy(""));
     // The question that waits is answered, and the next one finds that it may not be asked.
     put(&over, &json!({"state": "maintenance", "reason": "still"}));
-    complains(&agent, "overrides");
+    wait_for_fault(&agent, "overrides");
     let _after = appears("after");
-    assert!(!registered(&scene.service), "it is still in maintenance");
+    assert!(!registered(&fixture.service), "it is still in maintenance");
 }

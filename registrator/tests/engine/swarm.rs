@@ -9,26 +9,26 @@ use catalog::record::{Record, State};
 use end_to_end::own_engine::OwnEngine;
 use end_to_end::wait;
 
-use crate::scene::{GENTLE, IMAGE, Running, Scene, build_image_on};
+use crate::fixture::{EXITS_ON_TERM, Fixture, IMAGE, Running, build_image_on};
 
 #[test]
 fn tasks_are_registered_from_their_labels() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let own = OwnEngine::start(&[]);
     let engine = own.engine();
     let docker = |words: &[&str]| {
-        let said = engine.run(words);
-        said.unwrap_or_else(|reason| panic!("{reason}"))
+        let reported = engine.run(words);
+        reported.unwrap_or_else(|reason| panic!("{reason}"))
     };
     build_image_on(&engine);
     let at = ["--advertise-addr=127.0.0.1", "--listen-addr=127.0.0.1:2377"];
     docker(&["swarm", "init", at[0], at[1]]);
-    let mut config = scene.config();
+    let mut config = fixture.config();
     config.docker_host = engine.address();
     config.rules.internal = false;
     config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     let agent = Running::start(config).ready();
-    let name = format!("SERVICE_NAME={}", scene.service);
+    let name = format!("SERVICE_NAME={}", fixture.service);
     let create = [
         "service",
         "create",
@@ -50,11 +50,11 @@ fn tasks_are_registered_from_their_labels() {
         "--stop-grace-period",
         "2s",
     ];
-    docker(&[&create[..], &[IMAGE, "sh", "-c", GENTLE]].concat());
+    docker(&[&create[..], &[IMAGE, "sh", "-c", EXITS_ON_TERM]].concat());
     // Names of tasks and ports, when there are as many as that.
     let tasks = |count: usize| -> BTreeSet<(String, u16)> {
         wait::until("the tasks", wait::LONG * 2, || {
-            let keys = scene.keys();
+            let keys = fixture.keys();
             let records: Vec<Record> = keys
                 .iter()
                 .map(|(_, value)| Record::from_json(value.as_bytes()).unwrap())
@@ -91,7 +91,7 @@ fn tasks_are_registered_from_their_labels() {
         }
     });
     docker(&["service", "rm", "shop"]);
-    scene.becomes(&[]);
+    fixture.becomes(&[]);
     agent.shows("no fault", |status| status.faults.is_empty());
     docker(&["swarm", "leave", "--force"]);
 }

@@ -12,7 +12,7 @@ use registrator::{Args, Config, StopPolicy};
 use tokio::runtime::Runtime;
 use zookeeper::{Client, Error, Options};
 
-use crate::scene::{GENTLE, Running, Scene};
+use crate::fixture::{EXITS_ON_TERM, Fixture, Running};
 
 /// The fixture's nodes on the server.
 struct Nodes {
@@ -25,14 +25,14 @@ struct Nodes {
 type Node = (String, String, i64);
 
 impl Nodes {
-    fn new(server: &ZooKeeper, scene: &Scene) -> Self {
+    fn new(server: &ZooKeeper, fixture: &Fixture) -> Self {
         let runtime = Runtime::new().unwrap();
         let address = server.address().to_string();
         let client = runtime.block_on(Client::connect(&address, &Options::default()));
         Self {
             client: client.unwrap(),
             runtime,
-            service: format!("/base/{}", scene.service),
+            service: format!("/base/{}", fixture.service),
         }
     }
 
@@ -60,7 +60,7 @@ impl Nodes {
     }
 
     #[track_caller]
-    fn become_such(&self, what: &str, right: impl Fn(&[Node]) -> bool) -> Vec<Node> {
+    fn wait_for_nodes(&self, what: &str, right: impl Fn(&[Node]) -> bool) -> Vec<Node> {
         wait::until(what, wait::LONG * 2, || match self.now() {
             Ok(found) if right(&found) => Ok(found),
             other => Err(format!("{other:?}")),
@@ -68,20 +68,20 @@ impl Nodes {
     }
 }
 
-fn config(scene: &Scene, server: &ZooKeeper) -> Config {
-    scene.config_for(&format!("zookeeper://{}/base", server.address()))
+fn config(fixture: &Fixture, server: &ZooKeeper) -> Config {
+    fixture.config_for(&format!("zookeeper://{}/base", server.address()))
 }
 
 #[test]
 fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let mut server = ZooKeeper::start();
-    let nodes = Nodes::new(&server, &scene);
-    let agent = Running::start(config(&scene, &server)).ready();
+    let nodes = Nodes::new(&server, &fixture);
+    let agent = Running::start(config(&fixture, &server)).ready();
     let labels = ["--label=SERVICE_TAGS=a,b", "--label=SERVICE_REGION=us2"];
-    let first = scene.container(&labels, GENTLE);
-    let second = scene.container(&[], GENTLE);
-    let found = nodes.become_such("two nodes", |found| found.len() == 2);
+    let first = fixture.container(&labels, EXITS_ON_TERM);
+    let second = fixture.container(&[], EXITS_ON_TERM);
+    let found = nodes.wait_for_nodes("two nodes", |found| found.len() == 2);
     let layout = Layout::new(Kind::ZooKeeper, "base");
     let at = first.inspect("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}");
     let at = format!("{}:80", at.trim());
@@ -89,7 +89,7 @@ fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
     let read = layout.read(path, value.as_bytes()).unwrap();
     assert_eq!(
         (read.name.as_str(), read.port),
-        (scene.service.as_str(), 80)
+        (fixture.service.as_str(), 80)
     );
     let ending = format!(
         r#""PrivatePort":80,"ContainerID":"{}","Tags":["a","b"],"Attrs":{{"region":"us2"}}}}"#,
@@ -98,16 +98,16 @@ fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
     assert!(value.ends_with(&ending), "{value}");
     assert_ne!(*session, 0, "it is of no session");
 
-    first.does(&["stop"]);
-    nodes.become_such("one node", |found| found.len() == 1);
+    first.docker(&["stop"]);
+    nodes.wait_for_nodes("one node", |found| found.len() == 1);
     // A session outlives its server's restart, and changes made meanwhile are written afterwards.
     server.restart();
-    first.does(&["start"]);
-    let again = nodes.become_such("both nodes", |found| found.len() == 2);
+    first.docker(&["start"]);
+    let again = nodes.wait_for_nodes("both nodes", |found| found.len() == 2);
     assert!(again.iter().all(|(.., now)| now == session), "{again:?}");
-    second.does(&["stop"]);
-    first.does(&["stop"]);
-    nodes.become_such("no node", <[Node]>::is_empty);
+    second.docker(&["stop"]);
+    first.docker(&["stop"]);
+    nodes.wait_for_nodes("no node", <[Node]>::is_empty);
     let parent = nodes.runtime.block_on(nodes.client.exists(&nodes.service));
     assert_eq!(parent, Ok(None), "the service without instances stayed");
     agent.stop(StopPolicy::Keep);
@@ -115,36 +115,36 @@ fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
 
 #[test]
 fn a_resync_restores_an_overwritten_node() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let server = ZooKeeper::start();
-    let nodes = Nodes::new(&server, &scene);
-    let _container = scene.container(&[], GENTLE);
+    let nodes = Nodes::new(&server, &fixture);
+    let _container = fixture.container(&[], EXITS_ON_TERM);
     let config = Config {
         resync: Duration::from_secs(1),
-        ..config(&scene, &server)
+        ..config(&fixture, &server)
     };
     let _agent = Running::start(config).ready();
-    let before = nodes.become_such("the node", |found| found.len() == 1);
+    let before = nodes.wait_for_nodes("the node", |found| found.len() == 1);
     // The node stays in the agent's session.
     let overwrite = nodes.client.set_data(&before[0].0, b"mine now", None);
     nodes.runtime.block_on(overwrite).unwrap();
-    nodes.become_such("the agent's value", |found| found == before);
+    nodes.wait_for_nodes("the agent's value", |found| found == before);
 }
 
 #[test]
 fn a_restarted_agent_takes_its_nodes_over_and_a_dead_one_loses_them() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let server = ZooKeeper::start();
-    let nodes = Nodes::new(&server, &scene);
-    let agent = Running::start(config(&scene, &server)).ready();
-    let _stays = scene.container(&[], GENTLE);
-    let goes = scene.container(&[], GENTLE);
-    let before = nodes.become_such("two nodes", |found| found.len() == 2);
+    let nodes = Nodes::new(&server, &fixture);
+    let agent = Running::start(config(&fixture, &server)).ready();
+    let _stays = fixture.container(&[], EXITS_ON_TERM);
+    let stopped = fixture.container(&[], EXITS_ON_TERM);
+    let before = nodes.wait_for_nodes("two nodes", |found| found.len() == 2);
     agent.kill();
-    goes.does(&["stop"]);
-    let agent = Running::start(config(&scene, &server)).ready();
+    stopped.docker(&["stop"]);
+    let agent = Running::start(config(&fixture, &server)).ready();
     let (_, _, earlier) = before[0];
-    let after = nodes.become_such("the one that stays under the new session", |found| {
+    let after = nodes.wait_for_nodes("the one that stays under the new session", |found| {
         assert!(!found.is_empty(), "it was missing for a moment");
         found.len() == 1 && found[0].2 != earlier
     });
@@ -156,22 +156,22 @@ fn a_restarted_agent_takes_its_nodes_over_and_a_dead_one_loses_them() {
         nodes.client.delete(&path, None).await.unwrap();
     });
     agent.stop(StopPolicy::Keep);
-    let agent = Running::start(config(&scene, &server)).ready();
-    nodes.become_such("the removed node", |found| found.len() == 1);
+    let agent = Running::start(config(&fixture, &server)).ready();
+    nodes.wait_for_nodes("the removed node", |found| found.len() == 1);
     agent.stop(StopPolicy::Revoke);
-    nodes.become_such("no node after a farewell", <[Node]>::is_empty);
+    nodes.wait_for_nodes("no node after a farewell", <[Node]>::is_empty);
 
-    let agent = Running::start(config(&scene, &server)).ready();
-    nodes.become_such("the node again", |found| found.len() == 1);
+    let agent = Running::start(config(&fixture, &server)).ready();
+    nodes.wait_for_nodes("the node again", |found| found.len() == 1);
     agent.kill();
-    nodes.become_such("no node of a dead agent", <[Node]>::is_empty);
+    nodes.wait_for_nodes("no node of a dead agent", <[Node]>::is_empty);
 }
 
 #[test]
 fn nodes_of_an_agent_with_a_password_are_its_own() {
-    let scene = Scene::new();
+    let fixture = Fixture::new();
     let server = ZooKeeper::start();
-    let nodes = Nodes::new(&server, &scene);
+    let nodes = Nodes::new(&server, &fixture);
     let registry = format!("zookeeper://{}/base", server.address());
     let with = |user: &str, node: &str| {
         let args = Args {
@@ -179,33 +179,34 @@ fn nodes_of_an_agent_with_a_password_are_its_own() {
                 user: Some(user.to_owned()),
                 ..ConnectionArgs::default()
             },
-            node: Some(format!("{}-{node}", scene.service)),
-            ..scene.args_for(&registry)
+            node: Some(format!("{}-{node}", fixture.service)),
+            ..fixture.args_for(&registry)
         };
         Config::resolve(&args).unwrap()
     };
     let config = with("agent:a:secret", "own");
     assert!(!format!("{config:?}").contains("secret"), "{config:?}");
     let agent = Running::start(config).ready();
-    let _container = scene.container(&[], GENTLE);
-    let found = nodes.become_such("the node", |found| found.len() == 1);
+    let _container = fixture.container(&[], EXITS_ON_TERM);
+    let found = nodes.wait_for_nodes("the node", |found| found.len() == 1);
     // A client without the same credentials can read but not write.
     let changed = nodes
         .runtime
         .block_on(nodes.client.set_data(&found[0].0, b"mine", None));
     assert_eq!(changed, Err(Error::NoAuth));
-    let stranger = Running::start(with("stranger:secret", "stranger"));
+    let outsider = Running::start(with("stranger:secret", "stranger"));
     wait::until("the unauthorized agent to be refused", wait::LONG, || {
-        let status = stranger.status();
-        let told = |text: &str| text.contains("ZooKeeper: not authorized");
-        let refused = told(&status.store.detail) || status.faults.iter().any(|f| told(&f.text));
+        let status = outsider.status();
+        let is_reported = |text: &str| text.contains("ZooKeeper: not authorized");
+        let refused =
+            is_reported(&status.store.detail) || status.faults.iter().any(|f| is_reported(&f.text));
         if refused {
             Ok(())
         } else {
             Err(format!("{status:?}"))
         }
     });
-    stranger.kill();
+    outsider.kill();
     agent.stop(StopPolicy::Revoke);
-    nodes.become_such("no node", <[Node]>::is_empty);
+    nodes.wait_for_nodes("no node", <[Node]>::is_empty);
 }

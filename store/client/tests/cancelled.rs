@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::pin::Pin;
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
 use store_client::mirror::{Event, Feed, FeedOptions, KeyRange};
@@ -136,7 +136,7 @@ async fn expect_events(feed: &mut Feed, mut numbers: Range<u64>) {
 #[tokio::test]
 async fn a_watch_that_was_cancelled_goes_on_where_it_ended() {
     const TIMES: u64 = 5;
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let channel = Channel::from_shared(store.endpoint()).unwrap();
     let front = Front {
         store: channel.connect().await.unwrap(),

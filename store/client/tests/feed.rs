@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
 use store_client::mirror::{Feed, FeedOptions};
@@ -14,7 +14,7 @@ const LONG_ENOUGH: Duration = Duration::from_millis(500);
 
 #[tokio::test]
 async fn a_feed_without_ranges_does_not_reconnect() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let mut feed = Feed::start(FeedOptions {
         connect: Options::new(vec![Endpoint::parse(&store.endpoint()).unwrap()]),
         ranges: Vec::new(),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use end_to_end::authority::{Authority, Holder};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use store_client::connect::{ConnectError, Connector, Files, Options, Tls};
 use store_client::endpoint::Endpoint;
 use store_client::failure::{Class, classify};
@@ -25,7 +25,7 @@ fn connector(endpoints: &[&str]) -> Connector {
 
 #[tokio::test]
 async fn dead_members_are_passed_over_and_the_live_one_is_kept() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let mut connector = connector(&[DEAD, &store.endpoint(), DEAD]);
     for _ in 0..2 {
         let connection = connector.connect().await.unwrap();
@@ -60,7 +60,7 @@ async fn a_store_that_is_not_there_is_named() {
 
 #[tokio::test]
 async fn a_lease_is_granted_once_and_adopted_after() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let client = connector(&[&store.endpoint()])
         .connect()
         .await
@@ -107,7 +107,7 @@ async fn a_lease_is_granted_once_and_adopted_after() {
 
 #[tokio::test]
 async fn a_holder_sends_keep_alives_and_detects_a_lost_lease() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let client = connector(&[&store.endpoint()])
         .connect()
         .await
@@ -146,7 +146,7 @@ async fn a_holder_sends_keep_alives_and_detects_a_lost_lease() {
 
 #[tokio::test]
 async fn a_holder_learns_that_the_store_is_gone() {
-    let mut store = Store::start(Maker::Etcd);
+    let mut store = Store::start(StoreKind::Etcd);
     let client = connector(&[&store.endpoint()])
         .connect()
         .await
@@ -169,7 +169,7 @@ async fn a_holder_learns_that_the_store_is_gone() {
 
 #[tokio::test]
 async fn wrong_credentials_are_distinguished_from_an_unreachable_store() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let client = connector(&[&store.endpoint()])
         .connect()
         .await
@@ -213,7 +213,7 @@ async fn a_replaced_certificate_applies_to_the_next_connection() {
     let flag = |name: &str, path: &std::path::Path| format!("--{name}={}", path.display());
     // Clients talk to it over TLS; the harness looks at nothing but its log.
     let port = end_to_end::port::free();
-    let mut store = Store::prepare(Maker::Etcd)
+    let mut store = Store::prepare(StoreKind::Etcd)
         .with_option(format!("--listen-client-urls=https://127.0.0.1:{port}"))
         .with_option(format!("--advertise-client-urls=https://127.0.0.1:{port}"))
         .with_option(flag("cert-file", &server.certificate))

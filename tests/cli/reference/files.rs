@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 
 use end_to_end::fake_engine::{self, FakeEngine};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use serde_json::{Map, Value, json};
 
 use super::{MUSTER, kept, run, run_in};
@@ -303,7 +303,7 @@ fn labels_are_read() {
     assert!(output.status.success(), "{}", printed(&output));
 
     // Each of upstream's labels changes the entry of its container.
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let (with, without) = (FakeEngine::start(), FakeEngine::start());
     for (number, (name, value)) in upstream.iter().enumerate() {
         // Keys have the first twelve of its characters.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use end_to_end::agents::Agent;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 use serde_json::Value;
 
@@ -38,7 +38,7 @@ fn data_folders_of_earlier_versions_still_work() {
             .status();
         assert!(unpacked.expect("tar runs").success(), "{archive:?}");
         let data = folder.path().join("data");
-        let mut store = Store::prepare(Maker::Muster(MUSTER.into())).with_data(&data);
+        let mut store = Store::prepare(StoreKind::Muster(MUSTER.into())).with_data(&data);
         store.restart();
         assert_data_is_usable(&store);
         if folder.path().join("confd").exists() {

@@ -102,7 +102,7 @@ fn bring(run: &mut Scenario, from: &Version, to: &Version) {
         run.traffic.more(WRITES_BETWEEN_FAULTS);
         if done == 0 {
             // By members of the other version.
-            run.traffic.burn(MISSED_MEGABYTES);
+            run.traffic.pad_log(MISSED_MEGABYTES);
         }
         run.cluster.run_by(member, &to.program);
         run.cluster.restart(member);

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use end_to_end::programs;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
 use serde_json::Value;
 
@@ -28,7 +28,7 @@ fn curl(words: &[&str]) -> String {
 #[test]
 fn curl_and_the_commands_meet_in_the_same_keys() {
     let fixture = Fixture {
-        store: Store::start(Maker::Muster(MUSTER.into())),
+        store: Store::start(StoreKind::Muster(MUSTER.into())),
         folder: tempfile::tempdir().unwrap(),
     };
     let v2 = |method: &str, path: &str, data: &[&str]| {

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use ::etcd_client::{Client, Error, EventType};
 use end_to_end::programs;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 use super::MUSTER;
 
@@ -81,7 +81,7 @@ async fn barriers(mut store: Client) -> Result<(), Error> {
 
 #[test]
 fn the_documented_rust_recipes_work() {
-    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
     ENDPOINT.set(store.endpoint()).expect("once");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {

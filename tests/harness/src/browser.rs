@@ -25,7 +25,7 @@ const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
 pub type Size = (u32, u32);
 
 /// A typical desktop screen.
-pub const DESK: Size = (1280, 860);
+pub const DESKTOP: Size = (1280, 860);
 /// A small phone, held upright.
 pub const PHONE: Size = (360, 740);
 
@@ -92,7 +92,7 @@ impl Browser {
         let session = browser.request_ok("", &json!({ "capabilities": { "alwaysMatch": wanted } }));
         let id = session["sessionId"].as_str().expect("a session has an id");
         browser.session = format!("/session/{id}");
-        browser.resize(DESK);
+        browser.resize(DESKTOP);
         browser
     }
 
@@ -173,7 +173,7 @@ impl Browser {
             if seen.contains(text) {
                 Ok(())
             } else {
-                Err(format!("{seen:?}; complaints: {:?}", self.complaints()))
+                Err(format!("{seen:?}; complaints: {:?}", self.console_errors()))
             }
         });
     }
@@ -200,7 +200,7 @@ impl Browser {
     /// # Panics
     /// When the screenshot cannot be taken or written.
     #[track_caller]
-    pub fn picture(&self, name: &str) {
+    pub fn screenshot(&self, name: &str) {
         let kept = self.try_picture(name);
         kept.unwrap_or_else(|why| panic!("a picture of {name}: {why}"));
     }
@@ -220,13 +220,13 @@ impl Browser {
     /// The page's blocked actions and script errors since the last call.
     #[track_caller]
     #[must_use]
-    pub fn complaints(&self) -> Vec<String> {
+    pub fn console_errors(&self) -> Vec<String> {
         let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
         log.extend(self.fetch_log());
         // The log also lists failed requests, which are not faults of the page.
-        let complaint =
+        let error_output =
             |line: &String| !line.contains("Failed to load resource") && !line.contains("net::ERR");
-        log.drain(..).filter(complaint).collect()
+        log.drain(..).filter(error_output).collect()
     }
 
     /// Takes the new messages of the browser's log.

@@ -164,7 +164,7 @@ impl FakeEngine {
     }
 
     /// From now on it reports the API version of 2017.
-    pub fn grow_old(&self) {
+    pub fn report_old_version(&self) {
         self.state.lock().is_old = true;
     }
 
@@ -183,7 +183,7 @@ impl FakeEngine {
     }
 
     /// Sends an event to all listeners, as far as their filters and queues allow.
-    pub fn say(&self, event: Value) {
+    pub fn emit(&self, event: Value) {
         let mut now = self.state.lock();
         let Now {
             listeners,
@@ -212,8 +212,8 @@ impl FakeEngine {
     }
 
     /// Emits a container event: see [`event`].
-    pub fn says(&self, action: &str, id: &str) {
-        self.say(event(action, id, wall_nanos()));
+    pub fn emit_action(&self, action: &str, id: &str) {
+        self.emit(event(action, id, wall_nanos()));
     }
 
     /// Returns the counts of requests and events so far.

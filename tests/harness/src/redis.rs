@@ -92,7 +92,7 @@ impl Redis {
     /// # Panics
     /// When it refuses.
     #[track_caller]
-    pub fn tell(&self, words: &[&str]) {
+    pub fn execute(&self, words: &[&str]) {
         let answer = self.ask(words);
         let number = answer.parse::<i64>().is_ok();
         assert!(answer == "OK" || number, "{words:?}: {answer}");

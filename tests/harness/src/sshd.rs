@@ -75,7 +75,7 @@ impl Sshd {
 
     /// Settings of one that may not.
     #[must_use]
-    pub fn stranger_s_settings(&self) -> PathBuf {
+    pub fn unknown_client_settings(&self) -> PathBuf {
         self.folder.path().join("stranger.conf")
     }
 

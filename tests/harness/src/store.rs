@@ -16,7 +16,7 @@ const READY: &str = "ready to serve client requests";
 
 /// The implementation of the store.
 #[derive(Clone, Debug)]
-pub enum Maker {
+pub enum StoreKind {
     /// `muster store`, with the path of the binary.
     Muster(PathBuf),
     /// The official etcd 3.5.
@@ -27,7 +27,7 @@ pub enum Maker {
 
 /// One member and its data.
 pub struct Store {
-    maker: Maker,
+    store_kind: StoreKind,
     folder: TempDir,
     data: PathBuf,
     port: u16,
@@ -43,8 +43,8 @@ impl Store {
     /// When it does not get ready.
     #[track_caller]
     #[must_use]
-    pub fn start(maker: Maker) -> Self {
-        let mut store = Self::prepare(maker);
+    pub fn start(store_kind: StoreKind) -> Self {
+        let mut store = Self::prepare(store_kind);
         store.restart();
         store
     }
@@ -52,8 +52,8 @@ impl Store {
     /// Like [`Self::start`], for tests with many logins: passwords are hashed at bcrypt's lowest cost.
     #[track_caller]
     #[must_use]
-    pub fn start_with_fast_logins(maker: Maker) -> Self {
-        let mut store = Self::prepare(maker).with_option("--bcrypt-cost=4");
+    pub fn start_with_fast_logins(store_kind: StoreKind) -> Self {
+        let mut store = Self::prepare(store_kind).with_option("--bcrypt-cost=4");
         store.restart();
         store
     }
@@ -64,11 +64,11 @@ impl Store {
     /// When no temporary folder is available.
     #[track_caller]
     #[must_use]
-    pub fn prepare(maker: Maker) -> Self {
+    pub fn prepare(store_kind: StoreKind) -> Self {
         let folder = tempfile::tempdir().expect("temporary folder");
         let data = folder.path().join("data");
         Self {
-            maker,
+            store_kind,
             folder,
             data,
             port: port::free(),
@@ -96,15 +96,15 @@ impl Store {
     #[must_use]
     pub fn command(&self) -> Command {
         let client_url = self.endpoint();
-        let mut command = match &self.maker {
-            Maker::Muster(binary) => {
+        let mut command = match &self.store_kind {
+            StoreKind::Muster(binary) => {
                 let mut command = Command::new(binary);
                 command.arg("store");
                 command
             }
-            Maker::Etcd | Maker::EtcdOfDistribution => {
-                let program = match &self.maker {
-                    Maker::EtcdOfDistribution => programs::etcd_of_distribution(),
+            StoreKind::Etcd | StoreKind::EtcdOfDistribution => {
+                let program = match &self.store_kind {
+                    StoreKind::EtcdOfDistribution => programs::etcd_of_distribution(),
                     _ => programs::etcd_3_5("etcd"),
                 };
                 let peer_url = format!("http://127.0.0.1:{}", self.peer_port);
@@ -136,9 +136,9 @@ impl Store {
 
     /// Starts it without waiting; for starts that are meant to fail.
     pub fn spawn(&mut self) -> &mut Process {
-        let name = match &self.maker {
-            Maker::Muster(_) => format!("muster store on {}", self.port),
-            Maker::Etcd | Maker::EtcdOfDistribution => format!("etcd on {}", self.port),
+        let name = match &self.store_kind {
+            StoreKind::Muster(_) => format!("muster store on {}", self.port),
+            StoreKind::Etcd | StoreKind::EtcdOfDistribution => format!("etcd on {}", self.port),
         };
         // The previous process must have released the port and the data folder.
         self.kill();

@@ -164,12 +164,12 @@ impl Traffic {
 
     /// Makes the log longer by so many megabytes, and changes nothing: transactions whose condition never holds. One that
     /// fails is as good.
-    pub fn burn(&self, megabytes: usize) {
+    pub fn pad_log(&self, megabytes: usize) {
         let mut clients = self.clients();
         self.runtime.block_on(async move {
             let mut member = 0;
             for _ in 0..megabytes {
-                if padding::burn(&mut clients, member).await.is_err() {
+                if padding::pad_log(&mut clients, member).await.is_err() {
                     member = (member + 1) % clients.members();
                 }
             }
@@ -181,7 +181,7 @@ impl Traffic {
     /// # Panics
     /// When an invariant is violated, or the cluster does not come to rest.
     #[track_caller]
-    pub fn judge(mut self) -> Account {
+    pub fn check_history(mut self) -> Account {
         self.stop.quiet.store(true, Ordering::Relaxed);
         let (workers, watchers) = (
             std::mem::take(&mut self.workers),

@@ -16,7 +16,7 @@ pub const ROOT: &str = "root";
 /// The credentials for each login method.
 pub const ROLE: (&str, &str) = ("the-role", "the-secret");
 /// Name and password.
-pub const PERSON: (&str, &str) = ("nora", "letmein");
+pub const USERPASS: (&str, &str) = ("nora", "letmein");
 /// An application id and its user id.
 pub const APPLICATION: (&str, &str) = ("the-app", "the-user");
 
@@ -298,7 +298,7 @@ impl State {
             "approle" | "team/approle" => {
                 has_field("role_id", ROLE.0) && has_field("secret_id", ROLE.1)
             }
-            "userpass" => rest == PERSON.0 && has_field("password", PERSON.1),
+            "userpass" => rest == USERPASS.0 && has_field("password", USERPASS.1),
             "app-id" => rest == APPLICATION.0 && has_field("user_id", APPLICATION.1),
             _ => return refused(403, "permission denied"),
         };

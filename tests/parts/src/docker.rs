@@ -298,7 +298,7 @@ impl Spec {
 
     /// A word of the command that runs in it, behind those before.
     #[must_use]
-    pub fn word(mut self, word: &str) -> Self {
+    pub fn arg(mut self, word: &str) -> Self {
         self.command.push(word.to_owned());
         self
     }
@@ -327,19 +327,19 @@ impl Container {
     ///
     /// # Errors
     /// Returns the error output if the command fails.
-    pub fn try_does(&self, verb: &[&str]) -> Result<(), String> {
+    pub fn try_docker(&self, verb: &[&str]) -> Result<(), String> {
         let mut arguments = verb.to_vec();
         arguments.push(&self.id);
         self.engine.run(&arguments).map(drop)
     }
 
-    /// [`Container::try_does`] for tests.
+    /// [`Container::try_docker`] for tests.
     ///
     /// # Panics
     /// When it fails.
     #[track_caller]
-    pub fn does(&self, verb: &[&str]) {
-        if let Err(reason) = self.try_does(verb) {
+    pub fn docker(&self, verb: &[&str]) {
+        if let Err(reason) = self.try_docker(verb) {
             panic!("{reason}");
         }
     }

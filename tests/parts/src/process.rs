@@ -103,7 +103,7 @@ impl Process {
         self.status("RssAnon:")
     }
 
-    /// Most memory it has held since [`Process::forget_peak`], in KiB.
+    /// Most memory it has held since [`Process::reset_peak`], in KiB.
     ///
     /// # Panics
     /// When it is gone.
@@ -118,7 +118,7 @@ impl Process {
     /// # Panics
     /// When the kernel does not let it.
     #[track_caller]
-    pub fn forget_peak(&self) {
+    pub fn reset_peak(&self) {
         let path = format!("/proc/{}/clear_refs", self.pid());
         std::fs::write(&path, "5").unwrap_or_else(|cause| panic!("write {path}: {cause}"));
     }
@@ -257,7 +257,7 @@ impl Process {
 }
 
 /// Kills a process that is not a child of this process, such as a container's.
-pub fn kill_stranger(pid: u32) {
+pub fn kill_by_pid(pid: u32) {
     signal_as_root(pid, Signal::KILL);
 }
 

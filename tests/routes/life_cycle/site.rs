@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::process::{Process, Signal};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 use serde_json::json;
 
@@ -47,7 +47,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new(shape: Shape, proxy: &'static str) -> Self {
-        let store = (shape != Shape::Up).then(|| Store::start(Maker::Muster(MUSTER.into())));
+        let store = (shape != Shape::Up).then(|| Store::start(StoreKind::Muster(MUSTER.into())));
         let own = || format!("http://127.0.0.1:{}", port::free());
         let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
         let engine = FakeEngine::start();
@@ -91,7 +91,7 @@ impl Site {
         container["Config"]["Labels"] =
             json!({"muster.name": name, "muster.route": format!("{name}.test")});
         self.engine.put(container);
-        self.engine.says("start", &id);
+        self.engine.emit_action("start", &id);
     }
 
     /// Makes the next starts run in a mount namespace of their own, after `mount` with these arguments.

@@ -1,6 +1,6 @@
 //! Differences that are meant, each with its reason; `docs/compatibility.md` lists them for people.
 
-use end_to_end::store::Maker;
+use end_to_end::store::StoreKind;
 use serde_json::Value;
 use tonic::Code;
 
@@ -17,10 +17,10 @@ pub(crate) enum Series {
 
 impl Series {
     /// The kind of store for this series.
-    pub(crate) fn maker(self) -> Maker {
+    pub(crate) fn store_kind(self) -> StoreKind {
         match self {
-            Self::V3_4 => Maker::EtcdOfDistribution,
-            Self::V3_5 => Maker::Etcd,
+            Self::V3_4 => StoreKind::EtcdOfDistribution,
+            Self::V3_5 => StoreKind::Etcd,
         }
     }
 }

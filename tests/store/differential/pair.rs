@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use end_to_end::store::Maker;
+use end_to_end::store::StoreKind;
 use store_proto::etcdserverpb as pb;
 
 use crate::store::differential::excuse::{self, Series};
@@ -73,9 +73,11 @@ pub(crate) fn cut(text: &str) -> String {
 
 impl Pair {
     /// Both on new data.
-    pub(crate) async fn start(muster: &Maker, series: Series) -> Self {
-        let (muster, etcd) =
-            futures::join!(Peer::start(muster.clone()), Peer::start(series.maker()));
+    pub(crate) async fn start(muster: &StoreKind, series: Series) -> Self {
+        let (muster, etcd) = futures::join!(
+            Peer::start(muster.clone()),
+            Peer::start(series.store_kind())
+        );
         Self {
             series,
             muster,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use end_to_end::http;
 use end_to_end::lines::Lines;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use prost::Message;
 use serde::Serialize;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -143,9 +143,9 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// A server on new data.
-    pub(crate) async fn start(maker: Maker) -> Self {
-        let mut store = Store::prepare(maker.clone()).with_option("--bcrypt-cost=4");
-        if let Maker::Muster(_) = maker {
+    pub(crate) async fn start(store_kind: StoreKind) -> Self {
+        let mut store = Store::prepare(store_kind.clone()).with_option("--bcrypt-cost=4");
+        if let StoreKind::Muster(_) = store_kind {
             // By default, muster bounds its history and etcd does not.
             store = store.with_option("--auto-compaction-retention=0");
         }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use end_to_end::store::Maker;
+use end_to_end::store::StoreKind;
 
 use crate::store::differential::excuse::Series;
 use crate::store::differential::operation::Operation;
@@ -13,7 +13,7 @@ const TRIES_MAX: usize = 150;
 
 /// The report of a failure: seed, shortest sequence, step and both answers.
 pub(crate) async fn failure_report(
-    muster: &Maker,
+    muster: &StoreKind,
     series: Series,
     seed: u64,
     operations: Vec<Operation>,

@@ -1,7 +1,7 @@
 //! Users, roles and their permissions, through the API of version 2.
 
 use end_to_end::http::Response;
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
 use serde_json::Value;
 
@@ -31,9 +31,9 @@ fn written(store: &Store, path: &str) -> u64 {
 /// afterwards, must not be applied.
 #[test]
 fn a_permission_that_was_taken_away_lets_no_write_through() {
-    let maker = Maker::Muster(env!("CARGO_BIN_EXE_muster").into());
+    let store_kind = StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into());
     // The least cost: more writes at once.
-    let mut store = Store::prepare(maker).with_option("--bcrypt-cost=4");
+    let mut store = Store::prepare(store_kind).with_option("--bcrypt-cost=4");
     store.restart();
     let client = store.client();
     for line in [

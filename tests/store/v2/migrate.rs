@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{programs, wait};
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ fn text(path: &Path) -> &str {
 
 /// An etcd 3.4 whose history uses most features of version 2.
 fn filled(options: &[&str]) -> Store {
-    let mut store = Store::prepare(Maker::EtcdOfDistribution).with_option("--enable-v2");
+    let mut store = Store::prepare(StoreKind::EtcdOfDistribution).with_option("--enable-v2");
     for option in options {
         store = store.with_option(option);
     }
@@ -137,7 +137,7 @@ fn content(store: &Store, with_indexes: bool) -> Vec<Value> {
 }
 
 fn opened(data: &Path) -> Store {
-    let mut store = Store::prepare(Maker::Muster(MUSTER.into())).with_data(data);
+    let mut store = Store::prepare(StoreKind::Muster(MUSTER.into())).with_data(data);
     store.restart();
     store
 }
@@ -339,7 +339,7 @@ fn a_source_other_than_an_etcd_2_folder_is_refused() {
         assert!(err.contains(expected), "{words:?}: {err}");
     }
     // Keys of version 3 alone: etcd's words, and where to go.
-    let mut etcd = Store::start(Maker::EtcdOfDistribution);
+    let mut etcd = Store::start(StoreKind::EtcdOfDistribution);
     assert_eq!(etcd.client().run(&["put", "k", "v"]), "OK\n");
     etcd.kill();
     let (status, out, err) = migrate(etcd.data(), &to);

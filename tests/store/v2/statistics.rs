@@ -1,6 +1,6 @@
 //! Members and statistics, and a store without the version 2 API.
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use serde_json::Value;
 
 use super::{ask, send, start_etcd, start_muster};
@@ -123,8 +123,8 @@ fn statistics_are_counted_or_omitted() {
 
 #[test]
 fn the_v2_api_can_be_disabled() {
-    let maker = Maker::Muster(env!("CARGO_BIN_EXE_muster").into());
-    let mut store = Store::prepare(maker).with_option("--enable-v2=false");
+    let store_kind = StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into());
+    let mut store = Store::prepare(store_kind).with_option("--enable-v2=false");
     store.restart();
     for path in [
         "/v2/keys",

@@ -201,11 +201,11 @@ mod tests {
                 Reason::Invalid,
             ),
         ] {
-            let trouble = parse_listing(&response(status, headers, body), "c")
+            let fault = parse_listing(&response(status, headers, body), "c")
                 .err()
                 .unwrap();
-            assert_eq!(trouble.reason, reason, "{status} {body}");
-            assert_eq!(trouble.retry_after.is_some(), status == 429);
+            assert_eq!(fault.reason, reason, "{status} {body}");
+            assert_eq!(fault.retry_after.is_some(), status == 429);
         }
     }
 

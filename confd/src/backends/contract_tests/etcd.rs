@@ -1,14 +1,14 @@
 //! A real etcd behind a relay that sometimes replaces its responses, and permissions that are revoked and restored.
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 
-use super::Scene;
-use super::relay::{Relay, Says};
+use super::Fixture;
+use super::relay::{Mode, Relay};
 
 #[test]
 fn etcd_failures_keep_the_last_good_file() {
-    use Says::*;
-    let store = Store::start(Maker::Etcd);
+    use Mode::*;
+    let store = Store::start(StoreKind::Etcd);
     let folder = tempfile::tempdir().unwrap();
     let (client, relay) = (store.client(), Relay::over_tls(store.port(), folder.path()));
     let flags = format!(
@@ -38,7 +38,7 @@ fn etcd_failures_keep_the_last_good_file() {
 
 #[test]
 fn revoked_etcd_permissions_keep_the_file_until_they_are_restored() {
-    let store = Store::start(Maker::Etcd);
+    let store = Store::start(StoreKind::Etcd);
     let (client, relay) = (store.client(), Relay::start(store.port()));
     let grant = ["role", "grant-permission", "reader", "read", "--prefix"];
     for line in [
@@ -62,41 +62,41 @@ fn revoked_etcd_permissions_keep_the_file_until_they_are_restored() {
     set("1");
     let flags = format!("--endpoints http://{} --user nora:word", relay.address);
     let start = |before: &str| {
-        let scene = Scene::prepared(|confdir| {
+        let fixture = Fixture::prepared(|confdir| {
             let template = "{% for pair in gets(pattern='/more/*') %}{{ pair.value }}{% endfor %}";
             confdir.add("more", "/more", template, "");
             std::fs::write(confdir.output("more"), before).unwrap();
         });
-        scene.started(&flags, "/app", "")
+        fixture.started(&flags, "/app", "")
     };
     let running = start("");
-    let read = |scene: &Scene, app: &str, more: &str| {
-        scene.confdir.becomes("out", &format!("{app} "));
-        scene.confdir.becomes("more", more);
+    let read = |fixture: &Fixture, app: &str, more: &str| {
+        fixture.confdir.becomes("out", &format!("{app} "));
+        fixture.confdir.becomes("more", more);
     };
     read(&running, "1", "1");
 
     // One of two prefixes: the other still delivers.
     root(&["role", "revoke-permission", "reader", "--prefix", "/more"]);
-    relay.says(Says::Well);
-    running.says("refused", "one prefix");
+    relay.set_mode(Mode::Healthy);
+    running.assert_reports("refused", "one prefix");
     set("2");
     read(&running, "2", "1");
     let starting = start("kept");
-    starting.says("refused", "one prefix at the start");
+    starting.assert_reports("refused", "one prefix at the start");
     read(&starting, "2", "kept");
 
     // Both.
     root(&["role", "revoke-permission", "reader", "--prefix", "/app"]);
-    relay.says(Says::Well);
-    running.says("refused", "both prefixes");
+    relay.set_mode(Mode::Healthy);
+    running.assert_reports("refused", "both prefixes");
     set("3");
     read(&running, "2", "1");
 
     root(&[&grant[..], &["/app"]].concat());
     root(&[&grant[..], &["/more"]].concat());
-    for scene in [&running, &starting] {
-        read(scene, "3", "3");
+    for fixture in [&running, &starting] {
+        read(fixture, "3", "3");
     }
     set("4");
     read(&running, "4", "4");

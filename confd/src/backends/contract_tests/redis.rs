@@ -3,19 +3,19 @@
 use end_to_end::port;
 use end_to_end::redis::Redis;
 
-use super::Scene;
-use super::relay::{Relay, Says};
+use super::Fixture;
+use super::relay::{Mode, Relay};
 
 const NOTIFYING: [&str; 2] = ["--notify-keyspace-events", "KA"];
 
 fn put(server: &Redis, value: usize) {
     let value = value.to_string();
-    server.tell(&["MSET", "/app/a", &value, "/app/b", &value]);
+    server.execute(&["MSET", "/app/a", &value, "/app/b", &value]);
 }
 
 #[test]
 fn redis_failures_keep_the_last_good_file() {
-    use Says::*;
+    use Mode::*;
     let server = Redis::start(&NOTIFYING);
     let folder = tempfile::tempdir().unwrap();
     let relay = Relay::over_tls(server.address().port(), folder.path());
@@ -48,7 +48,7 @@ fn redis_failures_keep_the_last_good_file() {
 fn revoked_redis_permissions_keep_the_file_until_they_are_restored() {
     let server = Redis::start(&NOTIFYING);
     let allow = |keys| {
-        server.tell(&[
+        server.execute(&[
             "ACL",
             "SETUSER",
             "nora",
@@ -66,20 +66,20 @@ fn revoked_redis_permissions_keep_the_file_until_they_are_restored() {
         "--backend redis --node {} --user nora:word",
         server.address()
     );
-    let running = Scene::start(&flags, "/app", "");
+    let running = Fixture::start(&flags, "/app", "");
     running.confdir.becomes("out", "1 1 ");
     for (value, keys) in [(2, "~/app/a"), (3, "~/other")] {
         let before = running.file();
         allow(keys);
-        server.tell(&["SET", "/app/b", &value.to_string()]);
-        let starting = Scene::start(&flags, "/app", &before);
-        for scene in [&running, &starting] {
-            scene.says("refused", keys);
-            assert_eq!(scene.file(), before, "{keys}");
+        server.execute(&["SET", "/app/b", &value.to_string()]);
+        let starting = Fixture::start(&flags, "/app", &before);
+        for fixture in [&running, &starting] {
+            fixture.assert_reports("refused", keys);
+            assert_eq!(fixture.file(), before, "{keys}");
         }
         allow("~/app/*");
-        for scene in [&running, &starting] {
-            scene.confdir.becomes("out", &format!("1 {value} "));
+        for fixture in [&running, &starting] {
+            fixture.confdir.becomes("out", &format!("1 {value} "));
         }
     }
 }
@@ -88,18 +88,18 @@ fn revoked_redis_permissions_keep_the_file_until_they_are_restored() {
 fn a_replica_without_a_copy_empties_no_file() {
     let replica = Redis::start(&["--replicaof", "127.0.0.1", &port::free().to_string()]);
     let flags = format!("--backend redis --node {}", replica.address());
-    let scene = Scene::start(&flags, "/app", "1 1 ");
-    scene.says("unconfirmed", "a replica that never reached its primary");
-    assert_eq!(scene.file(), "1 1 ");
+    let fixture = Fixture::start(&flags, "/app", "1 1 ");
+    fixture.assert_reports("unconfirmed", "a replica that never reached its primary");
+    assert_eq!(fixture.file(), "1 1 ");
     let primary = Redis::start(&["--repl-diskless-sync-delay", "0"]);
     put(&primary, 2);
-    replica.tell(&[
+    replica.execute(&[
         "REPLICAOF",
         "127.0.0.1",
         &primary.address().port().to_string(),
     ]);
-    scene.confdir.becomes("out", "2 2 ");
+    fixture.confdir.becomes("out", "2 2 ");
     // A replica that follows its primary may show that nothing is left.
-    primary.tell(&["FLUSHALL"]);
-    scene.confdir.becomes("out", "");
+    primary.execute(&["FLUSHALL"]);
+    fixture.confdir.becomes("out", "");
 }

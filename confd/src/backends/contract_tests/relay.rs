@@ -19,13 +19,13 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ServerConfig, crypto};
 
-use super::{HTML, Scene};
+use super::{Fixture, HTML};
 
 /// How the relay answers its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Says {
+pub(super) enum Mode {
     /// The server's own answers.
-    Well,
+    Healthy,
     /// To every call: a status of gRPC and its text, as in etcd's `api/v3rpc/rpctypes/error.go`.
     Refuses(u16, &'static str),
     /// To a request that contains the first text: the second one. Other requests reach the server.
@@ -42,7 +42,7 @@ pub(super) enum Says {
 
 pub(super) struct Relay {
     pub(super) address: SocketAddr,
-    state: Arc<Mutex<(Says, JoinSet<()>)>>,
+    state: Arc<Mutex<(Mode, JoinSet<()>)>>,
     _runtime: Runtime,
 }
 
@@ -70,20 +70,20 @@ impl Relay {
         let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
         let listener = listener.unwrap();
         let address = listener.local_addr().unwrap();
-        let state = Arc::new(Mutex::new((Says::Well, JoinSet::new())));
+        let state = Arc::new(Mutex::new((Mode::Healthy, JoinSet::new())));
         let shared = state.clone();
         runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (says, ref mut connections) = *shared.lock().unwrap();
+                let (mode, ref mut connections) = *shared.lock().unwrap();
                 let tls = tls
                     .as_ref()
-                    .map(|both| both[usize::from(says == Says::Expired)].clone());
+                    .map(|both| both[usize::from(mode == Mode::Expired)].clone());
                 connections.spawn(async move {
                     let Some(tls) = tls else {
-                        return serve(stream, says, port).await;
+                        return serve(stream, mode, port).await;
                     };
                     if let Ok(stream) = tls.accept(stream).await {
-                        serve(stream, says, port).await;
+                        serve(stream, mode, port).await;
                     }
                 });
             }
@@ -96,29 +96,29 @@ impl Relay {
     }
 
     /// Changes the answer and ends all open connections.
-    pub(super) fn says(&self, says: Says) {
+    pub(super) fn set_mode(&self, mode: Mode) {
         let mut state = self.state.lock().unwrap();
-        state.0 = says;
+        state.0 = mode;
         state.1.abort_all();
     }
 
     /// Plays each answer to a running confd and to one that starts; returns the running one. `put` gives both keys below `/app` a
     /// value.
-    pub(super) fn play(&self, flags: &str, rows: &[(Says, &str)], put: impl Fn(usize)) -> Scene {
+    pub(super) fn play(&self, flags: &str, rows: &[(Mode, &str)], put: impl Fn(usize)) -> Fixture {
         let text = |value: usize| format!("{value} {value} ");
         put(1);
-        let running = Scene::start(flags, "/app", "");
+        let running = Fixture::start(flags, "/app", "");
         running.confdir.becomes("out", &text(1));
-        for (value, (says, reason)) in (1..).zip(rows) {
-            let (row, before) = (format!("{says:?}"), text(value));
-            self.says(*says);
-            let starting = Scene::start(flags, "/app", &before);
-            running.says(reason, &row);
+        for (value, (mode, reason)) in (1..).zip(rows) {
+            let (row, before) = (format!("{mode:?}"), text(value));
+            self.set_mode(*mode);
+            let starting = Fixture::start(flags, "/app", &before);
+            running.assert_reports(reason, &row);
             put(value + 1);
-            starting.says(reason, &format!("{row} at the start"));
+            starting.assert_reports(reason, &format!("{row} at the start"));
             assert_eq!(running.file(), before, "{row}");
             assert_eq!(starting.file(), before, "{row} at the start");
-            self.says(Says::Well);
+            self.set_mode(Mode::Healthy);
             running.confdir.becomes("out", &text(value + 1));
             starting.confdir.becomes("out", &text(value + 1));
         }
@@ -139,13 +139,13 @@ fn acceptor(pair: &Pair) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-async fn serve(mut client: impl AsyncRead + AsyncWrite + Unpin, says: Says, port: u16) {
+async fn serve(mut client: impl AsyncRead + AsyncWrite + Unpin, mode: Mode, port: u16) {
     let Ok(mut server) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else {
         return;
     };
-    match says {
-        Says::Well | Says::Expired => drop(copy_bidirectional(&mut client, &mut server).await),
-        Says::Refuses(status, text) => {
+    match mode {
+        Mode::Healthy | Mode::Expired => drop(copy_bidirectional(&mut client, &mut server).await),
+        Mode::Refuses(status, text) => {
             let answer = service_fn(move |_: Request<Incoming>| async move {
                 Response::builder()
                     .header("content-type", "application/grpc")
@@ -157,14 +157,14 @@ async fn serve(mut client: impl AsyncRead + AsyncWrite + Unpin, says: Says, port
             // Ends when the client has had enough.
             drop(server.serve_connection(TokioIo::new(client), answer).await);
         }
-        Says::Html => {
+        Mode::Html => {
             let length = HTML.len();
             let head = "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length:";
             let page = format!("{head} {length}\r\n\r\n{HTML}");
             drop(client.write_all(page.as_bytes()).await);
         }
-        Says::Instead(request, answer) => drop(replace(client, server, request, answer).await),
-        Says::CutShort(bytes) | Says::Stalls(bytes) => {
+        Mode::Instead(request, answer) => drop(replace(client, server, request, answer).await),
+        Mode::CutShort(bytes) | Mode::Stalls(bytes) => {
             let (from, mut to) = server.split();
             let (mut reader, mut writer) = tokio::io::split(client);
             let mut key_prefix = from.take(bytes);
@@ -172,7 +172,7 @@ async fn serve(mut client: impl AsyncRead + AsyncWrite + Unpin, says: Says, port
                 _ = tokio::io::copy(&mut reader, &mut to) => {}
                 _ = tokio::io::copy(&mut key_prefix, &mut writer) => {}
             }
-            if matches!(says, Says::Stalls(_)) {
+            if matches!(mode, Mode::Stalls(_)) {
                 std::future::pending::<()>().await;
             }
         }

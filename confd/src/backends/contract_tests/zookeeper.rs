@@ -4,12 +4,12 @@ use ::zookeeper::{Acl, Client, CreateMode, Options};
 use end_to_end::zookeeper::ZooKeeper;
 use tokio::runtime::Runtime;
 
-use super::Scene;
-use super::relay::{Relay, Says};
+use super::Fixture;
+use super::relay::{Mode, Relay};
 
 #[test]
 fn zookeeper_failures_keep_the_last_good_file() {
-    use Says::*;
+    use Mode::*;
     let server = ZooKeeper::start();
     let runtime = Runtime::new().unwrap();
     let (servers, options) = (server.address().to_string(), Options::default());
@@ -71,12 +71,12 @@ fn an_unreadable_node_keeps_the_last_good_file() {
     make("/app/a", b"1");
     make("/app/b", b"1");
     let flags = format!("--backend zookeeper --node {servers}");
-    let running = Scene::start(&flags, "/app", "");
+    let running = Fixture::start(&flags, "/app", "");
     running.confdir.becomes("out", "1 1 ");
     replace(b"2", Acl::CreatorOnly);
-    running.says("refused", "a node of another user");
-    let starting = Scene::start(&flags, "/app", "1 1 ");
-    starting.says("refused", "the same at the start");
+    running.assert_reports("refused", "a node of another user");
+    let starting = Fixture::start(&flags, "/app", "1 1 ");
+    starting.assert_reports("refused", "the same at the start");
     assert_eq!([running.file(), starting.file()], ["1 1 ", "1 1 "]);
     replace(b"3", Acl::Open);
     running.confdir.becomes("out", "1 3 ");

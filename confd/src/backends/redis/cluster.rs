@@ -91,9 +91,9 @@ d4 127.0.0.1:7004@17004 master - 0 1700000000000 3 connected
     #[test]
     fn own_slots_fails_during_slot_migration_or_failover() {
         assert!(own_slots(NODES).unwrap_err().contains("moving"));
-        let calm = NODES.replace(" [8000->-b2]", "");
-        assert_eq!(own_slots(&calm).unwrap(), ["0-8191"]);
-        let demoted = calm.replace("myself,master", "myself,slave");
+        let stable = NODES.replace(" [8000->-b2]", "");
+        assert_eq!(own_slots(&stable).unwrap(), ["0-8191"]);
+        let demoted = stable.replace("myself,master", "myself,slave");
         assert!(own_slots(&demoted).unwrap_err().contains("takes over"));
         assert!(own_slots("").is_err());
     }

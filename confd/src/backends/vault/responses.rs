@@ -159,7 +159,7 @@ mod tests {
             let judged = parse_response(&answer(status, None, body), "v", "kv/a");
             let judged = judged
                 .map(|value| value.is_some())
-                .map_err(|trouble| trouble.reason);
+                .map_err(|fault| fault.reason);
             assert_eq!(judged, what, "{status} {body}");
         }
         let limited = answer(429, Some(("retry-after", "3")), "");

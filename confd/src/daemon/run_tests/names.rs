@@ -4,39 +4,41 @@ use super::*;
 use crate::decide::agent::Done;
 
 /// A resource that makes `out/<name>.conf` for each name below `/sites`, and records each reload in `log`.
-pub(super) fn sites(home: &Home, more: &str) {
-    home.template("sites", "{{ vars.each }}={{ getv(key='/port') }}");
+pub(super) fn sites(fixture: &Fixture, more: &str) {
+    fixture.template("sites", "{{ vars.each }}={{ getv(key='/port') }}");
     let text = format!(
         "src: sites.tera\ndest: {}/{{{{name}}}}.conf\nfor_each: /sites\nprefix: '/sites/{{{{name}}}}'\nkeys: [/]\n\
          quiet_min: 0\nreload_cmd: echo {{{{name}}}} >> {}\n{more}",
-        home.path("out").display(),
-        home.path("log").display(),
+        fixture.path("out").display(),
+        fixture.path("log").display(),
     );
-    home.write("confd/conf.d/sites.yaml", &text);
+    fixture.write("confd/conf.d/sites.yaml", &text);
 }
 
 #[tokio::test]
 async fn onetime_waits_for_the_for_each_names_and_their_keys() {
-    let home = Home::new();
-    home.template(
+    let fixture = Fixture::new();
+    fixture.template(
         "sites",
         "{% for key in ls(path='/') %}{{ key }}{% endfor %}",
     );
     let text = format!(
         "src: sites.tera\ndest: {}/{{{{name}}}}.conf\nfor_each: /sites\nkeys: [/]\n\
          prefix: '/ports/{{{{name}}}}'\n",
-        home.path("out").display(),
+        fixture.path("out").display(),
     );
-    home.write("confd/conf.d/sites.yaml", &text);
-    home.memory.put(&[("/sites/a", ""), ("/ports/a/http", "1")]);
+    fixture.write("confd/conf.d/sites.yaml", &text);
+    fixture
+        .memory
+        .put(&[("/sites/a", ""), ("/ports/a/http", "1")]);
     let config = Config {
         onetime: true,
-        ..home.config()
+        ..fixture.config()
     };
-    let agent = home.start_as(config).await;
+    let agent = fixture.start_as(config).await;
     let status = wait_for(&agent, "end", |status| status.finished.is_some()).await;
     assert_eq!(
-        (status.finished, home.read("out/a.conf").as_str()),
+        (status.finished, fixture.read("out/a.conf").as_str()),
         (Some(true), "http")
     );
     agent.stop().await;
@@ -44,112 +46,114 @@ async fn onetime_waits_for_the_for_each_names_and_their_keys() {
 
 #[tokio::test]
 async fn each_name_has_a_file_that_is_removed_with_it() {
-    let home = Home::new();
-    sites(&home, "");
-    home.memory
+    let fixture = Fixture::new();
+    sites(&fixture, "");
+    fixture
+        .memory
         .put(&[("/sites/a/port", "1"), ("/sites/b/port", "2")]);
-    home.write("out/foreign.conf", "nobody's");
-    let agent = home.start().await;
+    fixture.write("out/foreign.conf", "nobody's");
+    let agent = fixture.start().await;
     wait_for(&agent, "two files", |status| {
         status.ready && status.resources.len() == 2
     })
     .await;
-    assert_eq!(home.read("out/a.conf"), "a=1");
-    assert_eq!(home.read("out/b.conf"), "b=2");
-    home.memory.put(&[("/sites/c/port", "3")]);
+    assert_eq!(fixture.read("out/a.conf"), "a=1");
+    assert_eq!(fixture.read("out/b.conf"), "b=2");
+    fixture.memory.put(&[("/sites/c/port", "3")]);
     wait_for(&agent, "a third", |status| {
         status.ready && status.resources.len() == 3
     })
     .await;
-    home.memory.remove("/sites/b/port");
+    fixture.memory.remove("/sites/b/port");
     wait_for(&agent, "the end of one", |status| {
         status.ready && status.resources.len() == 2
     })
     .await;
     assert_eq!(
-        names(&home.path("out")),
+        names(&fixture.path("out")),
         ["a.conf", "c.conf", "foreign.conf"]
     );
-    let mut told: Vec<String> = home.read("log").lines().map(str::to_owned).collect();
-    told.sort();
+    let mut reloads: Vec<String> = fixture.read("log").lines().map(str::to_owned).collect();
+    reloads.sort();
     assert_eq!(
-        told,
+        reloads,
         ["a", "b", "b", "c"],
         "the service is also reloaded after the removal"
     );
     agent.stop().await;
     // These changes happen while the agent is down: keys are deleted, and the destination moves.
-    home.memory.remove("/sites/a/port");
-    let text = home.read("confd/conf.d/sites.yaml");
-    home.write(
+    fixture.memory.remove("/sites/a/port");
+    let text = fixture.read("confd/conf.d/sites.yaml");
+    fixture.write(
         "confd/conf.d/sites.yaml",
         &text.replace("{{name}}.conf", "new-{{name}}.conf"),
     );
-    let agent = home.start().await;
+    let agent = fixture.start().await;
     wait_for(&agent, "the new place", |status| {
         status.ready && status.resources.len() == 1
     })
     .await;
-    assert_eq!(names(&home.path("out")), ["foreign.conf", "new-c.conf"]);
+    assert_eq!(names(&fixture.path("out")), ["foreign.conf", "new-c.conf"]);
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_removed_file_stays_pending_until_its_reload_succeeds() {
-    let home = Home::new();
-    let up = home.path("up");
-    sites(&home, "rollback: false\n");
-    let text = home.read("confd/conf.d/sites.yaml");
-    let told = format!("reload_cmd: test -e {} && echo", up.display());
-    home.write(
+    let fixture = Fixture::new();
+    let up = fixture.path("up");
+    sites(&fixture, "rollback: false\n");
+    let text = fixture.read("confd/conf.d/sites.yaml");
+    let reloads = format!("reload_cmd: test -e {} && echo", up.display());
+    fixture.write(
         "confd/conf.d/sites.yaml",
-        &text.replace("reload_cmd: echo", &told),
+        &text.replace("reload_cmd: echo", &reloads),
     );
-    home.memory.put(&[("/sites/a/port", "1")]);
+    fixture.memory.put(&[("/sites/a/port", "1")]);
     std::fs::write(&up, "").unwrap();
-    let agent = home.start().await;
+    let agent = fixture.start().await;
     wait_for(&agent, "the file", |status| {
         status.ready && status.resources.len() == 1
     })
     .await;
     std::fs::remove_file(&up).unwrap();
-    home.memory.remove("/sites/a/port");
+    fixture.memory.remove("/sites/a/port");
     wait_for(&agent, "the fault", |status| {
         resource(status, "sites/a").stale.is_some()
     })
     .await;
-    assert_eq!(names(&home.path("out")), [""; 0]);
+    assert_eq!(names(&fixture.path("out")), [""; 0]);
     agent.stop().await;
     std::fs::write(&up, "").unwrap();
-    let agent = home.start().await;
+    let agent = fixture.start().await;
     wait_for(&agent, "nothing left", |status| {
         status.finished.is_none() && status.source.revision > 0 && status.resources.is_empty()
     })
     .await;
-    assert_eq!(home.read("log"), "a\na\n");
+    assert_eq!(fixture.read("log"), "a\na\n");
     agent.stop().await;
 }
 
 #[tokio::test]
 async fn on_missing_empties_or_keeps_the_file_of_a_deleted_name() {
     for (policy, left) in [("empty", ""), ("keep", "a=1")] {
-        let home = Home::new();
-        sites(&home, &format!("on_missing: {policy}\n"));
-        home.memory
+        let fixture = Fixture::new();
+        sites(&fixture, &format!("on_missing: {policy}\n"));
+        fixture
+            .memory
             .put(&[("/sites/a/port", "1"), ("/sites/b/port", "2")]);
-        let agent = home.start().await;
+        let agent = fixture.start().await;
         wait_for(&agent, "two files", |status| {
             status.ready && status.resources.len() == 2
         })
         .await;
-        home.memory.remove("/sites/a/port");
+        fixture.memory.remove("/sites/a/port");
         wait_for(&agent, "the leftover file", |status| {
             let seen = status.source.revision == 3 && status.ready;
             let there = status.resources.iter().any(|one| one.name == "sites/a");
-            seen && there == (policy == "empty") && home.read("out/a.conf") == left
+            seen && there == (policy == "empty") && fixture.read("out/a.conf") == left
         })
         .await;
-        assert!(home.path("out/a.conf").exists());
+        assert!(fixture.path("out/a.conf").exists());
         agent.stop().await;
     }
 }
@@ -157,25 +161,26 @@ async fn on_missing_empties_or_keeps_the_file_of_a_deleted_name() {
 #[tokio::test]
 async fn files_of_names_that_are_all_gone_stay_until_the_loss_is_accepted() {
     for policy in ["delete", "empty"] {
-        let home = Home::new();
+        let fixture = Fixture::new();
         let guard = format!("on_missing: {policy}\nguard: {{lose_max: 50%, gone_max: 50%}}\n");
-        sites(&home, &guard);
+        sites(&fixture, &guard);
         let template = "upstream {{ vars.each }} { server x:{{ getv(key='/port') }}; }";
-        home.template("sites", template);
+        fixture.template("sites", template);
         let keys = ["/sites/a/port", "/sites/b/port", "/sites/c/port"];
-        home.memory.put(&keys.map(|key| (key, "1")));
-        let agent = home.start().await;
+        fixture.memory.put(&keys.map(|key| (key, "1")));
+        let agent = fixture.start().await;
         wait_for(&agent, "three files", |status| {
             status.ready && status.resources.len() == 3
         })
         .await;
-        home.memory.remove(keys[0]);
+        fixture.memory.remove(keys[0]);
         wait_for(&agent, "the end of one", |status| {
-            let there = home.path("out/a.conf").exists() && !home.read("out/a.conf").is_empty();
+            let there =
+                fixture.path("out/a.conf").exists() && !fixture.read("out/a.conf").is_empty();
             status.ready && !there
         })
         .await;
-        home.memory.clear();
+        fixture.memory.clear();
         let status = wait_for(&agent, "two refusals", |status| {
             let stale = status.resources.iter().filter(|one| one.stale.is_some());
             stale.count() == 2
@@ -185,17 +190,19 @@ async fn files_of_names_that_are_all_gone_stay_until_the_loss_is_accepted() {
         let expected = "guard: upstream b would lose 1 of its 1 servers at once";
         assert!(refusal.message.starts_with(expected), "{}", refusal.message);
         assert!(refusal.hint.unwrap().ends_with("--resource sites"));
-        assert!(!home.read("out/b.conf").is_empty() && !home.read("out/c.conf").is_empty());
+        assert!(!fixture.read("out/b.conf").is_empty() && !fixture.read("out/c.conf").is_empty());
         agent.stop().await;
-        let mut accepting = home.config();
+        let mut accepting = fixture.config();
         accepting.accept_loss = true;
         accepting.only = Some("sites".to_owned());
-        let agent = home.start_as(accepting).await;
+        let agent = fixture.start_as(accepting).await;
         wait_for(&agent, "the loss", |status| {
-            status.ready && home.read("out/b.conf").is_empty() && home.read("out/c.conf").is_empty()
+            status.ready
+                && fixture.read("out/b.conf").is_empty()
+                && fixture.read("out/c.conf").is_empty()
         })
         .await;
-        assert_eq!(home.path("out/b.conf").exists(), policy == "empty");
+        assert_eq!(fixture.path("out/b.conf").exists(), policy == "empty");
         agent.stop().await;
     }
 }
@@ -208,24 +215,24 @@ struct Driven {
 
 impl Driven {
     /// Writes `out/a.conf`, then deletes its name without performing the effects.
-    async fn after_a_deletion(home: &Home, template: &str) -> Self {
-        sites(home, "");
-        home.template("sites", template);
-        let backend = Box::new(home.memory.clone());
+    async fn after_a_deletion(fixture: &Fixture, template: &str) -> Self {
+        sites(fixture, "");
+        fixture.template("sites", template);
+        let backend = Box::new(fixture.memory.clone());
         let status = watch::channel(Status::default()).0;
         let mut driven = Self {
-            runner: Runner::new(home.config(), backend, status, None),
+            runner: Runner::new(fixture.config(), backend, status, None),
             effects: Vec::new(),
         };
-        driven.load(home);
+        driven.load(fixture);
         driven.list(&Keys::from([("/sites/a/port".into(), "1".into())]), 2);
         assert_eq!(driven.settle().await, ["1"]);
         driven.list(&Keys::new(), 3);
         driven
     }
 
-    fn load(&mut self, home: &Home) {
-        let resources = load(&home.config()).unwrap();
+    fn load(&mut self, fixture: &Fixture) {
+        let resources = load(&fixture.config()).unwrap();
         self.runner.loaded(resources, &mut self.effects);
     }
 
@@ -256,27 +263,27 @@ impl Driven {
 
 #[tokio::test]
 async fn a_deleted_name_is_removed_in_one_pass() {
-    let home = Home::new();
-    let mut driven = Driven::after_a_deletion(&home, "{{ getv(key='/port') }}").await;
+    let fixture = Fixture::new();
+    let mut driven = Driven::after_a_deletion(&fixture, "{{ getv(key='/port') }}").await;
     assert_eq!(driven.settle().await, [""]);
-    assert_eq!(names(&home.path("out")), [""; 0]);
-    assert_eq!(home.read("log"), "a\na\n");
+    assert_eq!(names(&fixture.path("out")), [""; 0]);
+    assert_eq!(fixture.read("log"), "a\na\n");
 }
 
 #[tokio::test]
 async fn a_pass_that_becomes_due_during_a_removal_does_not_start() {
-    let home = Home::new();
-    let mut driven = Driven::after_a_deletion(&home, "1").await;
-    driven.load(&home);
+    let fixture = Fixture::new();
+    let mut driven = Driven::after_a_deletion(&fixture, "1").await;
+    driven.load(&fixture);
     assert_eq!(driven.settle().await, [""]);
-    assert_eq!(names(&home.path("out")), [""; 0]);
+    assert_eq!(names(&fixture.path("out")), [""; 0]);
     assert!(driven.runner.machine.reports().is_empty());
 }
 
 #[tokio::test]
 async fn a_deleted_name_leaves_no_data_behind() {
-    let home = Home::new();
-    let mut driven = Driven::after_a_deletion(&home, "1").await;
+    let fixture = Fixture::new();
+    let mut driven = Driven::after_a_deletion(&fixture, "1").await;
     assert_eq!(driven.runner.jobs.remembered(), 1);
     driven.settle().await;
     assert_eq!(driven.runner.jobs.remembered(), 0);

@@ -212,8 +212,8 @@ mod tests {
         ] {
             let text = format!("keys: [/]\n{text}\n");
             let error = parse("web.yaml", &text, &Defaults::default()).unwrap_err();
-            let told = error.to_string();
-            assert!(told.contains(message), "{text}: {told}");
+            let actual = error.to_string();
+            assert!(actual.contains(message), "{text}: {actual}");
             assert!(error.hint.unwrap_or_default().contains(hint), "{text}");
         }
     }

@@ -699,8 +699,8 @@ fn reads_are_recorded_as_in_tera() {
         {{ ls(path='/list') | length }}{{ getv(key='/no', default='d') }}{{ getv(key='/never') }}{{ getv(key='/json') }}";
     let rendered = render(go);
     assert!(rendered.result.is_err());
-    let twin = render_with(EngineName::Tera, &[("t.tmpl", tera)]);
-    assert_eq!(rendered.reads, twin.reads);
+    let model = render_with(EngineName::Tera, &[("t.tmpl", tera)]);
+    assert_eq!(rendered.reads, model.reads);
     assert!(rendered.reads.matches("/never", ChangeKind::Created));
     assert!(!rendered.reads.matches("/json", ChangeKind::Modified));
 }

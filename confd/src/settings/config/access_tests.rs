@@ -108,7 +108,7 @@ fn vault_logs_in_by_each_type() {
 
 #[test]
 fn invalid_backend_settings_are_refused_with_a_reason() {
-    for (line, said, hint) in [
+    for (line, expected, hint) in [
         (
             "-backend dynamodb -table t",
             "is not supported",
@@ -179,7 +179,7 @@ fn invalid_backend_settings_are_refused_with_a_reason() {
             Ok(backend) => panic!("{line}: {backend:?}"),
         };
         let text = error.to_string();
-        assert!(text.contains(said), "{line}: {text}");
+        assert!(text.contains(expected), "{line}: {text}");
         assert!(
             error.hint().unwrap_or_default().contains(hint),
             "{line}: {:?}",

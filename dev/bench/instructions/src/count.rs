@@ -10,12 +10,12 @@ use crate::paths::Path;
 pub(crate) enum CountError {
     #[error("start valgrind (Debian's package valgrind)")]
     Start(#[source] io::Error),
-    #[error("count {path}: valgrind ended with {status}: {said}")]
+    #[error("count {path}: valgrind ended with {status}: {stderr}")]
     Failed {
         path: &'static str,
         status: ExitStatus,
         /// The last line of its output.
-        said: String,
+        stderr: String,
     },
     #[error("count {path}: valgrind says no \"Collected\"")]
     NoCount { path: &'static str },
@@ -39,20 +39,20 @@ fn collected(path: &'static Path, prepare_only: bool) -> Result<u64, CountError>
         command.arg("--prepare-only");
     }
     let output = command.output().map_err(CountError::Start)?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         return Err(CountError::Failed {
             path: path.name,
             status: output.status,
-            said: said.lines().last().unwrap_or_default().to_owned(),
+            stderr: stderr.lines().last().unwrap_or_default().to_owned(),
         });
     }
-    number(&said).ok_or(CountError::NoCount { path: path.name })
+    number(&stderr).ok_or(CountError::NoCount { path: path.name })
 }
 
 /// The number in `==123== Collected : 456`.
-fn number(said: &str) -> Option<u64> {
-    let (_, rest) = said.split_once("Collected : ")?;
+fn number(stderr: &str) -> Option<u64> {
+    let (_, rest) = stderr.split_once("Collected : ")?;
     rest.split_whitespace().next()?.parse().ok()
 }
 
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn valgrind_instruction_count_is_parsed() {
-        for (said, wanted) in [
+        for (stderr, wanted) in [
             (
                 "==7== Events    : Ir\n==7== Collected : 3604581\n==7== \n",
                 Some(3_604_581),
@@ -70,7 +70,7 @@ mod tests {
             ("==7== Collected : \n", None),
             ("valgrind: no such tool", None),
         ] {
-            assert_eq!(number(said), wanted, "{said:?}");
+            assert_eq!(number(stderr), wanted, "{stderr:?}");
         }
     }
 }

@@ -20,7 +20,7 @@ const CHANGES: usize = 3;
 /// Requests that are sent while the sockets are open.
 const NEW_REQUESTS: usize = 10;
 /// A response takes a millisecond; a proxy that needs this long has stopped accepting connections.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
                        Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
@@ -138,7 +138,7 @@ pub(super) async fn websockets(args: &Args, proxy: Proxy, count: usize) -> Resul
 }
 
 async fn open(proxy: SocketAddr, path: &str, headers: &str, status: u16) -> Option<TcpStream> {
-    let mut socket = timeout(PATIENCE, TcpStream::connect(proxy))
+    let mut socket = timeout(TIMEOUT, TcpStream::connect(proxy))
         .await
         .ok()?
         .ok()?;
@@ -152,7 +152,7 @@ async fn exchange(socket: &mut TcpStream, path: &str, headers: &str, status: u16
     socket.write_all(request.as_bytes()).await.ok()?;
     let mut response = Vec::with_capacity(1_024);
     while !response.windows(4).any(|bytes| bytes == b"\r\n\r\n") {
-        let read = timeout(PATIENCE, socket.read_buf(&mut response)).await;
+        let read = timeout(TIMEOUT, socket.read_buf(&mut response)).await;
         read.ok()?.ok().filter(|bytes| *bytes > 0)?;
     }
     response

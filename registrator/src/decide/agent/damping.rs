@@ -120,11 +120,11 @@ mod tests {
 
     #[test]
     fn a_steady_crash_loop_is_never_suppressed_or_never_released() {
-        for life in 1..60 {
+        for uptime in 1..60 {
             let mut damping = Damping::default();
             let mut held = false;
             for round in 1..40 {
-                let (start, end) = ((round - 1) * life, round * life);
+                let (start, end) = ((round - 1) * uptime, round * uptime);
                 let container = web("a", start * 1_000);
                 held |= matches!(
                     damping.update(&container, start * SECOND),
@@ -134,11 +134,11 @@ mod tests {
                 assert_eq!(
                     matches!(at_the_end, DampingState::Suppressed(_)),
                     held,
-                    "life {life}, round {round}"
+                    "life {uptime}, round {round}"
                 );
                 damping.record_crash(end * SECOND);
             }
-            assert_eq!(held, life <= 15, "life {life}");
+            assert_eq!(held, uptime <= 15, "life {uptime}");
         }
     }
 }

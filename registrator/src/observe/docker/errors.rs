@@ -96,13 +96,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let gid = file.as_file().metadata().unwrap().gid();
         let host = format!("unix://{}", file.path().display());
-        let told = with_hint(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
-        assert!(told.contains(&format!("--group-add {gid}")), "{told}");
-        let told = with_hint(
+        let actual = with_hint(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
+        assert!(actual.contains(&format!("--group-add {gid}")), "{actual}");
+        let actual = with_hint(
             "unix:///nowhere",
             &io::Error::from(ErrorKind::NotFound).into(),
         );
-        assert!(told.contains("--docker-host"), "{told}");
+        assert!(actual.contains("--docker-host"), "{actual}");
         assert_eq!(with_hint(&host, &io::Error::other("busy").into()), "busy");
     }
 

@@ -67,20 +67,20 @@ fn records_have_the_routes_of_their_port() {
     let own = labelled(&container, &[("muster.route", "a.test")]);
     assert_eq!(routed(&own, &rules), ["nginx:80 a.test"]);
     // nginx-proxy reaches ports that the image does not declare. The others keep their names.
-    let mut theirs = container.clone();
-    theirs.env = vec!["VIRTUAL_HOST=a.test".into(), "VIRTUAL_PORT=8080".into()];
+    let mut other = container.clone();
+    other.env = vec!["VIRTUAL_HOST=a.test".into(), "VIRTUAL_PORT=8080".into()];
     assert_eq!(
-        routed(&theirs, &rules),
+        routed(&other, &rules),
         ["nginx:80", "nginx-8080:8080 a.test"]
     );
-    theirs.exposed.clear();
-    assert_eq!(routed(&theirs, &rules), ["nginx:8080 a.test"]);
+    other.exposed.clear();
+    assert_eq!(routed(&other, &rules), ["nginx:8080 a.test"]);
     // With published ports, the route uses the published port.
     rules.internal = false;
-    theirs
+    other
         .published
         .insert(port("8080"), vec![binding("0.0.0.0:1080")]);
-    assert_eq!(routed(&theirs, &rules), ["nginx:1080 a.test"]);
+    assert_eq!(routed(&other, &rules), ["nginx:1080 a.test"]);
 }
 
 #[test]
@@ -281,16 +281,16 @@ fn overrides_and_maintenance_take_out_of_layouts_without_states() {
         (record.state, record.weight, evaluation.wanted.len())
     };
     assert_eq!(state(&container, &rules), (State::Up, 100, 2));
-    let sick = labelled(
+    let unhealthy = labelled(
         &container,
         &[("muster.maintenance", "true"), ("muster.weight", "5")],
     );
-    assert_eq!(state(&sick, &rules), (State::Maintenance, 5, 1));
-    let said = [(
+    assert_eq!(state(&unhealthy, &rules), (State::Maintenance, 5, 1));
+    let stored = [(
         "/muster/overrides/container/h1/front",
         &br#"{"state":"draining","weight":1}"#[..],
     )];
-    rules.overrides = Overrides::read(said);
+    rules.overrides = Overrides::read(stored);
     assert_eq!(state(&container, &rules), (State::Draining, 1, 1));
     let chosen = labelled(&container, &[("muster.layout", "registrator,grpc")]);
     let evaluation = evaluate(&chosen, &rules, State::Up, "");
@@ -305,9 +305,9 @@ fn an_invalid_tag_is_dropped_and_the_service_is_kept() {
     let mut container = base();
     let at = vec![binding("0.0.0.0:1080")];
     container.published.insert(port("80"), at);
-    let mut told = rules(&["10.0.0.1"], &[]);
-    told.tags = vec!["good".into(), "{{ labels.none }}".into()];
-    let evaluation = evaluate(&container, &told, State::Up, "now");
+    let mut configured = rules(&["10.0.0.1"], &[]);
+    configured.tags = vec!["good".into(), "{{ labels.none }}".into()];
+    let evaluation = evaluate(&container, &configured, State::Up, "now");
     let Outcome::Registered(record) = &evaluation.verdicts[0].outcome else {
         panic!("{evaluation:?}");
     };
@@ -318,10 +318,10 @@ fn an_invalid_tag_is_dropped_and_the_service_is_kept() {
         "{warnings:?}"
     );
     let of_container = labelled(&container, &[("muster.tags", "a,{{ labels.none }}")]);
-    assert!(decide(&of_container, &told).starts_with("/s/nginx/h1:front:80 = 10.0.0.1:1080"));
+    assert!(decide(&of_container, &configured).starts_with("/s/nginx/h1:front:80 = 10.0.0.1:1080"));
     // Without a name nothing can be registered, and nothing that is there may go.
     let nameless = labelled(&container, &[("muster.name", "{{ labels.none }}")]);
-    let evaluation = evaluate(&nameless, &told, State::Up, "now");
+    let evaluation = evaluate(&nameless, &configured, State::Up, "now");
     let outcome = &evaluation.verdicts[0].outcome;
     assert!(
         matches!(outcome, Outcome::Skipped(why) if why.is_invalid()),

@@ -114,8 +114,8 @@ mod tests {
         };
         let file: File =
             serde_yaml::from_str("opt-in: true\nttl: 9\nip: [10.0.0.1, 10.0.0.2]\n").unwrap();
-        let told = from_args(&file.merge_into(given));
-        let shown: Vec<String> = told
+        let actual = from_args(&file.merge_into(given));
+        let shown: Vec<String> = actual
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
@@ -133,7 +133,7 @@ mod tests {
             ip: Some("10.0.0.9".to_owned()),
             ..Args::default()
         };
-        let taken = apply(&mut beside, &told);
+        let taken = apply(&mut beside, &actual);
         assert_eq!(
             taken,
             [
@@ -145,6 +145,6 @@ mod tests {
         );
         assert_eq!(beside.ip.as_deref(), Some("10.0.0.9"));
         assert!(beside.internal && beside.opt_in);
-        assert_eq!(apply(&mut beside, &told), [] as [String; 0]);
+        assert_eq!(apply(&mut beside, &actual), [] as [String; 0]);
     }
 }

@@ -1,7 +1,7 @@
 //! The requests of the Kubernetes API server to its store, call by call, as its etcd3 storage does. Played to an official etcd as
 //! well, so that nothing is expected here that is not so there.
 
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use store_proto::etcdserverpb as pb;
 use store_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use store_proto::etcdserverpb::kv_client::KvClient;
@@ -341,7 +341,7 @@ async fn kubernetes_storage_requests_work_on_muster() {
 
 #[tokio::test]
 async fn kubernetes_storage_requests_work_on_etcd() {
-    let etcd = Store::start(Maker::Etcd);
+    let etcd = Store::start(StoreKind::Etcd);
     let channel = Channel::from_shared(etcd.endpoint()).unwrap();
     let channel = channel.connect().await.unwrap();
     // 3.5.1 is too early for it.

@@ -10,7 +10,7 @@ use super::{Clients, KEYS};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A megabyte in the log that changes nothing.
-pub(super) async fn burn(clients: &mut Clients, member: usize) -> Result<(), Error> {
+pub(super) async fn pad_log(clients: &mut Clients, member: usize) -> Result<(), Error> {
     let mut client = clients.of(member).await?;
     let never = etcd_client::Compare::version(KEYS, CompareOp::Less, 0);
     let put = TxnOp::put(KEYS, vec![0; 1_000_000], None);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use end_to_end::docker::{Engine, OWNER_LABEL};
-use end_to_end::store::{Maker, Store};
+use end_to_end::store::{Store, StoreKind};
 use end_to_end::{programs, wait};
 use etcd_client::{Client, GetOptions, WatchOptions};
 use registrator::decide::status::Fault;
@@ -18,11 +18,11 @@ use tokio::runtime::Runtime;
 pub(crate) const IMAGE: &str = "muster-registrator-test";
 
 /// Runs until it is stopped or killed.
-pub(crate) const GENTLE: &str = "trap 'exit 0' TERM; while :; do sleep 1 & wait $!; done";
+pub(crate) const EXITS_ON_TERM: &str = "trap 'exit 0' TERM; while :; do sleep 1 & wait $!; done";
 /// Does not care for SIGTERM.
-pub(crate) const DEAF: &str = "trap '' TERM; while :; do sleep 1 & wait $!; done";
+pub(crate) const IGNORES_TERM: &str = "trap '' TERM; while :; do sleep 1 & wait $!; done";
 
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) store: Store,
     pub(crate) engine: Engine,
     pub(crate) service: String,
@@ -30,7 +30,7 @@ pub(crate) struct Scene {
     client: Client,
 }
 
-impl Scene {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let engine = Engine::of_machine();
         build_image(&engine);
@@ -41,7 +41,7 @@ impl Scene {
     pub(crate) fn on(engine: Engine) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let store = Store::start(Maker::Etcd);
+        let store = Store::start(StoreKind::Etcd);
         let runtime = Runtime::new().unwrap();
         let client = runtime
             .block_on(Client::connect([store.endpoint()], None))
@@ -241,7 +241,7 @@ pub(crate) struct Container {
 
 impl Container {
     #[track_caller]
-    pub(crate) fn does(&self, verb: &[&str]) {
+    pub(crate) fn docker(&self, verb: &[&str]) {
         let mut arguments = verb.to_vec();
         arguments.push(&self.id);
         if let Err(reason) = self.engine.run(&arguments) {

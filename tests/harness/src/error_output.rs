@@ -10,7 +10,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 /// The error output of a failed program.
 #[derive(Clone, Debug)]
-pub struct Complaint {
+pub struct ErrorOutput {
     /// The line after `error:`.
     pub error: String,
     /// The line after `hint:`.
@@ -19,8 +19,8 @@ pub struct Complaint {
     pub status: i32,
 }
 
-impl Complaint {
-    /// Runs a command that is meant to refuse and gives its complaint.
+impl ErrorOutput {
+    /// Runs a command that is meant to refuse and returns its error output.
     ///
     /// # Panics
     /// When it keeps running, succeeds, panics, or reports its error in another form.
@@ -28,16 +28,16 @@ impl Complaint {
     #[must_use]
     pub fn of(command: &mut Command) -> Self {
         let mut process = Process::spawn(format!("{command:?}"), command);
-        Self::by(&mut process)
+        Self::of_process(&mut process)
     }
 
     /// Waits for a process that is meant to refuse.
     ///
     /// # Panics
-    /// As [`Complaint::of`].
+    /// As [`ErrorOutput::of`].
     #[track_caller]
     #[must_use]
-    pub fn by(process: &mut Process) -> Self {
+    pub fn of_process(process: &mut Process) -> Self {
         let status = process.wait_exit(DEADLINE);
         let lines = process.lines();
         let all = lines.join("\n");
