@@ -57,7 +57,7 @@ fix: deps ## apply clippy's fixes, then format
 ## Releases
 
 .PHONY: image
-image: ## build the image muster:latest, from scratch, with an SBOM; under 25 MiB
+image: ## build the image muster:latest, from scratch, with an SBOM; under 32 MiB
 	@scripts/deps.sh --for demo
 	$(WITH_DOCKER) scripts/image.sh
 

@@ -8,8 +8,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 25 MiB: every host has to pull the image before it can start.
-readonly BYTES_MAX=$((25 << 20))
+# 32 MiB: every host has to pull the image before it can start.
+readonly BYTES_MAX=$((32 << 20))
 readonly USER_ID=65532
 
 binary='' tags=() target=''

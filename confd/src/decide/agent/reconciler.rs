@@ -412,7 +412,7 @@ impl Reconciler {
         if !self.has_reload() || self.exec.read_at_start {
             return self.verify(now, hash, manifest);
         }
-        let is_adopted = std::mem::take(&mut self.exec.is_adopted);
+        let is_adopted = mem::take(&mut self.exec.is_adopted);
         let (name, pass) = self.enter(PassState::Reloading(hash));
         Next::Perform(Effect::Reload {
             name,

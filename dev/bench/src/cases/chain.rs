@@ -90,7 +90,7 @@ fn latencies(engine: &Engine, spec: &Spec, proxy: SocketAddr) -> Result<Vec<f64>
         std::thread::sleep(PAUSE);
         let (container, served) = std::thread::scope(|scope| {
             // Polling starts first, because `docker run` returns after the container is up.
-            let served = scope.spawn(|| first_response(proxy, 200));
+            let served = scope.spawn(|| first_response(proxy, &[200]));
             (web::start_with(engine, spec), served.join().ok().flatten())
         });
         let served = served.filter(|(instance, _)| *instance == container.short_id());
@@ -99,19 +99,20 @@ fn latencies(engine: &Engine, spec: &Spec, proxy: SocketAddr) -> Result<Vec<f64>
         let started = Duration::from_nanos(event.split(' ').next().unwrap_or_default().parse()?);
         latencies.push(load::millis(served.duration_since(UNIX_EPOCH + started)?));
         drop(container);
-        first_response(proxy, 404).ok_or("nginx still serves a removed container")?;
+        // muster holds the route, and so answers 503.
+        first_response(proxy, &[404, 503]).ok_or("nginx still serves a removed container")?;
     }
     // The first container is the warm-up.
     Ok(latencies.split_off(1))
 }
 
-/// Polls every millisecond; returns the instance and the time of the first response with `status`.
-fn first_response(proxy: SocketAddr, status: u16) -> Option<(String, SystemTime)> {
+/// Polls every millisecond; returns the instance and the time of the first response with one of `statuses`.
+fn first_response(proxy: SocketAddr, statuses: &[u16]) -> Option<(String, SystemTime)> {
     let started = Instant::now();
     while started.elapsed() < wait::LONG {
         if let Some(response) = http::get(proxy, "/")
             .ok()
-            .filter(|response| response.status == status)
+            .filter(|response| statuses.contains(&response.status))
         {
             return Some((
                 response.header("x-instance").unwrap_or_default().to_owned(),

@@ -296,7 +296,7 @@ fn overlapping_routes_keep_every_kind_of_protection() {
         R.a.rule=Host(`a.test`); R.a.priority=99; R.b.rule=Host(`a.test`) && Path(`/x`); {list} -> a.test, a.test/x$ 10.0.0.0/8
         R.a.rule=Host(`a.test`); R.a.middlewares=p; M.p.basicauth.users=USER; R.b.rule=PathPrefix(`/x`); {list} -> */x 10.0.0.0/8, a.test password, a.test/x 10.0.0.0/8 password
         R.a.rule=Host(`a.test`); R.a.middlewares=p; M.p.basicauth.users=USER; R.b.rule=Method(`POST`); {list} -> a.test closed
-        R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.entrypoints=lan; {list} -> a.test, a.test/x closed"
+        R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.entrypoints=lan; {list} -> */x closed, a.test, a.test/x closed"
     ));
 }
 
@@ -591,7 +591,7 @@ fn a_protection_holds_against_wider_and_narrower_routes() {
     let list = "M.m.ipallowlist.sourcerange=10.0.0.0/8";
     check(&format!(
         "R.a.rule=Host(`a.test`) && PathPrefix(`/p`); R.b.rule=Host(`a.test`) || Host(`a-very-long-name.test`); R.b.middlewares=m; {list} -> a-very-long-name.test 10.0.0.0/8, a.test 10.0.0.0/8
-        R.a.rule=Host(`x.a.test`); R.b.rule=HostRegexp(`^.+\\.a\\.test$`); R.b.middlewares=m; {list} -> *.a.test 10.0.0.0/8
+        R.a.rule=Host(`x.a.test`); R.b.rule=HostRegexp(`^.+\\.a\\.test$`); R.b.middlewares=m; {list} -> *.a.test 10.0.0.0/8, x.a.test 10.0.0.0/8
         R.a.rule=Host(`a.test`) && PathPrefix(`/p`); R.b.rule=Host(`a.test`); R.b.middlewares=m; {list} -> a.test 10.0.0.0/8, a.test/p
         R.a.rule=Host(`a.test`) && PathPrefix(`/admin`); R.a.service=other@docker; R.a.middlewares=m; {list} -> a.test/admin closed
         R.a.rule=Host(`a.test`) && PathPrefix(`/admin`) && !Method(`GET`); R.a.middlewares=m; {list} -> a.test/admin closed
