@@ -443,8 +443,7 @@ impl Machine {
                     let failures = self.manifest.failures(dest);
                     let mut reconciler =
                         Reconciler::new(now, name.clone(), loaded, &self.options, failures);
-                    reconciler.exec.state = self.exec.state_for(&name);
-                    reconciler.exec.is_adopted = reconciler.exec.state == exec::ExecState::Started;
+                    reconciler.exec.begin(self.exec.state_for(&name));
                     self.reconcilers.insert(name, reconciler);
                 }
                 (Err(fault), Some(reconciler)) => reconciler.load_failed(fault),

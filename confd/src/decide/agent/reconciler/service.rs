@@ -17,7 +17,15 @@ pub(in crate::decide::agent) struct ExecLink {
     /// The service read the current file when it started, so the file needs verification but no reload.
     pub(super) read_at_start: bool,
     /// The service ran before this process and has not been reloaded since, so the manifest may be wrong about it.
-    pub(in crate::decide::agent) is_adopted: bool,
+    pub(super) is_adopted: bool,
+}
+
+impl ExecLink {
+    /// Sets the state that a new resource finds.
+    pub(in crate::decide::agent) fn begin(&mut self, state: ExecState) {
+        self.state = state;
+        self.is_adopted = state == ExecState::Started;
+    }
 }
 
 impl Reconciler {
