@@ -77,11 +77,17 @@ if "$program" routes --help >/dev/null 2>&1; then
     run --label muster.name=shop --label muster.route=shop.test
     # shellcheck disable=SC2016 # The hash of the password "secret".
     run --label muster.name=admin --label muster.route=shop.test/admin --label 'muster.route.auth=ann:$apr1$Nrd0QJO5$76RXggrPkOZlfhQmzlMKQ0'
+    # A policy, and a route with its address list, if this commit has them.
+    if "$program" policy --help >/dev/null 2>&1; then
+        echo 'policies: {office: {allow: [10.0.0.0/8], rate-limit: 5/s, sticky: seat}}' >"$work/policies.yaml"
+        "$program" policy apply "$work/policies.yaml" >/dev/null
+        run --label muster.name=office --label muster.route=shop.test/office --label muster.route.policy=office
+    fi
     "$program" registrator --endpoints $ETCDCTL_ENDPOINTS --filter "labels.kept == \"$commit\"" --internal --node n2 --node-id n2 \
         --prefix /routed --ttl 24h --route-hold 24h --publish-status=false >>"$work/log" 2>&1 &
     router=$!
     for root in /routed/ /muster/routes/; do
-        until [ "$(keys $root | grep -c .)" = 2 ]; do sleep 0.1; done
+        until [ "$(keys $root | grep -c '^[^#]\+$')" = ${#containers[@]} ]; do sleep 0.1; done
     done
 fi
 

@@ -1,6 +1,6 @@
 //! Data that earlier commits and releases left on disk, as after a power cut. Every later version must work with it. An archive has
 //! the data folder of a store, and since 521edd2 also registrations in every layout and the folders of a confd.
-//! Since 3bd33fb it has routes and their locks too. `scripts/kept.sh` made them, and describes their content.
+//! Since 3bd33fb it has routes and their locks too, and later a policy. `scripts/kept.sh` made them, and describes their content.
 
 use std::path::Path;
 use std::process::Command;
@@ -26,7 +26,7 @@ fn data_folders_of_earlier_versions_still_work() {
         .map(|entry| entry.expect("an entry").path())
         .collect();
     assert!(!archives.is_empty());
-    let (mut with_agents, mut with_routes) = (0, 0);
+    let (mut with_agents, mut with_routes, mut with_policies) = (0, 0, 0);
     for archive in archives {
         let folder = tempfile::tempdir().expect("a folder");
         let unpacked = Command::new("tar")
@@ -46,6 +46,15 @@ fn data_folders_of_earlier_versions_still_work() {
             registrations_go_on(&store, folder.path());
             assert_files_render(&store, folder.path());
         }
+        if !store
+            .client()
+            .keys("/muster/policies/")
+            .expect("the keys")
+            .is_empty()
+        {
+            with_policies += 1;
+            policy_and_guarded_route_are_read(&store);
+        }
         if !store.client().keys(ROUTED).expect("the keys").is_empty() {
             with_routes += 1;
             routes_keep_their_owners_and_passwords(&store, folder.path());
@@ -58,6 +67,25 @@ fn data_folders_of_earlier_versions_still_work() {
     }
     assert!(with_agents > 0, "no archive has registrations");
     assert!(with_routes > 0, "no archive has routes");
+    assert!(with_policies > 0, "no archive has policies");
+}
+
+fn policy_and_guarded_route_are_read(store: &Store) {
+    for (words, expected) in [
+        (["policy", "show", "office"], "allow: 10.0.0.0/8"),
+        (
+            ["routes", "--prefix", ROUTED],
+            "shop.test/office (address list)",
+        ),
+    ] {
+        let mut command = Command::new(MUSTER);
+        let output = command
+            .args(words)
+            .args(["--endpoints", &store.endpoint()])
+            .output();
+        let printed = String::from_utf8(output.expect("muster runs").stdout).expect("text");
+        assert!(printed.contains(expected), "{printed}");
+    }
 }
 
 /// All that the script has written is there, and more can be.
@@ -97,7 +125,7 @@ fn registrations_go_on(store: &Store, folder: &Path) {
         ("/old/", "/old/web/"),
         ("/own/", "/own/web/"),
         ("/skydns/", "/skydns/local/kept/web/"),
-        ("traefik/", "traefik/http/"),
+        ("traefik/http/", "traefik/http/"),
         ("grpc/", "grpc/web/"),
     ];
     let client = store.client();
