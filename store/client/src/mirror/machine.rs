@@ -151,7 +151,7 @@ impl Mirror {
                 more,
             } => self.on_page(header, entries, more, effects),
             Input::PageCompacted => self.on_page_compacted(effects),
-            Input::Created { watch, header } => self.on_created(watch, header, effects),
+            Input::Created { watch, header } => self.on_created(now, watch, header, effects),
             Input::Events {
                 watch,
                 may_continue,
@@ -315,7 +315,13 @@ impl Mirror {
         });
     }
 
-    fn on_created(&mut self, watch: usize, header: Header, effects: &mut Vec<Effect>) {
+    fn on_created(
+        &mut self,
+        now: Duration,
+        watch: usize,
+        header: Header,
+        effects: &mut Vec<Effect>,
+    ) {
         if self
             .cluster
             .is_some_and(|cluster| cluster != header.cluster)
@@ -335,6 +341,8 @@ impl Mirror {
         if header.revision < watcher.complete && !watching.listed_here {
             self.read_again(Cause::StoreBehind, effects);
         }
+        // Events of the other watchers may be waiting for a fence, which needs this one.
+        self.advance(now, effects);
     }
 
     fn on_events(

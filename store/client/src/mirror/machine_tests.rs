@@ -450,6 +450,20 @@ fn a_transaction_over_two_ranges_is_seen_whole() {
 }
 
 #[test]
+fn an_event_that_arrives_before_the_last_watch_is_created_gets_its_fence() {
+    let mut world = World::new(two_ranges(), false);
+    world.connect();
+    world.serve_read();
+    world.serve_read();
+    world.store.write(&[(0, Some(1))]);
+    world.serve_create();
+    world.serve_events(0, 1, 0, false);
+    assert_eq!(world.stream.asked, 0);
+    world.serve_create();
+    assert_eq!(world.stream.asked, 1);
+}
+
+#[test]
 fn a_silent_server_is_asked_again_and_then_not_waited_for() {
     let mut world = watching();
     world.store.write(&[(0, Some(2))]);
