@@ -342,9 +342,9 @@ fn no_request_is_lost_between_hosts() {
     hosts.net.unplug(DOCKER);
     wait::until("its instances to leave", wait::LONG, || {
         let routes = hosts.ask(FRONT, "routes");
-        (!routes.contains("api.wiki.test"))
-            .then_some(())
-            .ok_or(routes)
+        let is_held =
+            |line: &str| line.starts_with("api.wiki.test") && line.contains("none (held)");
+        routes.lines().any(is_held).then_some(()).ok_or(routes)
     });
     hosts.serve("shop.test", ["plain".to_owned()]);
     are_answered(minute);

@@ -236,12 +236,7 @@ fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
     }
     // A server added at run time does not inherit `default-server` options, so pass them explicitly.
     let mut words = vec![line.address.clone()];
-    words.extend(line.defaults.iter().cloned());
-    // haproxy 2.6 refuses this option at run time. The server gets it with the next reload.
-    if let Some(at) = words.iter().position(|word| word == "tcp-ut") {
-        words.drain(at..words.len().min(at + 2));
-    }
-    words.extend(line.options.iter().cloned());
+    words.extend(line.defaults.iter().chain(&line.options).cloned());
     if let Some(weight) = line.weight {
         words.extend([WEIGHT.to_owned(), weight.to_string()]);
     }
@@ -264,6 +259,16 @@ fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
         disabled: line.disabled,
         line: words.join(" "),
     })
+}
+
+/// The command to send instead of an `add server` that haproxy refused for its option `tcp-ut`, as 2.6 does. The server
+/// gets that option with the next reload.
+pub fn without_user_timeout(command: &str, response: &str) -> Option<String> {
+    let (before, after) = command.split_once(" tcp-ut ")?;
+    let rest = after.find(' ').map_or("", |at| &after[at..]);
+    response
+        .contains("'tcp-ut'")
+        .then(|| format!("{before}{rest}"))
 }
 
 /// Lists the differences between the running servers and the file, one line each. A removed server may stay in

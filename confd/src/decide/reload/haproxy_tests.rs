@@ -214,3 +214,18 @@ fn default_words_are_those_of_the_section_that_is_named() {
     assert_eq!(added(0)[0], "add server a/x 10.0.0.1:80 inter 1s");
     assert_eq!(added(1)[0], "add server b/x 10.0.0.1:80 inter 1s ssl");
 }
+
+#[test]
+fn a_refused_user_timeout_is_left_out() {
+    let refusal = "'tcp-ut' option is not accepted for dynamic server";
+    let command = "add server a/b 10.0.0.1:80 tcp-ut 30s weight 1";
+    let retried = without_user_timeout(command, refusal);
+    assert_eq!(
+        retried.as_deref(),
+        Some("add server a/b 10.0.0.1:80 weight 1")
+    );
+    assert_eq!(
+        without_user_timeout(command, "New server registered."),
+        None
+    );
+}

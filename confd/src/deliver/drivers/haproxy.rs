@@ -14,6 +14,7 @@ use crate::decide::agent::Fault;
 use crate::decide::bundle;
 use crate::decide::reload::haproxy::{
     ServerChange, ServerState, concatenate, mismatches, parse_server_states, server_changes,
+    without_user_timeout,
 };
 use crate::decide::reload::master::{Verdict, infer_verdict, parse_processes, parse_verdict};
 use crate::decide::resource::Resource;
@@ -121,9 +122,13 @@ pub(super) async fn apply_at_runtime(
     let mut removed = Vec::new();
     for one in changes {
         for command in one.commands() {
-            let response = send_command(socket, &command)
-                .await
-                .map_err(|fault| fault.message)?;
+            let mut response = send_command(socket, &command).await;
+            if let Some(shorter) =
+                without_user_timeout(&command, response.as_deref().unwrap_or_default())
+            {
+                response = send_command(socket, &shorter).await;
+            }
+            let response = response.map_err(|fault| fault.message)?;
             // Other commands may print text on success, so their effect is verified against the server states below.
             if command.starts_with("add server") && !response.contains("registered") {
                 return Err(format!("{command}: {}", response.trim()));
