@@ -285,8 +285,8 @@ fn consul_answers_when_something_changed() {
     consul.kill();
     fixture.wait_for_fault("Consul at");
     consul.restart();
-    consul.put("/v1/kv/app/name", "anew");
-    fixture.becomes("/app/name=anew\n");
+    consul.put("/v1/kv/app/name", "recreated");
+    fixture.becomes("/app/name=recreated\n");
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl CopyFile {
         })
     }
 
-    /// Returns a usable copy with its age, and logs why there is none.
+    /// Returns the saved copy and its age. If the copy is unusable, logs the reason and returns `None`.
     pub(crate) fn load(&self, config: &Config) -> Option<(SavedCopy, Duration)> {
         let path = self.path.display();
         let ignore = |reason: &dyn std::fmt::Display| {

@@ -11,7 +11,7 @@ use std::fmt;
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which one.
+    /// The name of the violated invariant.
     pub invariant: &'static str,
     /// How.
     pub detail: String,

@@ -28,7 +28,7 @@ pub(super) struct CompactEvaluation {
     /// Unsupported labels of other proxies.
     unsupported: Box<[String]>,
     pub(super) checks: Box<[Check]>,
-    /// The definitions that its labels refer to; `None` if there are none.
+    /// The policies and middlewares that the labels name; `None` if they name neither.
     pub(super) references: Option<Box<References>>,
 }
 
