@@ -13,6 +13,8 @@ const SOURCES: &[&str] = &[
     "confd",
     "dns",
     "front",
+    "certs",
+    "acme",
     "lib",
     "registrator",
     "src",

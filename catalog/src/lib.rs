@@ -2,6 +2,7 @@
 //! readers of the registry must agree on it. All functions are pure: no Docker, no store, no clock.
 
 pub mod agent;
+pub mod certificate;
 pub mod hash;
 pub mod instance;
 pub mod layout;

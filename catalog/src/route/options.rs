@@ -79,6 +79,10 @@ pub struct Options {
     /// TLS between client and proxy.
     #[serde(skip_serializing_if = "is_default")]
     pub tls: Tls,
+    /// The name to order a certificate for, if that is not the host: a wildcard that covers it, or
+    /// [`crate::certificate::NONE`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub certificate: Option<String>,
     /// Whether the instances speak HTTPS. Their certificates are not verified: they are reached by address.
     #[serde(skip_serializing_if = "is_default")]
     pub https: bool,
