@@ -11,3 +11,4 @@ pub mod prometheus;
 pub mod record;
 pub mod route;
 pub mod timestamp;
+pub mod unconfirmed;

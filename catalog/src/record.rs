@@ -168,6 +168,10 @@ pub struct Container {
     pub service: Option<String>,
     /// The container's last start time, in the engine's format.
     pub started_at: String,
+    /// The process that holds the address in this run, if the registrator sees it: the boot id, a slash and more. See
+    /// [`crate::unconfirmed`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<String>,
 }
 
 impl Record {

@@ -29,6 +29,7 @@ pub(crate) fn example() -> Record {
             project: None,
             service: None,
             started_at: "2026-11-20T04:48:44.123456789Z".into(),
+            process: None,
         }),
         updated_at: "2026-11-20T04:48:44.200Z".into(),
     }
@@ -163,6 +164,7 @@ pub(crate) fn any_record() -> impl Strategy<Value = Record> {
                 project: None,
                 service: Some("s".into()),
                 started_at: timestamp::format_millis(millis / 2),
+                process: None,
             }),
             updated_at: timestamp::format_millis(millis),
         }

@@ -22,4 +22,3 @@ pub use daemon::run::{Agent, StartError};
 pub use daemon::status::Status;
 pub use settings::built_in::BuiltIn;
 pub use settings::config::{Args, BackendKind, Config, ConfigError};
-pub use system::host::boot_id;

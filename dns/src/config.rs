@@ -48,6 +48,8 @@ pub struct Config {
     /// Where to serve the HTTP API.
     pub status_listen: Option<SocketAddr>,
     pub store: Options,
+    /// Set if this process runs a registrator: its node's name, once it has registered the running containers.
+    pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -148,6 +150,7 @@ impl Config {
             rate: args.rate.unwrap_or(RATE_DEFAULT),
             status_listen: status_listen.transpose()?,
             store: store(registry)?,
+            registered: None,
         })
     }
 }

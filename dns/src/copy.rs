@@ -2,10 +2,9 @@
 //! `copy_file.rs` reads and writes the file.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
-use catalog::record::{Record, State};
+use catalog::unconfirmed::Boots;
 use serde::{Deserialize, Serialize};
 
 /// Starts the first line, which ends with the CRC-32C of the rest.
@@ -16,8 +15,8 @@ const MAGIC: &str = "muster dns 1 ";
 pub(crate) struct Origin {
     pub(crate) endpoints: Vec<String>,
     pub(crate) prefix: String,
-    /// The kernel's boot id.
-    pub(crate) boot: String,
+    #[serde(flatten)]
+    pub(crate) boots: Boots,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,21 +72,6 @@ impl SavedCopy {
             _ => Ok(copy),
         }
     }
-
-    /// Takes the containers of `node` out of the answers, unless they are reached at one of its `host_addresses`. After
-    /// a reboot, a container's own address may belong to another container.
-    pub(crate) fn distrust_containers(&mut self, node: &str, host_addresses: &[IpAddr]) {
-        for value in self.keys.values_mut() {
-            if let Ok(mut record) = Record::from_json(value.as_bytes())
-                && record.node == node
-                && record.container.as_ref().map(|one| one.port) == Some(record.port)
-                && !host_addresses.contains(&record.address)
-            {
-                record.state = State::Down;
-                *value = record.to_json();
-            }
-        }
-    }
 }
 
 fn first_line(body: &[u8]) -> String {
@@ -102,7 +86,7 @@ mod tests {
         Origin {
             endpoints: endpoints.split(',').map(str::to_owned).collect(),
             prefix: prefix.to_owned(),
-            boot: String::new(),
+            boots: Boots::default(),
         }
     }
 
@@ -140,25 +124,6 @@ mod tests {
             let [age, max] = [age, 60].map(Duration::from_secs);
             let found = SavedCopy::decode(&bytes, &origin(endpoints, prefix), age, Some(max));
             assert_eq!(found.is_ok(), is_used, "{found:?}");
-        }
-    }
-
-    #[test]
-    fn a_reboot_invalidates_only_the_own_addresses_of_local_containers() {
-        for (node, address, port, expected) in [
-            ("here", "172.17.0.2", 80, State::Down),
-            ("here", "10.0.0.1", 80, State::Up),
-            ("here", "192.0.2.1", 8000, State::Up),
-            ("there", "172.17.0.2", 80, State::Up),
-        ] {
-            let record = serde_json::json!({"version": 1, "id": "", "instance": "1", "name": "shop", "node": node,
-                "address": address, "addresses": [{"address": address, "family": "ipv4"}], "port": port, "proto": "tcp",
-                "port_name": "", "weight": 1, "priority": 1, "state": "up", "tags": [], "meta": {}, "updated_at": "",
-                "container": {"id": "", "name": "", "image": "", "port": 80, "started_at": ""}});
-            let mut copy = copy(&record.to_string());
-            copy.distrust_containers("here", &[[10, 0, 0, 1].into()]);
-            let record = Record::from_json(copy.keys["/services/shop/1"].as_bytes());
-            assert_eq!(record.unwrap().state, expected, "{node} {address}");
         }
     }
 }

@@ -1,20 +1,19 @@
 //! Keeps a copy of the registry on disk, so that a server can start without the store. `copy.rs` has the format.
 //! The file's modification time is the last time at which the copy was known to be current.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::{self, File};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use catalog::instance::{LABEL_BYTES_MAX, label};
+use catalog::unconfirmed::Boots;
 use store_client::mirror::Snapshot;
 
 use crate::config::Config;
 use crate::copy::{Origin, SavedCopy};
 use crate::freshness::Freshness;
-use crate::host::Host;
 
 /// 1 s between two saves, and 1 ms more per key, so that a busy registry writes about 1 MB per second at most.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,7 +50,7 @@ impl CopyFile {
             origin: Origin {
                 endpoints: endpoints.map(ToString::to_string).collect(),
                 prefix: config.settings.prefix.trim_end_matches('/').to_owned(),
-                boot: fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
+                boots: Boots::default(),
             },
             unsaved: Mutex::default(),
             written: Mutex::default(),
@@ -77,13 +76,14 @@ impl CopyFile {
             .elapsed()
             .unwrap_or_else(|ahead| ahead.duration());
         let copy = SavedCopy::decode(&bytes, &self.origin, age, config.stale_max);
-        let mut copy = copy.inspect_err(|reason| ignore(reason)).ok()?;
-        if copy.origin.boot != self.origin.boot {
-            let host = Host::read().unwrap_or_default();
-            copy.distrust_containers(&config.settings.node, &host.addresses);
-        }
-        tracing::info!(%path, age_seconds = age.as_secs(), "answering from the saved copy until the store has been read");
+        let copy = copy.inspect_err(|reason| ignore(reason)).ok()?;
         Some((copy, age))
+    }
+
+    /// Sets the boot ids that are saved with the keys.
+    pub(crate) fn with_boots(mut self, boots: Boots) -> Self {
+        self.origin.boots = boots;
+        self
     }
 
     /// Sets the keys for the next save.
@@ -139,19 +139,7 @@ impl CopyFile {
                 .collect(),
         };
         self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let staged = self.path.with_extension("new");
-        // Left by a crash, if it exists. Any other failure recurs in the next step.
-        let _ = fs::remove_file(&staged);
-        // Records contain password hashes.
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&staged)?;
-        file.write_all(&copy.encode())?;
-        file.set_modified(current_at)?;
-        file.sync_all()?;
-        fs::rename(&staged, &self.path)
+        agent::private_file::replace(&self.path, &copy.encode(), current_at)
     }
 }
 

@@ -10,32 +10,20 @@ use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};
 use tokio::sync::watch;
 
-use crate::copy::SavedCopy;
 use crate::copy_file::CopyFile;
 use crate::handler::Handler;
+use crate::local::Local;
 use crate::table::HOSTS;
 
-/// Fills the table from a saved copy of this age. Returns the keys, for [`follow`].
-pub(crate) fn restore(handler: &Handler, copy: SavedCopy, age: Duration) -> Vec<String> {
-    let mut table = handler.table_mut();
-    for (key, value) in &copy.keys {
-        table.record_change(key.as_bytes(), Some(value.as_bytes()));
-    }
-    table.set_revision(copy.revision);
-    table.apply_pending(now_ms());
-    handler.freshness.restored(age);
-    copy.keys.into_keys().collect()
-}
-
 /// Watches the store forever and publishes the connection status to `publish`. The first listing of the registrations
-/// replaces the `restored` keys.
+/// replaces the restored keys.
 pub(crate) async fn follow(
     handler: Arc<Handler>,
     connect: connect::Options,
     prefix: String,
     publish: watch::Sender<FeedStatus>,
     file: Option<Arc<CopyFile>>,
-    mut restored: Vec<String>,
+    mut local: Local,
 ) {
     let mut registrations = Feed::start(options(&connect, KeyRange::tree(&format!("{prefix}/"))));
     // The override and host keys sort close together, so one watch covers both.
@@ -47,34 +35,45 @@ pub(crate) async fn follow(
     let mut status = registrations.status();
     let mut next_ms = handler.table_mut().apply_pending(now_ms());
     // The latest snapshots of the two feeds.
-    let (mut registered, mut other) = (None, Snapshot::default());
+    let (mut registered, mut other) = (None::<Snapshot>, Snapshot::default());
     loop {
         let mut has_changed = false;
         tokio::select! {
             // Cancel-safe: neither feed loses an event.
             Some(event) = registrations.next() => {
                 has_changed = registered.is_none() || !event.changes().is_empty();
-                let mut gone = std::mem::take(&mut restored);
+                let mut gone = std::mem::take(&mut local.restored);
                 gone.retain(|key| other.get(key.as_bytes()).is_none());
-                next_ms = apply(&handler, &event, true, &gone);
+                next_ms = apply(&handler, &event, Some(&mut local), &gone);
                 registered = Some(event.snapshot().clone());
                 handler.freshness.read();
                 // A queued event may arrive after the connection was lost.
-                handler.freshness.connected(status.borrow().endpoint.is_some());
+                let is_connected = status.borrow().endpoint.is_some();
+                handler.freshness.connected(is_connected);
+                local.connected(is_connected, event.snapshot());
             }
             Some(event) = others.next() => {
                 has_changed = !event.changes().is_empty();
-                next_ms = apply(&handler, &event, false, &[]);
+                next_ms = apply(&handler, &event, None, &[]);
                 other = event.snapshot().clone();
             }
             // Cancel-safe: a change stays pending until it is read.
             Ok(()) = status.changed() => {
                 let now = status.borrow_and_update().clone();
                 // A connection alone does not make a saved copy current.
-                if registered.is_some() {
+                if let Some(registered) = &registered {
                     handler.freshness.connected(now.endpoint.is_some());
+                    local.connected(now.endpoint.is_some(), registered);
                 }
                 publish.send_replace(now);
+            }
+            // Cancel-safe: it changes its state only when it returns.
+            changes = local.changed() => {
+                let mut table = handler.table_mut();
+                for (key, value) in changes {
+                    table.record_change(&key, Some(&value));
+                }
+                next_ms = table.apply_pending(now_ms());
             }
             // Cancel-safe: a timer.
             () = sleep_ms(next_ms) => next_ms = handler.table_mut().apply_pending(now_ms()),
@@ -96,7 +95,13 @@ fn options(connect: &connect::Options, range: KeyRange) -> FeedOptions {
 }
 
 /// Removes the keys in `gone` from the table and applies an event. Returns the milliseconds until the next override expires.
-fn apply(handler: &Handler, event: &Event, is_registry: bool, gone: &[String]) -> Option<u64> {
+/// `local` is given for the registrations.
+fn apply(
+    handler: &Handler,
+    event: &Event,
+    local: Option<&mut Local>,
+    gone: &[String],
+) -> Option<u64> {
     let (Event::Listed {
         snapshot, changes, ..
     }
@@ -109,7 +114,10 @@ fn apply(handler: &Handler, event: &Event, is_registry: bool, gone: &[String]) -
         let value = change.after.as_ref().map(|entry| &entry.value[..]);
         table.record_change(&change.key, value);
     }
-    if is_registry {
+    if let Some(local) = local {
+        for (key, value) in local.read(snapshot) {
+            table.record_change(&key, Some(&value));
+        }
         table.set_revision(snapshot.revision());
     }
     table.apply_pending(now_ms())
@@ -122,7 +130,7 @@ async fn sleep_ms(wait_ms: Option<u64>) {
     }
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

@@ -2,7 +2,8 @@
 //!
 //! Pure: `table` holds the names, `lookup` answers from it, `message` parses queries and encodes responses, `limiter`
 //! limits each client's rate. I/O: `sockets` passes queries to `handler`, `follow` syncs the table with the store,
-//! `copy_file` saves it for the next start, `forward` and `upstream` query other servers for the clients that
+//! `copy_file` saves it for the next start, `local` restores it and checks this host's containers,
+//! `forward` and `upstream` query other servers for the clients that
 //! `isolation` permits, `host` reads the host's addresses, `api` serves the status, `run` starts them
 //! all, and `verb` implements `muster explain`.
 
@@ -22,6 +23,7 @@ mod host;
 mod instance;
 mod isolation;
 mod limiter;
+mod local;
 pub mod lookup;
 pub mod message;
 mod metrics;

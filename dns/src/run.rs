@@ -18,11 +18,12 @@ use crate::api;
 use crate::args::Args;
 use crate::config::Config;
 use crate::copy_file::CopyFile;
-use crate::follow::{follow, restore};
+use crate::follow::follow;
 use crate::forward::Forwarder;
 use crate::handler::Handler;
 use crate::host::Host;
 use crate::isolation::Isolation;
+use crate::local::Local;
 use crate::sockets::{BindError, Sockets};
 use crate::status::{Status, Store};
 use crate::table::Table;
@@ -79,9 +80,10 @@ impl Agent {
         );
         let handler = Handler::new(table, access, config.rate, config.stale_max, forwarder);
         let handler = Arc::new(handler);
-        let file = CopyFile::new(&config).map(Arc::new);
+        let file = CopyFile::new(&config);
         let saved = file.as_ref().and_then(|file| file.load(&config));
-        let restored = saved.map_or_else(Vec::new, |(copy, age)| restore(&handler, copy, age));
+        let local = Local::restore(&config, &handler, saved);
+        let file = file.map(|file| Arc::new(file.with_boots(local.boots())));
         let mut listeners = Listeners {
             sockets: Sockets::new(config.listen.clone()),
             handler: handler.clone(),
@@ -109,7 +111,7 @@ impl Agent {
             prefix,
             feed_sender,
             file.clone(),
-            restored,
+            local,
         ));
         if let Some(file) = file.clone() {
             let handler = handler.clone();

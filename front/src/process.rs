@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use agent::process::{Stat, boot_id};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ impl Process {
         let pid = pid.cast_signed();
         Self {
             proxy: front.proxy,
-            boot: confd::boot_id(),
+            boot: boot_id().to_owned(),
             pid,
             started: Stat::of(pid).map_or(0, |stat| stat.started),
             identity: identity(front),
@@ -70,7 +71,7 @@ impl Process {
         let found: Self = serde_json::from_slice(&std::fs::read(folder.join(NAME)).ok()?).ok()?;
         let is_worker = |member: Stat| member.name == found.proxy.name();
         let is_running = found.pid > 1
-            && found.boot == confd::boot_id()
+            && found.boot == boot_id()
             && (found.has_master() || found.members().any(is_worker));
         is_running.then_some(found)
     }
@@ -218,28 +219,6 @@ fn wait_until(limit: Duration, condition: impl Fn() -> bool) -> bool {
     true
 }
 
-/// Fields of `/proc/PID/stat` (proc(5)).
-struct Stat {
-    name: String,
-    has_ended: bool,
-    group: i32,
-    started: u64,
-}
-
-impl Stat {
-    fn of(pid: i32) -> Option<Self> {
-        let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
-        let mut fields = rest.split_whitespace();
-        Some(Self {
-            name: name.to_owned(),
-            has_ended: matches!(fields.next()?, "Z" | "X"),
-            group: fields.nth(1)?.parse().ok()?,
-            started: fields.nth(16)?.parse().ok()?,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,7 +234,7 @@ mod tests {
         let pid = child.id().cast_signed();
         let process = Process {
             proxy: Proxy::Nginx,
-            boot: confd::boot_id(),
+            boot: boot_id().to_owned(),
             pid,
             started: Stat::of(pid).unwrap().started,
             identity: String::new(),

@@ -24,6 +24,8 @@ const STORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new proxy's ports stay closed for them. They usually take a few milliseconds.
 const FIRST_REGISTRATION_WAIT: Duration = Duration::from_secs(3);
+/// The same for DNS, which also forwards the queries of the whole host.
+const DNS_REGISTRATION_WAIT: Duration = Duration::from_millis(300);
 
 pub(crate) struct Parts {
     store: Option<(Server, String)>,
@@ -85,19 +87,20 @@ impl Parts {
             let status = agent.status();
             self.registrator = Some((agent, status, policy));
         }
+        let registrator = self.registrator.as_ref();
+        let registrator =
+            registrator.map(|(_, status, _)| (status.clone(), registered(status.clone())));
+        let node = registrator.as_ref().map(|(_, node)| node.clone());
         if let Some(config) = &settings.confd {
             let location = config.confdir.display().to_string();
             let mut config = config.clone();
-            let registrator = self.registrator.as_ref();
-            config.registered = registrator.map(|(_, status, _)| registered(status.clone()));
+            config.registered.clone_from(&node);
             let starts_proxy = config
                 .built_in
                 .as_ref()
                 .is_some_and(|one| !one.is_adopted());
-            if let (true, Some((_, status, _)), Some(node)) =
-                (starts_proxy, registrator, &config.registered)
-            {
-                first_registration(status.clone(), node.clone()).await;
+            if let (true, Some((status, node))) = (starts_proxy, registrator.clone()) {
+                first_registration(status, node, FIRST_REGISTRATION_WAIT).await;
             }
             let agent = confd::Agent::start(config)
                 .await
@@ -106,7 +109,12 @@ impl Parts {
             self.confd = Some((agent, status, location));
         }
         if let Some(config) = &settings.dns {
-            let agent = dns::Agent::start(config.clone())
+            let mut config = config.clone();
+            config.registered = node;
+            if let Some((status, node)) = registrator {
+                first_registration(status, node, DNS_REGISTRATION_WAIT).await;
+            }
+            let agent = dns::Agent::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint("--dns=")))?;
             let status = agent.status();
             self.dns = Some((agent, status));
@@ -213,18 +221,19 @@ impl Parts {
 
 /// Whether the data folder was last used in another boot. Records this one.
 fn is_first_start_of_boot(data_dir: &Path) -> bool {
-    let (file, boot) = (data_dir.join("boot"), confd::boot_id());
+    let (file, boot) = (data_dir.join("boot"), agent::process::boot_id());
     let last = std::fs::read_to_string(&file);
     // Without the file, the next registrator only starts later.
-    let _ = std::fs::write(&file, &boot);
+    let _ = std::fs::write(&file, boot);
     last.is_ok_and(|last| last != boot)
 }
 
-/// Waits until the records are current, unless the engine or the store is away. An address in an older record may belong
-/// to another container by now.
+/// Waits until the records are current, unless the engine or the store is away. Until then, a container whose process is not
+/// visible gets no traffic.
 async fn first_registration(
     mut status: watch::Receiver<RegistratorStatus>,
     mut node: watch::Receiver<Option<String>>,
+    limit: Duration,
 ) {
     let is_cut_off = |status: &RegistratorStatus| {
         [&status.engine, &status.store]
@@ -235,7 +244,7 @@ async fn first_registration(
         // All arms only observe.
         _ = node.wait_for(Option::is_some) => {}
         _ = status.wait_for(is_cut_off) => {}
-        () = tokio::time::sleep(FIRST_REGISTRATION_WAIT) => {}
+        () = tokio::time::sleep(limit) => {}
     }
 }
 

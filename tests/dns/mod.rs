@@ -101,7 +101,7 @@ fn put(client: &Etcdctl, key: &str, value: &str) {
     assert_eq!(client.run(&["put", key, value]).trim(), "OK");
 }
 
-fn dig(words: &str) -> String {
+pub(crate) fn dig(words: &str) -> String {
     let mut command = Command::new(programs::system("dig"));
     // Without its user's settings.
     command.args(["-r", "+tries=2", "+time=5"]);

@@ -1,6 +1,7 @@
 //! The proxy through crashes, restarts and outages. The drills run each event under a request loop with an open stream
 //! and a WebSocket; `--nocapture` shows what the clients saw.
 
+mod addresses;
 mod site;
 mod traffic;
 
@@ -218,12 +219,7 @@ fn after_a_power_cut_up_does_not_wait_for_the_lease_of_its_last_registrator() {
     site.answers(HOST, 200);
     site.end(Signal::KILL);
     assert!(site.stop_proxy().status.success());
-    let boot = site.state().with_file_name("other-boot");
-    std::fs::write(&boot, "later").expect("written");
-    site.mount(&format!(
-        "--bind {} /proc/sys/kernel/random/boot_id",
-        boot.display()
-    ));
+    site.mount_other_boot_id();
     let started = Instant::now();
     site.start(&[]);
     site.answers(HOST, 200);
@@ -268,6 +264,30 @@ fn an_outdated_state_folder_undoes_no_protection() {
     allow("10.0.0.0/8");
     site.start(&[]);
     site.answers("list.test", 403);
+}
+
+#[test]
+fn a_master_that_starts_on_a_full_disk_is_recorded_once_there_is_space() {
+    let mut site = Site::new(Shape::Confd, "nginx");
+    site.start(&[]);
+    site.answers(HOST, 200);
+    let staged = site.folder().expect("a folder").join("process.new");
+    let first = site.master();
+    std::os::unix::fs::symlink("/dev/full", &staged).expect("a link");
+    kill_process(first, Signal::KILL).expect("killed");
+    let muster = site.muster.as_mut().expect("muster");
+    muster.wait_line("No space left on device", wait::LONG);
+    site.answers(HOST, 200);
+
+    std::fs::remove_file(&staged).expect("removed");
+    site.follows("later");
+    let second = site.master();
+    assert_unnoticed(&site.drill("kill -9, start after a full disk", |site| {
+        site.end(Signal::KILL);
+        site.start(&[]);
+        site.follows("adopted");
+    }));
+    assert!(second != first && site.master() == second);
 }
 
 #[test]

@@ -249,6 +249,7 @@ mod tests {
                     project: Some(project.into()),
                     service: None,
                     started_at: String::new(),
+                    process: None,
                 }),
                 ..record(service, project, &["x.test"])
             });

@@ -387,7 +387,7 @@ impl Runner {
                     let _ = incoming.reply.send(self.start_rollback(&incoming.request, &mut effects));
                 }
                 // The newest value is read by `publish`.
-                Ok(()) = self.source_status.changed() => {}
+                Ok(()) = self.source_status.changed() => self.source_changed(&mut effects),
                 // A request stays in the channel until received; `None` means that the handle was dropped.
                 order = control.recv() => match order {
                     Some(Request::Reload) => self.reload(&mut effects).await,

@@ -5,13 +5,14 @@
 //! | has not been read | the saved keys |
 //! | has been read | its keys; until this process's registrator has caught up, also this host's saved containers |
 //!
-//! After a reboot, a saved container whose address the engine chose is marked as down: the address may belong to another
-//! container now. That also holds for the store's copy of such a record, whose lease outlives a quick reboot.
+//! `catalog::unconfirmed` decides which of this host's containers are marked as down. The file holds the keys as the proxy
+//! got them, so it tells the next start what an adopted proxy serves.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use catalog::record::{Record, State};
+use catalog::record::{Record, eq_ignoring_time};
+use catalog::unconfirmed::{Boots, Unconfirmed, marked_down};
 use serde::{Deserialize, Serialize};
 use store_client::mirror::{KeyState, Snapshot};
 
@@ -21,8 +22,8 @@ const CHOSEN_PORT_MIN: u16 = 32_768;
 /// Where and when keys were saved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// The kernel's boot id.
-    pub boot: String,
+    #[serde(flatten)]
+    pub boots: Boots,
     /// The name of this host in records.
     pub node: String,
     /// confd's `--prefix`.
@@ -64,95 +65,91 @@ impl SavedKeys {
     }
 }
 
-/// Saved keys that stand in for the store's.
+/// The saved keys, and the corrections that they need.
 #[derive(Debug)]
 pub struct StandIn {
-    revision: i64,
-    entries: Vec<Entry>,
-}
-
-#[derive(Debug)]
-struct Entry {
-    key: Bytes,
-    state: KeyState,
-    /// The record marked as down, if its address cannot be trusted.
-    down: Option<Bytes>,
-    /// Whether it is the record of a container on this host.
-    is_local: bool,
-}
-
-impl Entry {
-    fn served(&self) -> (Bytes, KeyState) {
-        let mut state = self.state.clone();
-        if let Some(down) = &self.down {
-            state.value = down.clone();
-        }
-        (self.key.clone(), state)
-    }
+    /// `None` if nothing was saved, and once the start is over.
+    saved: Option<Snapshot>,
+    pub local: Unconfirmed,
 }
 
 impl StandIn {
-    /// `boot` is the current boot id.
-    pub fn new(saved: SavedKeys, boot: &str) -> Self {
-        let origin = saved.origin;
-        let entries = saved.keys.into_iter().map(|(key, saved)| {
-            let record = Record::from_json(saved.value.as_bytes()).ok();
-            let record = record.filter(|record| record.container.is_some());
-            let is_local = record.as_ref().is_some_and(|one| one.node == origin.node);
-            let doubted = record.filter(|record| origin.boot != boot && may_be_reassigned(record));
-            let down = doubted.map(|mut record| {
-                record.state = State::Down;
-                record.to_json().into()
-            });
-            let state = KeyState {
-                value: saved.value.into(),
-                create_revision: saved.created,
-                mod_revision: saved.modified,
-            };
-            Entry {
-                key: key.into(),
-                state,
-                down,
-                is_local,
-            }
-        });
-        Self {
-            revision: saved.revision,
-            entries: entries.collect(),
-        }
-    }
-
-    /// The keys while the store has not been read.
-    pub fn alone(&self) -> Snapshot {
-        let entries = self.entries.iter().map(Entry::served);
-        Snapshot::from_entries(self.revision, entries.collect())
-    }
-
-    /// The store's keys, corrected by the saved containers of this host; `None` once no correction is left.
-    /// `keeps_missing` keeps containers that the store lacks, because their lease ended while no registrator ran.
-    pub fn over(&mut self, live: &Snapshot, keeps_missing: bool) -> Option<Snapshot> {
-        self.entries.retain(|entry| {
-            entry.is_local
-                && match live.get(&entry.key) {
-                    None => keeps_missing,
-                    Some(found) => {
-                        found.value == entry.state.value && (keeps_missing || entry.down.is_some())
-                    }
+    /// `is_adopted` says that the proxy of the last run still serves the saved keys.
+    pub fn new(saved: Option<SavedKeys>, mut local: Unconfirmed, is_adopted: bool) -> Self {
+        let saved = saved.map(|saved| {
+            let entries = saved.keys.into_iter().map(|(key, saved)| {
+                let mut value = saved.value.into_bytes();
+                local.restore(key.as_bytes(), &value, is_adopted);
+                // The power cut may have hit other hosts too, and their processes are not visible.
+                if local.has_rebooted()
+                    && let Ok(record) = Record::from_json(&value)
+                    && may_be_reassigned(&record)
+                {
+                    value = marked_down(record);
                 }
+                let state = KeyState {
+                    value: value.into(),
+                    create_revision: saved.created,
+                    mod_revision: saved.modified,
+                };
+                (Bytes::from(key), state)
+            });
+            Snapshot::from_entries(saved.revision, entries.collect())
         });
-        if self.entries.is_empty() {
+        Self { saved, local }
+    }
+
+    pub fn has_saved_keys(&self) -> bool {
+        self.saved.is_some()
+    }
+
+    /// Drops the saved keys, because the store's are complete from now on.
+    pub fn settle(&mut self) {
+        self.saved = None;
+        self.local.settle();
+    }
+
+    /// Forgets the records that the store has rewritten or deleted. `keeps_missing` keeps the saved containers that the
+    /// store lacks, because their lease ended while no registrator ran.
+    pub fn follow(&mut self, live: &Snapshot, keeps_missing: bool) {
+        let saved = self.saved.as_ref().filter(|_| keeps_missing);
+        self.local.retain(|key, value| match live.get(key) {
+            Some(found) => found.value == value,
+            None => saved.and_then(|saved| saved.get(key)).is_some_and(|saved| {
+                eq_ignoring_time(&saved.value, value)
+                    || Record::from_json(value).is_ok_and(|one| saved.value == marked_down(one))
+            }),
+        });
+    }
+
+    /// The keys to serve instead of the store's, which are `live` if they have been read; `None` if those need no correction.
+    pub fn keys(&self, live: Option<&Snapshot>) -> Option<Snapshot> {
+        let base = live.or(self.saved.as_ref())?;
+        let corrections = self.local.records().filter_map(|(key, value)| {
+            let found = base.get(key);
+            if found.is_some_and(|found| found.value == value) {
+                return None;
+            }
+            let state = KeyState {
+                value: value.into(),
+                ..found.or_else(|| self.saved.as_ref()?.get(key))?.clone()
+            };
+            Some((Bytes::copy_from_slice(key), state))
+        });
+        let corrections: Vec<_> = corrections.collect();
+        if live.is_some() && corrections.is_empty() {
             return None;
         }
-        let live_entries = live.iter().map(|(key, state)| (key.clone(), state.clone()));
-        let entries = live_entries.chain(self.entries.iter().map(Entry::served));
-        Some(Snapshot::from_entries(live.revision(), entries.collect()))
+        let entries = base.iter().map(|(key, state)| (key.clone(), state.clone()));
+        let entries = entries.chain(corrections).collect();
+        Some(Snapshot::from_entries(base.revision(), entries))
     }
 }
 
 /// Whether the record may hold a container's own address, or a published port that the engine chose.
 fn may_be_reassigned(record: &Record) -> bool {
     let own_port = record.container.as_ref().map(|container| container.port);
-    own_port == Some(record.port) || record.port >= CHOSEN_PORT_MIN
+    own_port.is_some_and(|own| own == record.port || record.port >= CHOSEN_PORT_MIN)
 }
 
 #[cfg(test)]
@@ -182,57 +179,77 @@ mod tests {
     const RECORDS: [(&str, &str, u16, bool); 5] = [
         ("bridge", "here", 80, true),
         ("chosen", "there", 32_768, true),
-        ("fixed", "here", 8000, true),
+        ("fixed", "there", 8000, true),
         ("overlay", "there", 80, true),
         ("static", "here", 80, false),
     ];
 
-    fn stand_in(boot: &str) -> StandIn {
-        let origin = Origin {
-            boot: "first".to_owned(),
-            node: "here".to_owned(),
-            prefix: String::new(),
-        };
+    fn stand_in(boot: &str, is_adopted: bool) -> StandIn {
+        let mut origin = Origin::default();
+        origin.boots.boot.push_str("first");
+        let local = Unconfirmed::new("here".to_owned(), boot, Some(&origin.boots));
         let text = serde_json::to_string(&SavedKeys::new(origin, &snapshot(&RECORDS), |_| true));
-        StandIn::new(serde_json::from_str(&text.unwrap()).unwrap(), boot)
+        StandIn::new(serde_json::from_str(&text.unwrap()).ok(), local, is_adopted)
     }
 
-    fn states(keys: &Snapshot) -> String {
+    /// The states that are served; no process is visible.
+    fn states(stand_in: &mut StandIn, live: Option<&Snapshot>) -> Option<String> {
+        stand_in.local.check(|_| None);
+        let keys = stand_in.keys(live)?;
         let records = keys.iter().map(|(_, one)| Record::from_json(&one.value));
         let words = records.map(|record| record.map(|one| format!("{}:{}", one.name, one.state)));
-        words.map(Result::unwrap).collect::<Vec<_>>().join(" ")
+        Some(words.map(Result::unwrap).collect::<Vec<_>>().join(" "))
     }
 
     #[test]
-    fn without_the_store_a_reboot_takes_down_the_addresses_that_an_engine_chose() {
-        assert_eq!(
-            states(&stand_in("first").alone()),
-            "bridge:up chosen:up fixed:up overlay:up static:up"
-        );
-        assert_eq!(
-            states(&stand_in("second").alone()),
-            "bridge:down chosen:down fixed:up overlay:down static:up"
-        );
+    fn without_the_store_a_reboot_also_takes_down_the_addresses_that_other_engines_chose() {
+        for (boot, is_adopted, expected) in [
+            (
+                "first",
+                true,
+                "bridge:up chosen:up fixed:up overlay:up static:up",
+            ),
+            (
+                "first",
+                false,
+                "bridge:down chosen:up fixed:up overlay:up static:up",
+            ),
+            (
+                "second",
+                false,
+                "bridge:down chosen:down fixed:up overlay:down static:up",
+            ),
+        ] {
+            let found = states(&mut stand_in(boot, is_adopted), None);
+            assert_eq!(found.as_deref(), Some(expected));
+        }
     }
 
     #[test]
     fn after_a_reboot_a_local_record_in_the_store_is_down_until_it_is_rewritten() {
-        let mut saved = stand_in("second");
+        let (mut saved, live) = (stand_in("second", false), snapshot(&RECORDS));
+        saved.local.list(live.values(), false);
         assert_eq!(
-            states(&saved.over(&snapshot(&RECORDS), false).unwrap()),
-            "bridge:down chosen:up fixed:up overlay:up static:up"
+            states(&mut saved, Some(&live)).as_deref(),
+            Some("bridge:down chosen:up fixed:up overlay:up static:up")
         );
         let rewritten = snapshot(&[("bridge", "here", 81, true)]);
-        assert!(saved.over(&rewritten, false).is_none());
+        saved.follow(&rewritten, false);
+        assert_eq!(states(&mut saved, Some(&rewritten)), None);
     }
 
     #[test]
     fn local_containers_that_the_store_lacks_stay_only_while_a_registrator_is_awaited() {
         let live = snapshot(&[("new", "there", 80, true)]);
-        assert_eq!(
-            states(&stand_in("first").over(&live, true).unwrap()),
-            "bridge:up fixed:up new:up"
-        );
-        assert!(stand_in("first").over(&live, false).is_none());
+        for (boot, is_adopted, awaits, expected) in [
+            ("first", true, true, Some("bridge:up new:up")),
+            ("second", false, true, Some("bridge:down new:up")),
+            ("first", true, false, None),
+        ] {
+            let mut saved = stand_in(boot, is_adopted);
+            saved.local.list(live.values(), awaits);
+            saved.follow(&live, awaits);
+            assert_eq!(states(&mut saved, Some(&live)).as_deref(), expected);
+        }
     }
 }

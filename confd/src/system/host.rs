@@ -88,12 +88,6 @@ async fn lookup(record: &str) -> Vec<SrvRecord> {
     found.into_iter().map(service).collect()
 }
 
-/// The kernel's id of this boot; empty if it cannot be read.
-pub fn boot_id() -> String {
-    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    id.unwrap_or_default().trim().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,7 +30,7 @@ use crate::rules::go_tags::{self, GoTags};
 use crate::rules::services::Services;
 use crate::settings::config::{Config, EngineTls};
 use crate::system::clock::{rand_seed, wall_nanos};
-use crate::system::listening;
+use crate::system::{container_process, listening};
 
 /// 5 s of events are replayed on every reconnect: more than an event's delivery lags behind its timestamp.
 const OVERLAP_NANOS: i64 = 5_000_000_000;
@@ -346,6 +346,7 @@ impl Engine {
             }
             container.agent_tags_fault = (!faults.is_empty()).then(|| faults.join("; "));
         }
+        container.process = container_process::name(pid.unwrap_or(0), &container);
         if container.network_mode == NetworkMode::Host {
             container.listening = listening::ports(pid.unwrap_or(0), &container.id);
         }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use agent::process::{Stat, boot_id, namespace};
 use serde::{Deserialize, Serialize};
 
 use crate::registry::RegistryError;
@@ -30,14 +31,13 @@ impl Identity {
     /// This process.
     #[must_use]
     pub(crate) fn current(nonce: u64) -> Self {
-        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let pid = std::process::id();
-        let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
         Self {
-            host: read("/proc/sys/kernel/hostname").trim().to_owned(),
+            host: host.trim().to_owned(),
             pid,
-            boot: read("/proc/sys/kernel/random/boot_id").trim().to_owned(),
-            namespace: namespace.display().to_string(),
+            boot: boot_id().to_owned(),
+            namespace: namespace().to_owned(),
             ticks: started_at(pid).unwrap_or(0),
             nonce,
         }
@@ -81,15 +81,10 @@ impl Identity {
     }
 }
 
-/// Returns a process's start time: field 22 of its `stat` (proc(5)). Fields are counted after the name, which may
-/// contain spaces.
+/// The start time of a running process.
 fn started_at(pid: u32) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, rest) = stat.rsplit_once(')')?;
-    let state = rest.split_whitespace().next()?;
-    // A zombie has ended; only its parent has not noticed.
-    (state != "Z" && state != "X").then_some(())?;
-    rest.split_whitespace().nth(19)?.parse().ok()
+    let stat = Stat::of(pid.cast_signed())?;
+    (!stat.has_ended).then_some(stat.started)
 }
 
 #[cfg(test)]

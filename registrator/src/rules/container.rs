@@ -41,6 +41,8 @@ pub struct Container {
     /// Ports with a listener that other hosts can reach; `None` if unknown. Only read in host network mode, where
     /// declared ports are unreliable.
     pub listening: Option<BTreeSet<Port>>,
+    /// Names the process that holds its addresses; `None` if that is not visible.
+    pub process: Option<String>,
     /// Its addresses, one entry per network, in the order the engine prefers them: highest gateway
     /// priority first, then by name.
     pub networks: Vec<Network>,
@@ -177,6 +179,7 @@ impl Container {
         own.network_mode = owner.network_mode.clone();
         own.networks.clone_from(&owner.networks);
         own.listening.clone_from(&owner.listening);
+        own.process.clone_from(&owner.process);
         own.published.clone_from(&owner.published);
         own.published
             .retain(|port, _| self.exposed.contains(port) || ports.contains(port));

@@ -45,6 +45,7 @@ fn base() -> Container {
         published: BTreeMap::new(),
         network_mode: NetworkMode::Own,
         listening: None,
+        process: None,
         networks: vec![Network {
             name: "bridge".into(),
             v4: Some([172, 17, 0, 2].into()),

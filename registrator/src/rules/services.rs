@@ -233,6 +233,7 @@ fn container(service: Service) -> Container {
         published: BTreeMap::new(),
         network_mode: NetworkMode::Own,
         listening: None,
+        process: None,
         networks: Vec::new(),
         stop_signal: signal::TERM,
         stop_timeout_seconds: STOP_TIMEOUT_SECONDS_DEFAULT,

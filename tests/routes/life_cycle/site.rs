@@ -1,10 +1,14 @@
 //! One front end whose muster can be stopped and started again, with a mock engine that runs one container.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, UNIX_EPOCH};
 
+use agent::process::{Stat, boot_id};
+use catalog::timestamp;
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
@@ -41,7 +45,9 @@ pub(super) struct Site {
     pub(super) engine: FakeEngine,
     pub(super) service: u16,
     endpoint: String,
-    registrator: Option<Process>,
+    pub(super) registrator: Option<Process>,
+    /// The main process of each container.
+    processes: RefCell<BTreeMap<String, Child>>,
     data: tempfile::TempDir,
 }
 
@@ -64,6 +70,7 @@ impl Site {
             engine,
             service: traffic::service(),
             registrator: None,
+            processes: RefCell::default(),
             data: tempfile::tempdir().expect("a folder"),
         };
         site.run_container("drill");
@@ -78,13 +85,35 @@ impl Site {
 
     /// Starts a container that claims `NAME.test`.
     pub(super) fn run_container(&self, name: &str) {
-        let id = format!(
-            "{:0<64}",
-            name.bytes()
-                .map(|byte| byte.to_string())
-                .collect::<String>()
-        );
+        // It ends when its input is closed.
+        let child = Command::new("cat").stdin(Stdio::piped()).spawn();
+        let child = child.expect("cat runs");
+        let started = Stat::of(child.id().cast_signed()).and_then(|stat| stat.started_at());
+        let started = started.expect("its start").duration_since(UNIX_EPOCH);
+        let millis = started.expect("a time").as_millis().try_into();
+        let started = timestamp::format_millis(millis.expect("a time"));
+        self.put_container(name, child.id(), &started);
+        self.processes.borrow_mut().insert(name.to_owned(), child);
+    }
+
+    /// Starts a container whose process muster cannot see, as from another PID namespace.
+    pub(super) fn run_hidden_container(&self, name: &str) {
+        self.put_container(name, 1, "2020-01-01T00:00:00Z");
+    }
+
+    /// Ends and removes a container, without an event.
+    pub(super) fn end_container(&self, name: &str) {
+        self.engine.remove(&container_id(name));
+        if let Some(mut child) = self.processes.borrow_mut().remove(name) {
+            child.wait().expect("it ends");
+        }
+    }
+
+    fn put_container(&self, name: &str, pid: u32, started_at: &str) {
+        let id = container_id(name);
         let mut container = fake_engine::container(&id, name, "127.0.0.1", None);
+        container["State"]["Pid"] = pid.into();
+        container["State"]["StartedAt"] = started_at.into();
         let port = format!("{}/tcp", self.service);
         container["Config"]["ExposedPorts"] = json!({&port: {}});
         container["NetworkSettings"]["Ports"] = json!({&port: null});
@@ -103,6 +132,16 @@ impl Site {
         self.prelude += &format!(
             "\nexec unshare {user} --mount sh -c 'mount {arguments} && exec \"$0\" \"$@\"' \"$0\" \"$@\""
         );
+    }
+
+    /// Makes the next starts see another boot id.
+    pub(super) fn mount_other_boot_id(&mut self) {
+        let boot = self.state().with_file_name("other-boot");
+        std::fs::write(&boot, "later").expect("written");
+        self.mount(&format!(
+            "--bind {} /proc/sys/kernel/random/boot_id",
+            boot.display()
+        ));
     }
 
     pub(super) fn state(&self) -> PathBuf {
@@ -228,15 +267,19 @@ impl Site {
         })
     }
 
-    /// Makes the saved keys those of an earlier boot.
+    /// Ends the containers' processes, and makes the saved keys those of an earlier boot.
     pub(super) fn pretend_reboot(&self) {
-        let (file, boot) = (
-            self.state().join("proxy-keys.json"),
-            read(Path::new("/proc/sys/kernel/random/boot_id")),
-        );
+        self.end_processes();
+        let file = self.state().join("proxy-keys.json");
         let text = read(&file);
-        assert!(text.contains(boot.trim()), "{text}");
-        std::fs::write(file, text.replace(boot.trim(), "earlier")).expect("written");
+        assert!(text.contains(boot_id()), "{text}");
+        std::fs::write(file, text.replace(boot_id(), "earlier")).expect("written");
+    }
+
+    fn end_processes(&self) {
+        for mut child in self.processes.take().into_values() {
+            child.wait().expect("it ends");
+        }
     }
 }
 
@@ -244,7 +287,13 @@ impl Drop for Site {
     fn drop(&mut self) {
         self.muster = None;
         self.stop_proxy();
+        self.end_processes();
     }
+}
+
+fn container_id(name: &str) -> String {
+    let digits: String = name.bytes().map(|byte| byte.to_string()).collect();
+    format!("{digits:0<64}")
 }
 
 pub(super) fn read(file: &Path) -> String {

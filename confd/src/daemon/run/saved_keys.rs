@@ -1,13 +1,14 @@
 //! Saves the keys that the built-in proxy is rendered from, and uses them at the next start until the store and the
 //! registrator have caught up. `decide/saved_keys.rs` chooses the keys. No other resource sees them.
 
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use agent::process::{boot_id, is_running};
+use catalog::unconfirmed::{CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
 use store_client::mirror::Snapshot;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -18,7 +19,6 @@ use crate::decide::agent::{Effect, Input};
 use crate::decide::saved_keys::{Origin, SavedKeys, StandIn};
 use crate::render::tree::Scope;
 use crate::settings::config::Config;
-use crate::system::host::boot_id;
 
 /// File name in the state directory.
 const NAME: &str = "proxy-keys.json";
@@ -26,95 +26,143 @@ const NAME: &str = "proxy-keys.json";
 const STORE_WAIT: Duration = Duration::from_millis(300);
 /// Time for the registrator's last write to arrive through the watch.
 const WATCH_WAIT: Duration = Duration::from_millis(200);
-/// Twice the default TTL: a record that outlives this after a reboot is being renewed by a registrator.
-const LEASE_WAIT: Duration = Duration::from_secs(60);
 /// The proxy also reads muster's own keys, such as the locks of routes.
 const OWN_PREFIX: &[u8] = b"/muster/";
 
 pub(super) struct Saved {
     /// The name of the resource.
     name: &'static str,
-    origin: Origin,
-    /// The keys of the last run, until they are no longer needed.
-    stand_in: Option<StandIn>,
-    /// Until then, a start waits for the store.
-    waits_until: Option<Instant>,
-    /// From then on, the store's keys are used as they are.
-    ends_at: Option<Instant>,
+    /// confd's `--prefix`.
+    prefix: String,
+    stand_in: StandIn,
+    phase: Phase,
+    /// When the processes of unconfirmed records are checked next.
+    checks_at: Instant,
     /// See [`Config::registered`].
     registered: Option<watch::Receiver<Option<String>>>,
+    /// The last result of [`Self::keys`].
+    served: Option<Snapshot>,
     writer: Writer,
+}
+
+/// The progress of the start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Waits for the store until then.
+    Waiting(Instant),
+    /// Serves the saved keys.
+    Alone,
+    /// Has read the store, and waits for a registrator to confirm its records: until then, if that time is known.
+    Listed(Option<Instant>),
+    Settled,
 }
 
 impl Saved {
     /// Reads the file of the last run. Returns `None` without a built-in service or a state directory.
     pub(super) fn open(config: &Config) -> Option<Self> {
-        let name = config.built_in.as_ref()?.name();
+        let built_in = config.built_in.as_ref()?;
         let path = config.state_dir.as_ref()?.join(NAME);
         let prefix = config.defaults.prefix.clone();
         let found = read(&path).filter(|found| found.origin.prefix == prefix);
+        let origin = found.as_ref().map(|found| &found.origin);
+        let registered = config.registered.clone();
+        let current = registered.as_ref().and_then(|node| node.borrow().clone());
+        let is_current = current.is_some();
         // The registrator learns its node's name from the engine, which may be away.
-        let node = found.as_ref().filter(|_| config.registered.is_some());
-        let origin = Origin {
-            boot: boot_id(),
-            node: node.map_or_else(hostname, |found| found.origin.node.clone()),
-            prefix,
+        let saved_node = origin.filter(|_| registered.is_some());
+        let node = current.or_else(|| Some(saved_node?.node.clone()));
+        let boots = origin.map(|origin| &origin.boots);
+        let local = Unconfirmed::new(node.unwrap_or_else(hostname), boot_id(), boots);
+        let mut stand_in =
+            StandIn::new(found.filter(|_| !is_current), local, built_in.is_adopted());
+        let phase = if is_current {
+            stand_in.settle();
+            Phase::Settled
+        } else {
+            Phase::Waiting(Instant::now() + STORE_WAIT)
         };
-        let is_current = config
-            .registered
-            .as_ref()
-            .is_some_and(|node| node.borrow().is_some());
-        let found = found.filter(|_| !is_current);
         Some(Self {
-            name,
-            waits_until: Some(Instant::now() + STORE_WAIT),
-            stand_in: found.map(|found| StandIn::new(found, &origin.boot)),
-            origin,
-            ends_at: None,
-            registered: config.registered.clone(),
+            name: built_in.name(),
+            prefix,
+            stand_in,
+            phase,
+            checks_at: Instant::now(),
+            registered,
+            served: None,
             writer: Writer::start(path)?,
         })
     }
 
     /// The keys to render instead of `live`, if any.
-    fn keys(&mut self, live: Option<&Snapshot>) -> Option<Snapshot> {
-        let stand_in = self.stand_in.as_mut()?;
-        let Some(live) = live else {
-            self.ends_at = None;
-            return self.waits_until.is_none().then(|| stand_in.alone());
-        };
-        self.waits_until = None;
-        let (now, registered) = (Instant::now(), self.registered.as_ref());
-        let wait = match registered {
-            None => Some(LEASE_WAIT),
-            Some(node) => node.borrow().is_some().then_some(WATCH_WAIT),
-        };
-        self.ends_at = self.ends_at.or(wait.map(|wait| now + wait));
-        let keys = stand_in.over(live, registered.is_some());
-        let keys = keys.filter(|_| self.ends_at.is_none_or(|end| now < end));
-        if keys.is_none() {
-            (self.stand_in, self.ends_at) = (None, None);
+    fn keys(&mut self, live: Option<&Snapshot>, is_connected: bool) -> Option<Snapshot> {
+        match (live, self.phase) {
+            (Some(live), _) => self.follow(live, is_connected),
+            (None, Phase::Alone) => {}
+            (None, _) => return None,
         }
-        keys
+        self.check();
+        self.stand_in.keys(live)
+    }
+
+    fn follow(&mut self, live: &Snapshot, is_connected: bool) {
+        let (now, registered) = (Instant::now(), self.registered.as_ref());
+        let local = &mut self.stand_in.local;
+        if matches!(self.phase, Phase::Waiting(_) | Phase::Alone) {
+            local.list(live.values(), registered.is_some());
+            self.phase = Phase::Listed(None);
+        }
+        match is_connected {
+            true => local.regain_store(),
+            false => local.lose_store(live.values()),
+        }
+        if let Phase::Listed(end) = self.phase {
+            let wait = match registered {
+                None => Some(LEASE_WAIT),
+                Some(node) => node.borrow().is_some().then_some(WATCH_WAIT),
+            };
+            self.phase = Phase::Listed(end.or(wait.map(|wait| now + wait)));
+        }
+        self.stand_in.follow(live, registered.is_some());
+    }
+
+    /// Looks at the processes of the unconfirmed records. Returns whether one must be served differently.
+    fn check(&mut self) -> bool {
+        self.checks_at = Instant::now() + CHECK_INTERVAL;
+        !self.stand_in.local.check(is_running).is_empty()
     }
 
     /// Waits until [`Self::keys`] may have another result. Cancel safe.
     async fn changed(&mut self) {
-        let registered = async {
-            let node = self.registered.as_mut()?;
-            node.changed().await.ok()?;
-            node.borrow().clone()
+        let end = match self.phase {
+            Phase::Waiting(end) => Some(end),
+            Phase::Listed(end) => end,
+            Phase::Alone | Phase::Settled => None,
         };
-        tokio::select! {
-            // All arms only observe.
-            () = sleep_until(self.waits_until) => {
-                self.waits_until = None;
-                if self.stand_in.is_some() {
-                    tracing::warn!("the store has not been read yet: the proxy serves its saved routes");
+        loop {
+            let checks_at = self.stand_in.local.is_watching().then_some(self.checks_at);
+            let registered = async {
+                let node = self.registered.as_mut()?;
+                node.changed().await.ok()?;
+                node.borrow().clone()
+            };
+            tokio::select! {
+                // All arms only observe.
+                () = sleep_until(end) => break,
+                () = sleep_until(checks_at) => if self.check() { return },
+                Some(node) = registered => {
+                    self.stand_in.local.node = node;
+                    return;
                 }
             }
-            () = sleep_until(self.ends_at) => {}
-            Some(node) = registered => self.origin.node = node,
+        }
+        if let Phase::Listed(_) = self.phase {
+            self.stand_in.settle();
+            self.phase = Phase::Settled;
+            return;
+        }
+        self.phase = Phase::Alone;
+        if self.stand_in.has_saved_keys() {
+            tracing::warn!("the store has not been read yet: the proxy serves its saved routes");
         }
     }
 }
@@ -137,13 +185,27 @@ impl Runner {
 
     /// Gives the machine the keys that stand in for `live`, the store's newest keys. Call this before the machine sees those.
     pub(super) fn update_stand_in(&mut self, live: Option<&Snapshot>) {
-        if self.saved.as_ref().is_none_or(|one| one.stand_in.is_none()) {
-            return;
-        }
         let scope = self.built_in_scope();
+        let is_connected = self.source_status.borrow().endpoint.is_some();
+        let now = self.now();
+        let Some(saved) = &mut self.saved else { return };
         let read = live.filter(|live| scope.is_some_and(|scope| scope.is_read(live)));
-        let keys = self.saved.as_mut().and_then(|saved| saved.keys(read));
-        self.machine.set_stand_in(self.now(), keys, live);
+        let keys = saved.keys(read, is_connected);
+        let before = std::mem::replace(&mut saved.served, keys.clone());
+        if before.is_some() || keys.is_some() {
+            self.machine.set_stand_in(now, keys, live);
+        }
+    }
+
+    /// Reacts to a lost or regained store.
+    pub(super) fn source_changed(&mut self, effects: &mut Vec<Effect>) {
+        let is_connected = self.source_status.borrow().endpoint.is_some();
+        let saved = self.saved.as_ref();
+        if saved.is_some_and(|saved| saved.stand_in.local.is_cut_off() == is_connected) {
+            let live = self.machine.snapshot().cloned();
+            self.update_stand_in(live.as_ref());
+            self.step(Input::Tick, effects);
+        }
     }
 
     pub(super) fn saved_changed(&mut self, effects: &mut Vec<Effect>) {
@@ -151,21 +213,23 @@ impl Runner {
         self.update_stand_in(live.as_ref());
         if let (Some(live), Some(saved)) = (&live, &self.saved) {
             // The node's name may have changed.
-            self.save_keys(saved.name, live);
+            self.save_keys(saved.name, saved.served.as_ref().unwrap_or(live));
         }
         self.step(Input::Tick, effects);
     }
 
-    /// Saves the keys that resource `name` is rendered from, if it is the built-in one and they are the store's own.
+    /// Saves the keys that resource `name` is rendered from, if it is the built-in one.
     pub(super) fn save_keys(&self, name: &str, keys: &Snapshot) {
         if let Some(saved) = &self.saved
             && saved.name == name
-            && saved.stand_in.is_none()
             && let Some(scope) = self.built_in_scope().filter(|scope| scope.is_read(keys))
         {
-            saved
-                .writer
-                .send((saved.origin.clone(), scope, keys.clone()));
+            let origin = Origin {
+                boots: saved.stand_in.local.boots().clone(),
+                node: saved.stand_in.local.node.clone(),
+                prefix: saved.prefix.clone(),
+            };
+            saved.writer.send((origin, scope, keys.clone()));
         }
     }
 }
@@ -228,15 +292,6 @@ impl Drop for Writer {
     }
 }
 
-/// Replaces the file, so that it survives a power cut. Only its owner may read it, because records hold password hashes.
 fn write(path: &Path, keys: &SavedKeys) -> io::Result<()> {
-    let staged = path.with_extension("json.new");
-    // If this fails, creating the file fails too.
-    let _ = std::fs::remove_file(&staged);
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(&staged)?;
-    file.write_all(&serde_json::to_vec(keys)?)?;
-    file.sync_all()?;
-    std::fs::rename(&staged, path)
+    agent::private_file::replace(path, &serde_json::to_vec(keys)?, SystemTime::now())
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use agent::process::Stat;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
@@ -218,17 +219,11 @@ async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
 
 /// Returns the process `pid` if it is a child of `parent`.
 fn child(pid: u32, parent: i32) -> Option<Child> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may contain anything. State and parent follow it; the start time is field 22 (proc(5)).
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    if fields.nth(1)?.parse() != Ok(parent) {
-        return None;
-    }
-    let started = fields.nth(17)?.parse().ok()?;
+    let stat = Stat::of(pid.cast_signed()).filter(|stat| stat.parent == parent)?;
     let title = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     Some(Child {
         pid,
-        started,
+        started: stat.started,
         title: String::from_utf8_lossy(&title)
             .trim_end_matches('\0')
             .to_owned(),

@@ -454,6 +454,7 @@ fn blank(id: &str, site: usize, number: u16) -> Container {
         published: BTreeMap::new(),
         network_mode: NetworkMode::Own,
         listening: None,
+        process: None,
         networks: vec![Network {
             name: "bridge".into(),
             v4: Some(Ipv4Addr::new(10, site, high, low)),

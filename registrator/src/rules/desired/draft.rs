@@ -142,6 +142,7 @@ impl Draft<'_> {
                 project: compose("project"),
                 service: compose("service"),
                 started_at: container.started_at.clone(),
+                process: container.process.clone(),
             }),
             updated_at: self.conditions.updated_at.to_owned(),
         };

@@ -87,6 +87,11 @@ impl Snapshot {
             .flat_map(|page| page.iter().map(|(key, entry)| (key, entry)))
     }
 
+    /// All keys with their values, in key order.
+    pub fn values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.iter().map(|(key, entry)| (&key[..], &entry.value[..]))
+    }
+
     /// Entries whose key is at least `start`, in key order. Finding the first costs O(log n).
     pub fn iter_from<'a>(
         &'a self,

@@ -1,0 +1,143 @@
+//! Fills the table from the saved copy, and keeps this host's unconfirmed containers out of the answers.
+//! `catalog::unconfirmed` has the rules.
+
+use std::time::Duration;
+
+use agent::process::{boot_id, is_running};
+use catalog::unconfirmed::{Boots, CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
+use store_client::mirror::Snapshot;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use crate::config::Config;
+use crate::copy::SavedCopy;
+use crate::follow::now_ms;
+use crate::handler::Handler;
+
+/// Keys with the values that the table must get.
+type Changes = Vec<(Vec<u8>, Vec<u8>)>;
+
+#[derive(Debug)]
+pub(crate) struct Local {
+    /// The keys of the saved copy, until the store has been read.
+    pub(crate) restored: Vec<String>,
+    records: Unconfirmed,
+    /// See [`Config::registered`].
+    registered: Option<watch::Receiver<Option<String>>>,
+    /// When the store was first read.
+    listed_at: Option<Instant>,
+    is_settled: bool,
+    checks_at: Instant,
+}
+
+impl Local {
+    /// `saved` is the copy and its age.
+    pub(crate) fn restore(
+        config: &Config,
+        handler: &Handler,
+        saved: Option<(SavedCopy, Duration)>,
+    ) -> Self {
+        let boots = saved.as_ref().map(|(copy, _)| &copy.origin.boots);
+        let mut local = Self {
+            restored: Vec::new(),
+            records: Unconfirmed::new(config.settings.node.clone(), boot_id(), boots),
+            registered: config.registered.clone(),
+            listed_at: None,
+            is_settled: false,
+            checks_at: Instant::now(),
+        };
+        // A registrator that has caught up shows that the store will answer at once.
+        let Some((copy, age)) = saved.filter(|_| !local.is_registered()) else {
+            return local;
+        };
+        let mut table = handler.table_mut();
+        for (key, value) in copy.keys {
+            let (name, value) = (key.as_bytes(), value.as_bytes());
+            table.record_change(name, Some(value));
+            local.records.restore(name, value, false);
+            local.restored.push(key);
+        }
+        for (key, value) in local.check() {
+            table.record_change(&key, Some(&value));
+        }
+        table.set_revision(copy.revision);
+        tracing::info!(
+            age_seconds = age.as_secs(),
+            "answering from the saved copy until the store has been read"
+        );
+        table.apply_pending(now_ms());
+        handler.freshness.restored(age);
+        local
+    }
+
+    pub(crate) fn boots(&self) -> Boots {
+        self.records.boots().clone()
+    }
+
+    /// Takes in the store's newest registrations, which the table already has.
+    pub(crate) fn read(&mut self, live: &Snapshot) -> Changes {
+        if self.listed_at.is_none() {
+            self.listed_at = Some(Instant::now());
+            self.records.list(live.values(), self.registered.is_some());
+            if self.is_registered() {
+                self.settle();
+            }
+        }
+        self.records
+            .retain(|key, value| live.get(key).is_some_and(|found| found.value == value));
+        let mut changes = self.check();
+        // An event may have put the same value again.
+        let all = self.records.records();
+        let down = all.filter(|(key, value)| live.get(key).is_some_and(|one| one.value != *value));
+        changes.extend(down.map(|(key, value)| (key.to_vec(), value)));
+        changes
+    }
+
+    pub(crate) fn connected(&mut self, is_connected: bool, live: &Snapshot) {
+        match is_connected {
+            true => self.records.regain_store(),
+            false => self.records.lose_store(live.values()),
+        }
+    }
+
+    /// Waits until a record must be served differently. Cancel-safe.
+    pub(crate) async fn changed(&mut self) -> Changes {
+        loop {
+            let (checks_at, is_watching) = (self.checks_at, self.records.is_watching());
+            let awaited = self.listed_at.filter(|_| !self.is_settled);
+            let confirmed = async {
+                let listed_at = awaited?;
+                match &mut self.registered {
+                    Some(node) => drop(node.wait_for(Option::is_some).await.ok()?),
+                    None => sleep_until(listed_at + LEASE_WAIT).await,
+                }
+                Some(())
+            };
+            tokio::select! {
+                // All arms only observe.
+                () = sleep_until(checks_at), if is_watching => {}
+                Some(()) = confirmed => self.settle(),
+                else => std::future::pending().await,
+            }
+            let changes = self.check();
+            if !changes.is_empty() {
+                return changes;
+            }
+        }
+    }
+
+    fn is_registered(&self) -> bool {
+        let registered = self.registered.as_ref();
+        registered.is_some_and(|node| node.borrow().is_some())
+    }
+
+    fn settle(&mut self) {
+        self.is_settled = true;
+        self.records.settle();
+    }
+
+    fn check(&mut self) -> Changes {
+        self.checks_at = Instant::now() + CHECK_INTERVAL;
+        self.records.check(is_running)
+    }
+}

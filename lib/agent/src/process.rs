@@ -1,0 +1,106 @@
+//! Tells one run of a process from every other, across reused PIDs and reboots. Reads `/proc` (proc(5)).
+
+use std::fs;
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime};
+
+/// Linux reports start times in hundredths of a second (`USER_HZ`).
+const TICK_MS: u64 = 10;
+
+/// The kernel's id of this boot; empty if it cannot be read.
+#[must_use]
+pub fn boot_id() -> &'static str {
+    static ID: LazyLock<String> =
+        LazyLock::new(|| fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default());
+    ID.trim()
+}
+
+/// The PID namespace of this process, such as `pid:[4026531836]`; empty if it cannot be read.
+#[must_use]
+pub fn namespace() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let link = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+        link.display().to_string()
+    });
+    &NAME
+}
+
+/// Fields of `/proc/PID/stat`.
+#[derive(Debug)]
+pub struct Stat {
+    pub name: String,
+    /// A zombie has ended; only its parent has not noticed.
+    pub has_ended: bool,
+    pub parent: i32,
+    pub group: i32,
+    /// Start time in clock ticks since boot.
+    pub started: u64,
+}
+
+impl Stat {
+    #[must_use]
+    pub fn of(pid: i32) -> Option<Self> {
+        let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        // The name may contain anything.
+        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
+        let mut fields = rest.split_whitespace();
+        Some(Self {
+            name: name.to_owned(),
+            has_ended: matches!(fields.next()?, "Z" | "X"),
+            parent: fields.next()?.parse().ok()?,
+            group: fields.next()?.parse().ok()?,
+            started: fields.nth(16)?.parse().ok()?,
+        })
+    }
+
+    /// The start time on today's wall clock.
+    #[must_use]
+    pub fn started_at(&self) -> Option<SystemTime> {
+        let uptime = fs::read_to_string("/proc/uptime").ok()?;
+        let uptime = Duration::try_from_secs_f64(uptime.split(' ').next()?.parse().ok()?).ok()?;
+        let since_boot = Duration::from_millis(self.started.saturating_mul(TICK_MS));
+        SystemTime::now().checked_sub(uptime.saturating_sub(since_boot))
+    }
+}
+
+/// Names the run of a process as `BOOT/NAMESPACE/PID/START`; `None` if it does not run.
+#[must_use]
+pub fn run_name(pid: i32) -> Option<String> {
+    let started = Stat::of(pid).filter(|stat| !stat.has_ended)?.started;
+    let (boot, namespace) = (boot_id(), namespace());
+    (!boot.is_empty()).then(|| format!("{boot}/{namespace}/{pid}/{started}"))
+}
+
+/// Whether the run that [`run_name`] named still lasts; `None` if it is not visible from this process.
+#[must_use]
+pub fn is_running(name: &str) -> Option<bool> {
+    let rest = name.strip_prefix(boot_id())?.strip_prefix('/')?;
+    let rest = rest.strip_prefix(namespace())?.strip_prefix('/')?;
+    let pid = rest.split_once('/')?.0.parse().ok()?;
+    match run_name(pid) {
+        Some(found) => Some(found == name),
+        // `hidepid` hides the processes of other users, and so the first one.
+        None => Stat::of(1).map(|_| false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_lasts_until_its_process_ends_and_is_unknown_elsewhere() {
+        let mut child = std::process::Command::new("sleep")
+            .arg("60")
+            .spawn()
+            .unwrap();
+        let name = run_name(child.id().cast_signed()).unwrap();
+        assert_eq!(is_running(&name), Some(true));
+        assert_eq!(is_running(&format!("{name}0")), Some(false));
+        assert_eq!(is_running(&name.replace(boot_id(), "other")), None);
+        assert_eq!(is_running(&name.replace(namespace(), "other")), None);
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(is_running(&name), Some(false));
+    }
+}

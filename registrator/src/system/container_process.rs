@@ -1,0 +1,24 @@
+//! Names the main process of a container, so that a reader of its record can tell whether that run still lasts.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use agent::process::{Stat, run_name};
+
+use crate::rules::container::Container;
+
+/// The longest time between the start of the process and the start time that the engine reports.
+const START_GAP_MAX: Duration = Duration::from_secs(2);
+
+/// `pid` is the engine's. Returns `None` if it names another process here, as in another PID namespace or on another host.
+pub(crate) fn name(pid: i64, container: &Container) -> Option<String> {
+    let pid = i32::try_from(pid).ok()?;
+    let name = run_name(pid)?;
+    let group = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    // A rootless engine may give its containers no cgroups.
+    let started_with_it = || {
+        let reported = UNIX_EPOCH + Duration::from_nanos(container.started_nanos?.try_into().ok()?);
+        let gap = reported.duration_since(Stat::of(pid)?.started_at()?);
+        Some(gap.unwrap_or_else(|early| early.duration()) < START_GAP_MAX)
+    };
+    (group.contains(&container.id) || started_with_it() == Some(true)).then_some(name)
+}
