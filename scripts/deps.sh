@@ -156,6 +156,7 @@ find_missing_for_tests() {
     have iptables || need "iptables" iptables
     { have setsid && have setpriv && have mount; } || need "setsid, setpriv and mount" util-linux mount
     { have ip && have tc; } || need "ip and tc" iproute2
+    have openssl || need openssl openssl
     # Like the other services, sshd is not left running.
     have sshd || need "the SSH server" openssh-server
     have ssh || need "the SSH client" openssh-client

@@ -38,7 +38,7 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
         let front = front::resolve(options, &config)
             .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
         tracing::info!("{}", front.front().summary());
-        Ok(config.with_built_in(Arc::new(front)))
+        Ok(config.with_own_sealing_key().with_built_in(Arc::new(front)))
     };
     Ok(crate::runtime()?.block_on(confd::run_config(config, add_proxy)))
 }

@@ -125,6 +125,9 @@ pub struct Proxy {
     /// The HTTPS address, like `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub https: Option<SocketAddr>,
+    /// The certificate of its local CA, in PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authority: Option<String>,
     /// Number of requests in flight for each drained instance.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub drained: BTreeMap<SocketAddr, usize>,

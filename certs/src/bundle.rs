@@ -3,14 +3,17 @@
 use std::fmt;
 
 use catalog::certificate::{Stored, VERSION};
+use ring::digest::{SHA256, digest};
 
 use crate::key::PrivateKey;
 use crate::leaf::Leaf;
 use crate::pem;
-use crate::sealing::{SealError, SealingKey};
+use crate::sealing::{SealError, SealingKey, hex};
 
 /// Longer than any chain in use. It ends a loop of certificates that sign each other.
 const ISSUERS_MAX: usize = 8;
+/// 128 bits rule out collisions.
+const ID_BYTES: usize = 16;
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct Bundle {
@@ -19,6 +22,8 @@ pub struct Bundle {
     pub chain: String,
     /// The file or the key in the store that it came from.
     pub origin: String,
+    /// A hash of chain and key, in hexadecimal digits. It names the proxy's file.
+    pub id: String,
     /// PEM.
     key: String,
 }
@@ -59,11 +64,14 @@ impl Bundle {
             return Err(BundleError::NoName);
         }
         let chain = std::iter::once(leaf).chain(issuers.iter().copied());
+        let (chain, key) = (String::from_iter(chain.map(Leaf::to_pem)), key.to_pem());
+        let hash = digest(&SHA256, format!("{chain}{key}").as_bytes());
         Ok(Self {
             leaf: leaf.clone(),
-            chain: chain.map(Leaf::to_pem).collect(),
+            chain,
             origin: origin.to_owned(),
-            key: key.to_pem(),
+            id: hex(&hash.as_ref()[..ID_BYTES]),
+            key,
         })
     }
 

@@ -1,8 +1,9 @@
 //! The certificates that front ends serve: reading them as people have them, choosing one for a host, and sealing their
 //! keys for the store. Knows no proxy and no store.
 //!
-//! Each module imports only from those before it: `pem`, `leaf`, `key`, `sealing`, `bundle`, `choice`, `folder`.
+//! Each module imports only from those before it: `pem`, `leaf`, `key`, `sealing`, `bundle`, `choice`, `folder`, `authority`, `supply`.
 
+pub mod authority;
 pub mod bundle;
 pub mod choice;
 pub mod folder;
@@ -10,7 +11,9 @@ mod key;
 pub mod leaf;
 mod pem;
 pub mod sealing;
+pub mod supply;
 
 pub use bundle::Bundle;
 pub use leaf::Leaf;
 pub use sealing::SealingKey;
+pub use supply::Supply;

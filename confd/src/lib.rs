@@ -21,4 +21,6 @@ pub use cli::program::run as run_config;
 pub use daemon::run::{Agent, StartError};
 pub use daemon::status::Status;
 pub use settings::built_in::BuiltIn;
-pub use settings::config::{Args, BackendKind, Config, ConfigError};
+pub use settings::config::{
+    Args, BackendKind, CertificateArgs, Config, ConfigError, own_sealing_key,
+};

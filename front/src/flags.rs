@@ -22,8 +22,7 @@ pub struct FrontArgs {
     /// from 8080 and 8443]
     #[arg(long, value_name = "HOST:PORT", env = "CONFD_PROXY_LISTEN")]
     pub proxy_listen: Option<String>,
-    /// Folder with PEM certificates and their keys; hosts with a certificate are served over HTTPS, and HTTP redirects
-    /// to it
+    /// Folder with certificates and their keys; HTTP redirects to HTTPS for the hosts that have one
     #[arg(long, value_name = "FOLDER", env = "CONFD_PROXY_CERTS")]
     pub proxy_certs: Option<PathBuf>,
     /// Leave the proxy running when muster stops; the next start adopts it
@@ -105,6 +104,7 @@ impl FrontArgs {
             listen_tls,
             keep: self.proxy_keep,
             certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
+            wants_https: false,
             trusted_proxies,
             requests,
         }))

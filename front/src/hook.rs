@@ -15,7 +15,7 @@ use crate::process::Process;
 use crate::proxy::NAME;
 use crate::setup::Service;
 use crate::supervisor::Supervisor;
-use crate::{certificates, output, refusals};
+use crate::{output, refusals};
 
 impl BuiltIn for Service {
     fn name(&self) -> &'static str {
@@ -40,27 +40,17 @@ impl BuiltIn for Service {
     }
 
     fn resource(&self) -> Result<(String, Sources), String> {
-        let found = self
-            .inputs()
-            .map(|folder| certificates::load(folder, &self.front.folder));
-        let found = found
-            .transpose()
-            .map_err(|error| format!("read the certificates of --proxy-certs: {error}"))?;
-        for fault in found.iter().flat_map(|found| &found.faults) {
-            tracing::warn!("skipping certificate: {fault}");
-        }
         let page = self.front.requests.write_page(&self.front.folder);
         page.map_err(|error| format!("copy the page of --proxy-503-page: {error}"))?;
-        Ok(self.front.resource_with(found.as_ref()))
+        Ok(self.front.resource())
     }
 
-    fn inputs(&self) -> Option<&Path> {
-        self.front.tls.as_ref().map(|(_, folder)| folder.as_path())
+    fn certificates(&self) -> Option<&Path> {
+        self.certificates.as_deref()
     }
 
     fn addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
-        let tls = self.front.tls.as_ref();
-        (self.front.listen(), tls.map(|(listen, _)| listen.address))
+        (self.front.listen(), self.front.listen_tls())
     }
 
     fn started(&self) {

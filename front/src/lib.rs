@@ -1,9 +1,8 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `certificates`, `refusals`, `output`, `folder`, `ports`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `output`, `folder`, `ports`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
 
-mod certificates;
 mod flags;
 mod folder;
 mod hook;
@@ -18,5 +17,5 @@ mod supervisor;
 
 pub use flags::{FrontArgs, RequestArgs};
 pub use ports::Wanted;
-pub use proxy::{Front, ProxyOptions};
+pub use proxy::{Front, NAME, ProxyOptions};
 pub use setup::{FrontError, Service, resolve, stop};

@@ -76,13 +76,13 @@ impl Process {
         is_running.then_some(found)
     }
 
-    /// Whether a reload is enough to make it the proxy that `front` describes.
+    /// Whether a reload is enough to make it the proxy that `front` describes. A reload opens further addresses.
     pub(crate) fn serves(&self, front: &Front) -> bool {
         // A master that is shutting down has closed its ports.
         self.has_master()
             && !self.sockets.iter().all(is_free)
             && self.identity == identity(front)
-            && self.sockets == front.sockets()
+            && self.sockets.iter().all(|one| front.sockets().contains(one))
     }
 
     fn has_master(&self) -> bool {

@@ -10,12 +10,11 @@ use confd::render::engine::{Sources, shell_quote};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-use crate::certificates::Certificates;
 use crate::ports::{Listen, Wanted};
 use crate::requests::{RequestOptions, Requests};
 
 /// Name of the resource.
-pub(crate) const NAME: &str = "proxy";
+pub const NAME: &str = "proxy";
 /// How long requests in flight may take to finish at shutdown.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit of a check or a reload. Thousands of routes on a busy host take long, and a timeout would roll them back.
@@ -59,8 +58,10 @@ pub struct ProxyOptions {
     pub listen_tls: Option<Wanted>,
     /// Whether the proxy keeps running after a shutdown.
     pub keep: bool,
-    /// Folder with certificates and their keys. Without it the proxy serves only HTTP.
+    /// Folder with certificates and their keys.
     pub certificates: Option<PathBuf>,
+    /// Opens the HTTPS port although only an HTTP address is given.
+    pub wants_https: bool,
     /// The senders whose forwarding headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     pub(crate) requests: RequestOptions,
@@ -75,8 +76,8 @@ pub struct Front {
     pub(crate) folder: PathBuf,
     /// HTTP address.
     pub(crate) listen: Listen,
-    /// HTTPS address and certificate folder.
-    pub(crate) tls: Option<(Listen, PathBuf)>,
+    /// HTTPS address.
+    pub(crate) tls: Option<Listen>,
     /// The senders whose forwarding headers are believed.
     pub(crate) trusted_proxies: Vec<IpNet>,
     pub(crate) requests: Requests,
@@ -98,8 +99,7 @@ impl Front {
             .fallback_reason
             .as_ref()
             .map(|reason| format!(" ({reason})"));
-        let tls = self.tls.as_ref();
-        let tls = tls.map(|(address, _)| format!(" and https://{address}"));
+        let tls = self.tls.map(|address| format!(" and https://{address}"));
         format!(
             "{} serves routes at http://{}{}{}",
             self.proxy.name(),
@@ -114,10 +114,14 @@ impl Front {
         self.listen.address
     }
 
+    #[must_use]
+    pub fn listen_tls(&self) -> Option<SocketAddr> {
+        self.tls.map(|listen| listen.address)
+    }
+
     /// All addresses that the proxy may listen on.
     pub(crate) fn sockets(&self) -> Vec<SocketAddr> {
-        let tls = self.tls.as_ref().map(|(listen, _)| *listen);
-        let all = [Some(self.listen), tls]
+        let all = [Some(self.listen), self.tls]
             .into_iter()
             .chain(self.requests.proxy_protocol);
         all.flatten().flat_map(Listen::all).collect()
@@ -199,7 +203,7 @@ impl Front {
     }
 
     /// Generates the text of the resource file, and returns it with its templates.
-    pub(crate) fn resource_with(&self, certificates: Option<&Certificates>) -> (String, Sources) {
+    pub(crate) fn resource(&self) -> (String, Sources) {
         let (shipped, name, template) = match self.proxy {
             Proxy::Nginx => (
                 include_str!("../../templates/nginx/nginx.yaml"),
@@ -228,11 +232,9 @@ impl Front {
             .iter()
             .map(ToString::to_string)
             .collect();
-        if let (Some((address, _)), Some(certificates)) = (&self.tls, certificates) {
+        if let Some(address) = self.tls {
             vars["listen_tls"] = address.to_json();
             vars["tls_port"] = json!(address.address.port());
-            vars["certificates"] = certificates.to_json();
-            vars["certificates_folder"] = json!(certificates.folder);
         }
         let pid_file = self.pid_file();
         match self.proxy {
@@ -253,11 +255,6 @@ impl Front {
                 if let Some(fields) = resource.as_object_mut() {
                     fields.remove("check_cmd");
                     fields.remove("reload_cmd");
-                }
-                // Routes were validated; certificates were not, and a bad one would keep nginx from starting.
-                if self.tls.is_some() {
-                    resource["check_cmd"] =
-                        json!(format!("{} -t -q -c {{{{src}}}}", self.program()));
                 }
             }
             Proxy::Haproxy => {
@@ -301,7 +298,7 @@ mod tests {
                 requests: Requests::default(),
                 fallback_reason: Some("port 80 is taken".to_owned()),
             };
-            let (text, sources) = front.resource_with(None);
+            let (text, sources) = front.resource();
             let resource = resource::parse("proxy.yaml", &text, &Defaults::default()).unwrap();
             assert_eq!(resource.warnings, [""; 0]);
             assert!(sources.contains_key(&resource.src));

@@ -79,6 +79,8 @@ pub struct Service {
     pub(crate) front: Front,
     pub(crate) folder: Folder,
     pub(crate) ports: Ports,
+    /// The folder of `--proxy-certs`.
+    pub(crate) certificates: Option<PathBuf>,
     /// The proxy that an earlier run left.
     pub(crate) found: Option<Process>,
     /// Whether `found` keeps serving. Otherwise it is replaced once the new configuration is ready.
@@ -111,12 +113,16 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     let (proxy, program) = known.next().ok_or_else(missing)?;
     let folder = Folder::lock(config.state_dir.as_deref())?;
     if let Some(certificates) = &options.certificates {
-        std::fs::read_dir(certificates).map_err(|source| FrontError::Certificates {
+        let readable = match certificates.is_file() {
+            true => std::fs::File::open(certificates).map(drop),
+            false => std::fs::read_dir(certificates).map(drop),
+        };
+        readable.map_err(|source| FrontError::Certificates {
             folder: certificates.clone(),
             source,
         })?;
     }
-    let found = find(folder.path());
+    let mut found = find(folder.path());
     let held = found.as_ref().map(|found| found.sockets.clone());
     let mut ports = Ports::load(config.state_dir.as_deref(), held.unwrap_or_default());
     let mut choose = |scheme, wanted| {
@@ -124,10 +130,13 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         chosen.map_err(|(address, source)| FrontError::Listen { address, source })
     };
     let listen = choose(Scheme::Http, options.listen)?;
-    let tls = match &options.certificates {
-        Some(folder) => Some((choose(Scheme::Https, options.listen_tls)?, folder.clone())),
-        None => None,
-    };
+    let has_https = options.listen.is_none()
+        || options.listen_tls.is_some()
+        || options.wants_https
+        || options.certificates.is_some()
+        || !config.private_domains.is_empty();
+    let tls = has_https.then(|| choose(Scheme::Https, options.listen_tls));
+    let tls = tls.transpose()?;
     let nginx = (proxy == Proxy::Nginx).then_some(program.as_path());
     let mut requests = Requests::detect(&options.requests, nginx);
     for scheme in [Scheme::Http, Scheme::Https] {
@@ -152,8 +161,14 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         fallback_reason: ports.reason(),
         program,
     };
+    let is_adopted = found.as_ref().is_some_and(|found| found.serves(&front));
+    if let Some(found) = found.as_mut().filter(|_| is_adopted) {
+        // Its first reload opens the new ones.
+        found.sockets = front.sockets();
+    }
     Ok(Service {
-        is_adopted: found.as_ref().is_some_and(|found| found.serves(&front)),
+        is_adopted,
+        certificates: options.certificates.clone(),
         keep: options.keep,
         front,
         folder,

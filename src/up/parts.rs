@@ -3,10 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::route::Tls;
 use confd::decide::agent::Phase;
+use confd::render::reads::HttpsRead;
 use registrator::decide::status::ANY_HOST;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use store_server::lifecycle::server::Server;
@@ -41,6 +44,7 @@ pub(crate) struct Parts {
     example: &'static str,
     /// Port of the proxy that confd runs.
     front: Option<u16>,
+    front_tls: Option<u16>,
 }
 
 impl Parts {
@@ -55,6 +59,7 @@ impl Parts {
             notes: settings.notes.clone(),
             example: settings.example(),
             front: settings.front_port(),
+            front_tls: settings.front_tls_port(),
         };
         match parts.start_all(settings).await {
             Ok(()) => Ok(parts),
@@ -192,6 +197,13 @@ impl Parts {
         registrator && confd && dns.is_none_or(|(_, status)| status.borrow().ready)
     }
 
+    /// What the built-in proxy serves over HTTPS.
+    fn https(&self) -> Option<Arc<HttpsRead>> {
+        let status = self.confd.as_ref()?.1.borrow();
+        let proxy = status.resources.iter().find(|one| one.name == front::NAME);
+        proxy?.routing.as_ref()?.read.https.clone()
+    }
+
     /// Collects the status of all components.
     pub(crate) async fn board(&self) -> StatusBoard {
         let mut board = StatusBoard {
@@ -204,7 +216,8 @@ impl Parts {
         if let Some((_, status, _)) = &self.registrator {
             add_registrator(&mut board, &status.borrow());
             if let Some(port) = self.front {
-                board.routes = addresses(&status.borrow(), port);
+                let https = self.front_tls.zip(self.https());
+                board.routes = addresses(&status.borrow(), port, https.as_ref());
             }
         }
         if let Some((_, status, location)) = &self.confd {
@@ -292,22 +305,36 @@ async fn add_store(board: &mut StatusBoard, server: &Server, data: &str) {
     });
 }
 
-/// Maps the URL of each route to its service.
-fn addresses(status: &RegistratorStatus, port: u16) -> BTreeMap<String, String> {
-    let port = match port {
-        80 => String::new(),
-        port => format!(":{port}"),
-    };
-    let routes = status.routes().into_iter();
-    routes
-        .map(|(route, service)| {
-            let host = match route.host.as_str() {
-                ANY_HOST => "localhost",
-                host => host,
-            };
-            (format!("http://{host}{port}{}", route.path), service)
-        })
-        .collect()
+/// Maps the URLs of each route to its service. `https` has the HTTPS port. A route that redirects has no URL for HTTP.
+fn addresses(
+    status: &RegistratorStatus,
+    port: u16,
+    https: Option<&(u16, Arc<HttpsRead>)>,
+) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for (route, service) in status.routes() {
+        let host = match route.host.as_str() {
+            ANY_HOST => "localhost",
+            host => host,
+        };
+        let url = |scheme, port, default| match port == default {
+            true => format!("{scheme}://{host}{}", route.path),
+            false => format!("{scheme}://{host}:{port}{}", route.path),
+        };
+        let secure = https.and_then(|(port, https)| Some((*port, *https.hosts.get(host)?)));
+        let redirects = secure.is_some_and(|(_, is_real)| match route.options.tls {
+            Tls::Auto => is_real && route.host != ANY_HOST,
+            Tls::Optional => false,
+            Tls::Required => true,
+        });
+        if let Some((port, _)) = secure {
+            all.insert(url("https", port, 443), service.clone());
+        }
+        if !redirects {
+            all.insert(url("http", port, 80), service);
+        }
+    }
+    all
 }
 
 fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatus) {

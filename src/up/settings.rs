@@ -110,10 +110,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", requires = "proxy")]
     pub(crate) proxy_listen: Option<String>,
 
-    /// Folder with certificates (PEM, each with its key); hosts that have one are served over HTTPS, with a redirect
-    /// from HTTP
+    /// Folder with certificates and their keys; HTTP redirects to HTTPS for the hosts that have one
     #[arg(long, value_name = "FOLDER", requires = "proxy")]
     pub(crate) proxy_certs: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(crate) certificates: confd::CertificateArgs,
 
     /// Leave the proxy running when muster stops; the next start adopts it
     #[arg(long, requires = "proxy")]
@@ -200,6 +202,10 @@ impl Settings {
         Some(self.front.as_ref()?.front().listen().port())
     }
 
+    pub(crate) fn front_tls_port(&self) -> Option<u16> {
+        Some(self.front.as_ref()?.front().listen_tls()?.port())
+    }
+
     /// An example command that starts a first service.
     pub(crate) fn example(&self) -> &'static str {
         let is_internal = self
@@ -253,7 +259,7 @@ impl Settings {
             .transpose()?
             .flatten();
         notes.extend(front.as_ref().map(|front| front.front().summary()));
-        let confd = match &front {
+        let mut confd = match &front {
             Some(front) => confd.map(|config| config.with_built_in(front.clone())),
             None => confd,
         };
@@ -261,6 +267,13 @@ impl Settings {
             Some(listen) => Some(dns(args, listen, &data_dir, &connection)?),
             None => None,
         };
+        // Last, so that a refused flag creates nothing.
+        if args.certificates.key_file().is_none() && (store.is_some() || confd.is_some()) {
+            let key = confd::own_sealing_key(&data_dir);
+            if let Some(config) = &mut confd {
+                config.sealing_key = key;
+            }
+        }
         Ok(Self {
             data_dir,
             store,
@@ -363,6 +376,7 @@ fn confd(
         connection: connection.clone(),
         confdir: Some(args.confdir.clone()),
         state_dir: Some(data_dir.join("confd")),
+        certificates: args.certificates.clone(),
         ..confd::Args::default()
     };
     let config = flags

@@ -14,9 +14,9 @@ vars:
   # only the requests that no other route takes.
   routes:
     - {host: _, path: /, service: web}
-  # Hosts with a certificate are served over HTTPS, and HTTP redirects to it. Each file holds a certificate and its key, and
-  # haproxy loads every file in the folder.
+  # HTTPS. With `confd --sealing-key`, hosts get the certificates in the store, and private names those of the local CA.
   #   listen_tls: ["*:443", "[::]:443"]
+  # Files of your own take precedence. Each holds a certificate and its key, and haproxy loads every file in the folder.
   #   certificates: [{names: [shop.example.com, "*.shop.example.com"], file: /etc/haproxy/certs/shop.pem}]
   #   certificates_folder: /etc/haproxy/certs
   balance: roundrobin
@@ -35,6 +35,8 @@ vars:
   access_log: ""
   # confd writes the map of the claimed routes into this folder next to `dest`. Each resource needs its own.
   map_folder: muster-maps
+  # The same for the certificates that confd provides, and their keys.
+  certificate_folder: muster-certs
   # How long a connection may stay open after a reload.
   hard_stop_after: 60s
   # Admin socket, used to add and remove servers without a reload. Empty disables it.

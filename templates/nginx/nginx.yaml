@@ -13,8 +13,9 @@ vars:
   # Maps hosts and paths to services. The host "_" matches every other host.
   routes:
     - {host: _, path: /, service: web}
-  # Hosts with a certificate are served over HTTPS, and HTTP redirects to it. Each file holds a certificate and its key.
+  # HTTPS. With `confd --sealing-key`, hosts get the certificates in the store, and private names those of the local CA.
   #   listen_tls: [0.0.0.0:443, "[::]:443"]
+  # Files of your own take precedence. Each holds a certificate and its key.
   #   certificates: [{names: [shop.example.com, "*.shop.example.com"], file: /etc/ssl/private/shop.pem}]
   # How HTTP/2 is enabled: "listen", or "directive" from nginx 1.25.1, which warns of the former. Empty disables it, and gRPC.
   http2: listen
@@ -46,6 +47,8 @@ vars:
   temp_dir: ""
   # confd writes the password files of protected routes into this folder next to `dest`. Each resource needs its own.
   auth_folder: muster-auth
+  # The same for certificates and their keys.
+  certificate_folder: muster-certs
 check_cmd: nginx -t -q -c {{src}}
 # `nginx -s reload` exits with 0 even if nginx then refuses the configuration, hence the check before.
 reload_cmd: nginx -s reload

@@ -20,6 +20,7 @@ use super::{MUSTER, echo};
 
 /// The names of the one certificate.
 const CERTIFIED: [&str; 3] = ["secure.test", "one.wild.test", "localhost"];
+pub(super) const SEALING_KEY: &str = "the sealing key of all front ends in the tests";
 pub(super) const UNAVAILABLE_PAGE: &str = "<h1>Back in $5 \"minutes\"</h1>";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,10 @@ pub(super) struct Front {
     pub(super) tls: SocketAddr,
     /// With `is_configured`, the address that expects the PROXY protocol.
     pub(super) balanced: SocketAddr,
+    /// The status server of a built-in proxy's confd.
+    pub(super) status: SocketAddr,
     pub(super) process: Process,
+    command: Command,
     pub(super) store: Store,
     folder: Confdir,
 }
@@ -81,6 +85,7 @@ impl Front {
             [pair.certificate, pair.key].map(|file| std::fs::read_to_string(file).unwrap());
         std::fs::create_dir(home.join("certificates")).unwrap();
         folder.write("certificates/all.pem", &bundle.concat());
+        folder.write("sealing.key", SEALING_KEY);
         folder.write("page.html", UNAVAILABLE_PAGE);
         let addresses = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
         let mut command = match kind {
@@ -88,23 +93,42 @@ impl Front {
             Kind::Shipped(proxy) => shipped(proxy, &folder, &store, addresses, is_configured),
             _ => built_in(kind, home, &store, addresses, is_configured),
         };
-        let mut process = Process::spawn(format!("{kind:?}"), &mut command);
+        let status = SocketAddr::from(([127, 0, 0, 1], port::free()));
+        command.env("CONFD_LISTEN", status.to_string());
         let [plain, tls, balanced] = addresses;
+        let mut front = Self {
+            plain,
+            tls,
+            balanced,
+            status,
+            process: Process::spawn(format!("{kind:?}"), &mut command),
+            command,
+            store,
+            folder,
+        };
+        front.wait_for_routes();
+        front
+    }
+
+    fn wait_for_routes(&mut self) {
+        let process = &mut self.process;
         wait::until("the routes", wait::LONG, || {
             assert_eq!(process.exited(), None, "{}", process.tail());
-            match http::get_from(plain, "last.test", "/").map(|response| response.status) {
+            match http::get_from(self.plain, "last.test", "/").map(|response| response.status) {
                 Ok(200) => Ok(()),
                 other => Err(format!("{other:?}: {}", process.tail())),
             }
         });
-        Self {
-            plain,
-            tls,
-            balanced,
-            process,
-            store,
-            folder,
-        }
+    }
+
+    pub(super) fn end(&mut self) {
+        self.process.signal(Signal::TERM);
+        self.process.wait_exit(wait::LONG);
+    }
+
+    pub(super) fn start_again(&mut self) {
+        self.process = Process::spawn("the front end", &mut self.command);
+        self.wait_for_routes();
     }
 
     pub(super) fn file(&self, name: &str) -> PathBuf {
@@ -222,6 +246,7 @@ fn built_in(
     let mut command = Command::new("prlimit");
     command.args(["--nofile=1024:", MUSTER, "confd", "--proxy", kind.proxy()]);
     command.args(["--endpoints", &store.endpoint(), "--state-dir", "state"]);
+    command.args(["--sealing-key", "sealing.key"]);
     command.args(["--proxy-listen", &format!("{plain},{tls}"), "--proxy-certs"]);
     command.arg(home.join("certificates")).current_dir(home);
     if is_configured {
@@ -264,7 +289,9 @@ fn render(name: &str, folder: &Confdir, store: &Store, vars: &Value) -> PathBuf 
     folder.write(&format!("templates/{template}"), &read(template));
     folder.write("conf.d/front.yaml", &resource.to_string());
     let once = Agent::confd(MUSTER, folder.path(), &store.endpoint()).with(&["--onetime"]);
-    let output = once.command().output().unwrap();
+    let key = folder.path().join("sealing.key");
+    let output = once.command().arg("--sealing-key").arg(key).output();
+    let output = output.unwrap();
     assert!(
         output.status.success(),
         "{}",

@@ -106,12 +106,16 @@ fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
         "--proxy",
         "nginx",
         "--proxy-listen",
-        &proxy.to_string(),
+        &format!("{proxy},127.0.0.1:{}", port::free()),
     ];
     let mut confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint())
         .with(&flags)
         .started();
     becomes(proxy, "a.test", "/api", 200);
+    confd.process().wait_line(
+        "grant-permission ROLE read /muster/certificates/served/ --prefix",
+        wait::LONG,
+    );
     confd.process().wait_line(
         "grant-permission ROLE read /muster/routes/ --prefix",
         wait::LONG,

@@ -105,6 +105,32 @@ fn confd_keeps_haproxy_serving_through_restarts() {
     restarts(Shape::Confd, "haproxy");
 }
 
+#[test]
+fn an_adopted_proxy_opens_a_new_https_port_unnoticed() {
+    for proxy in PROXIES {
+        let mut site = Site::new(Shape::Up, proxy);
+        site.start(&[KEEP]);
+        let master = site.master();
+        let tls = SocketAddr::from(([127, 0, 0, 1], port::free()));
+        site.listen = format!("{},{tls}", site.address);
+        assert_unnoticed(&site.drill("restart with an HTTPS port", |site| {
+            site.end(Signal::TERM);
+            site.start(&[]);
+            site.follows("one");
+        }));
+        assert_eq!(site.master(), master);
+        let key = certs::SealingKey::read(&site.state().with_file_name("sealing.key"));
+        let authority = certs::authority::certificate(&key.expect("a key"), &[]);
+        let file = site.state().join("ca.pem");
+        std::fs::write(&file, authority.expect("signed")).expect("written");
+        let answer = curl(&file, &format!("https://{HOST}/"), tls);
+        assert_eq!(answer.as_deref(), Ok("ok 200"));
+        let url = format!("https://{HOST}:{}/", tls.port());
+        let muster = site.muster.as_mut().expect("it runs");
+        muster.wait_line(&url, wait::LONG);
+    }
+}
+
 fn starts_without_the_store(proxy: &'static str) {
     let mut site = Site::new(Shape::Confd, proxy);
     let folder = tempfile::tempdir().expect("a folder");

@@ -6,6 +6,7 @@ mod echo;
 mod fronts;
 mod held;
 mod hosts;
+mod https;
 mod life_cycle;
 mod login_service;
 mod options;
@@ -493,7 +494,7 @@ fn certificates_are_served_by(proxy: &str) {
     });
     let led = format!("301 https://{}:{port}/x", host("one"));
     assert!(over_http.ends_with(&led), "{over_http}");
-    // Without a certificate it stays as it is; with one it changes.
+    // Without a certificate in the folder, HTTP is served.
     gets("http", "two", fixture.proxy, &format!("{answer} 200"));
     issue("two", &host("two"));
     gets("https", "two", tls, &format!("{answer} 200"));
@@ -503,14 +504,6 @@ fn certificates_are_served_by(proxy: &str) {
         0,
         &["ok certificate", "200 OK through https://"],
     );
-
-    // The proxy refuses a certificate with another one's key, and serves on.
-    let key = certificates.join("two.key");
-    std::fs::copy(certificates.join("one.key"), &key).expect("copied");
-    fixture.prints(&["routes", &host("two")], 0, &["stale"]);
-    fixture.prints(&["explain", &host("two")], 1, &["FAILED check"]);
-    gets("https", "two", tls, &format!("{answer} 200"));
-    issue("two", &host("two"));
 
     // One path of a host may stay open to HTTP.
     let spec = Spec::of("muster-demo-web").label("muster.route", &format!("{}/x", host("one")));

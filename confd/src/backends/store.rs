@@ -3,11 +3,12 @@
 //! Every successful read is complete: the store denies a range unless the user may read all of it (etcd documentation,
 //! "Role-based access control"), and marks unfinished pages with `more`. An open watch stays correct when permissions
 //! are revoked. A denied range keeps its last known keys until access returns, while the others are still mirrored.
-//! The locks of routes are optional: their denial is no error of the source, and the render reports it.
+//! The locks of routes and the certificates are optional: their denial is no error of the source, and the render reports it.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use catalog::certificate::SERVED_PREFIX;
 use catalog::route::lock;
 use futures::future::OptionFuture;
 use store_client::backoff::Backoff;
@@ -230,7 +231,9 @@ impl Follower {
 }
 
 fn is_optional(range: &KeyRange) -> bool {
-    *range == KeyRange::prefix(lock::PREFIX.as_bytes())
+    [lock::PREFIX, SERVED_PREFIX]
+        .iter()
+        .any(|prefix| *range == KeyRange::prefix(prefix.as_bytes()))
 }
 
 /// The prefix of a range, with a trailing slash if the range is a path's subtree.

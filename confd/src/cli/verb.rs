@@ -129,7 +129,7 @@ pub(crate) async fn snapshot(
     let valid = compiled_resources.values().flatten();
     let ranges = valid
         .flat_map(|compiled| for_each::ranges(&compiled.resource))
-        .chain(layers::lock_range(
+        .chain(layers::optional_ranges(
             config,
             compiled_resources.values().flatten(),
         ))

@@ -70,8 +70,12 @@ impl Announcement {
         let first = summarizer.summary(&status.borrow_and_update());
         let (sender, summary) = watch::channel(first);
         let proxies = Proxies::new(config.built_in.clone(), connect.endpoints.first().cloned());
+        let authority = config.sealing_key.clone();
+        let authority = authority.map(|key| (key, config.private_domains.clone()));
         let updater = tokio::spawn(async move {
             summarizer.proxies = proxies.await;
+            summarizer.proxies.authority = authority
+                .and_then(|(key, domains)| certs::authority::certificate(&key, &domains).ok());
             loop {
                 tokio::select! {
                     // Safe to cancel: the status stays in its channel.

@@ -4,6 +4,7 @@
 //! and the status server share one dedicated thread: a change passes through three tasks, and waking another thread for
 //! each would cost more than their work.
 
+mod certificates;
 mod config_watcher;
 pub(crate) mod copies;
 mod drain;
@@ -36,6 +37,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::certificates::CertificateWatch;
 use self::config_watcher::ConfigWatcher;
 pub use self::error::StartError;
 use self::exec::ExecService;
@@ -133,14 +135,7 @@ impl Agent {
                 // Watch before loading, so that no change is missed.
                 let watcher = match config.onetime {
                     true => ConfigWatcher::disabled(),
-                    false => ConfigWatcher::watch(
-                        &config.confdir,
-                        config.config_file(),
-                        config
-                            .built_in
-                            .as_ref()
-                            .and_then(|built_in| built_in.inputs()),
-                    ),
+                    false => ConfigWatcher::watch(&config.confdir, config.config_file()),
                 };
                 let compiled_resources = match load(&config) {
                     Ok(compiled_resources) => compiled_resources,
@@ -260,6 +255,7 @@ struct Runner {
     settings_problem: Option<String>,
     /// The saved keys of the built-in service.
     saved: Option<Saved>,
+    certificates: CertificateWatch,
 }
 
 impl Runner {
@@ -303,6 +299,7 @@ impl Runner {
                 machine.adopt_service();
             }
         }
+        let certificates = CertificateWatch::start(&config);
         Self {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
             machine,
@@ -310,7 +307,7 @@ impl Runner {
                 Arc::new(disk::OsDisk),
                 Arc::new(state),
                 generations,
-                globals(&config),
+                host::globals_with(&config, certificates.supply.clone()),
                 config.keep_stage_file,
                 config.accept_loss,
                 config.noop,
@@ -329,6 +326,7 @@ impl Runner {
             source_status: watch::channel(FeedStatus::default()).1,
             problems,
             settings_problem: None,
+            certificates,
         }
     }
 
@@ -376,6 +374,11 @@ impl Runner {
                 () = sleep_until(deadline) => self.step(Input::Tick, &mut effects),
                 // Only observes.
                 () = saved_keys::changed(&mut self.saved) => self.saved_changed(&mut effects),
+                // A change stays pending until received.
+                () = self.certificates.changed() => {
+                    self.machine.certificates_changed(self.now());
+                    self.step(Input::Tick, &mut effects);
+                }
                 // A change stays pending until received.
                 () = watcher.changed() => {
                     watcher.refresh();
@@ -517,8 +520,8 @@ impl Runner {
             .jobs
             .compiled_resources()
             .flat_map(|compiled| compiled.resource.scope().ranges());
-        let locks = layers::lock_range(&self.config, self.jobs.compiled_resources());
-        let ranges = ranges.chain(self.instances.ranges()).chain(locks);
+        let optional = layers::optional_ranges(&self.config, self.jobs.compiled_resources());
+        let ranges = ranges.chain(self.instances.ranges()).chain(optional);
         let ranges = KeyRange::normalise(ranges.collect());
         let inputs: BTreeMap<_, _> = compiled_resources
             .into_iter()

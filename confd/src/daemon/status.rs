@@ -1,6 +1,7 @@
 //! The agent's status, as shown by `muster up`, `/status` and `/metrics`.
 //! `run/publish.rs` builds it.
 
+mod certificates;
 mod fork;
 
 use std::collections::BTreeMap;
@@ -287,6 +288,8 @@ impl Status {
                 times.sum.as_secs_f64(),
             );
         }
+        let now = super::run::unix_time().as_secs().cast_signed();
+        self.add_certificate_metrics(&mut text, now);
         self.add_fork_metrics(&mut text);
         text.text()
     }

@@ -4,6 +4,7 @@
 //! `reconciler.rs` runs the passes of one resource, and `groups.rs` combines the reloads of resources that share a
 //! service.
 
+mod changes;
 mod durations;
 mod exec;
 mod fault;
@@ -15,8 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use store_client::mirror::{Change, Event, KeyState, Snapshot};
+use store_client::mirror::{Event, Snapshot};
 
 pub use self::durations::Durations;
 use self::exec::Exec;
@@ -397,27 +397,6 @@ impl Machine {
                 && self.broken.is_empty()
                 && self.reconcilers.values().all(is_complete),
         )
-    }
-
-    /// The keys of the current snapshot that are missing from `listing`, as deletions.
-    fn deleted_keys(&self, listing: &Snapshot) -> Vec<Change> {
-        let before = self.snapshot.iter().flat_map(Snapshot::iter);
-        let gone = before.filter(|(key, _)| listing.get(key).is_none());
-        let change = |(key, entry): (&Bytes, &KeyState)| Change {
-            key: key.clone(),
-            before: Some(entry.clone()),
-            after: None,
-        };
-        gone.map(change).collect()
-    }
-
-    fn on_store_event(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
-        for (name, reconciler) in &mut self.reconcilers {
-            reconciler.on_key_changed(now, changes);
-            reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
-        }
-        self.snapshot = Some(snapshot);
-        self.is_partial = false;
     }
 
     fn resources(

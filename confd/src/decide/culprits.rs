@@ -1,4 +1,5 @@
-//! Pure: Finds the routes for which a proxy rejects its file, and remembers them until they change.
+//! Pure: Finds the routes for which a proxy rejects its file, and remembers them until they change. A certificate from
+//! the folder or the store is suspected like a route.
 //!
 //! A search first looks for a file that passes: without the routes that changed since the last good file, else without
 //! any. It then admits those routes again, and halves each group that fails. One new bad route takes two checks.
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use crate::render::left_out::{Fingerprints, Form, LeftOut};
+use crate::render::left_out::{CERTIFICATE, Fingerprints, Form, LeftOut};
 
 /// 100 checks find at least four culprits among 10,000 routes. The routes that remain untested are left out of one file,
 /// and the next search continues with them.
@@ -22,7 +23,7 @@ pub(crate) struct Culprits {
     /// The routes of the last good file, and those that it left out; `None` before the first.
     good: Option<(Arc<Fingerprints>, LeftOut)>,
     /// The resource has changed since the last good file. If a route of that file fails now, the resource is the cause:
-    /// a mistake in the template, or a certificate whose key is not renewed yet.
+    /// a mistake in the template, or in its variables.
     is_edited: bool,
     known: BTreeMap<String, Culprit>,
     /// The routes with which a search blamed the template. That search is not repeated.
@@ -213,7 +214,10 @@ impl Culprits {
 
 /// The line for the log and the status.
 pub(crate) fn describe(name: &str, reason: &str) -> String {
-    format!("route {name} is left out, and the other routes are applied: {reason}")
+    match name.starts_with(CERTIFICATE) {
+        true => format!("{name} is left out, because the proxy rejects it: {reason}"),
+        false => format!("route {name} is left out, and the other routes are applied: {reason}"),
+    }
 }
 
 impl Search {

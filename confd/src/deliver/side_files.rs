@@ -1,11 +1,11 @@
-//! Writes the files that a proxy configuration refers to: htpasswd files, and haproxy's map of routes. A file is named by
-//! the hash of its content, so it never changes under a running or restored configuration. Unprivileged workers can read
-//! a file but not list the folder: only readers of the configuration learn the names.
+//! Writes the files that a proxy configuration refers to: htpasswd files, haproxy's map of routes, and certificates. A file
+//! is named by the hash of its content, so it never changes under a running or restored configuration. Unprivileged workers
+//! can read a file but not list the folder: only readers of the configuration learn the names. Private keys have mode 0600.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use crate::decide::agent::Fault;
@@ -51,23 +51,39 @@ fn create(folder: &Path, texts: &BTreeMap<String, String>) -> io::Result<()> {
         let path = folder.join(name);
         // No installed file names a partial one, and the first pass after a crash completes it.
         if !fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
-            fs::write(&path, text)?;
+            let mut options = fs::OpenOptions::new();
+            options.write(true).create(true).truncate(true).mode(0o600);
+            options.open(&path)?.write_all(text.as_bytes())?;
         }
-        fs::set_permissions(&path, Permissions::from_mode(0o644))?;
+        if !SideFileKind::is_secret(name) {
+            fs::set_permissions(&path, Permissions::from_mode(0o644))?;
+        }
     }
     Ok(())
 }
 
 fn update(folder: &Path, texts: &BTreeMap<String, String>, installed: &str) -> io::Result<()> {
     create(folder, texts)?;
+    let mut unused = Vec::new();
     for entry in fs::read_dir(folder)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        let is_own = SideFileKind::ALL
-            .iter()
-            .any(|kind| name.ends_with(kind.suffix()));
-        if is_own && !texts.contains_key(&name) && !installed.contains(&name) {
-            fs::remove_file(folder.join(name))?;
+        unused.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    let is_list = |name: &&String| name.ends_with(SideFileKind::CertificateList.suffix());
+    let mut listed = String::new();
+    for name in unused.iter().filter(is_list) {
+        if installed.contains(name.as_str()) {
+            listed.push_str(&String::from_utf8_lossy(&fs::read(folder.join(name))?));
         }
+    }
+    unused.retain(|name| {
+        let mut kinds = SideFileKind::ALL.iter();
+        kinds.any(|kind| name.ends_with(kind.suffix()))
+            && !texts.contains_key(name)
+            && !installed.contains(name.as_str())
+            && !listed.contains(name.as_str())
+    });
+    for name in unused {
+        fs::remove_file(folder.join(name))?;
     }
     Ok(())
 }

@@ -71,9 +71,9 @@ pub trait Template: Send + Sync {
     /// Names of the sources it was compiled from.
     fn files(&self) -> &BTreeSet<String>;
 
-    /// Whether a render may ask for held routes, which needs the locks of routes besides the resource's keys.
-    fn reads_locks(&self) -> bool {
-        false
+    /// The prefixes that a render may read besides the resource's keys: the locks of routes, and certificates.
+    fn optional_prefixes(&self) -> Vec<&'static str> {
+        Vec::new()
     }
 }
 

@@ -6,7 +6,10 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use catalog::route::{Route, ServedRoute, Table, covers, lock};
 
-/// The routes to leave out, by [`lock::name`].
+/// The start of a certificate's name in [`LeftOut`] and [`Fingerprints`]. No route's name begins like this.
+pub(crate) const CERTIFICATE: &str = "certificate ";
+
+/// The routes to leave out, by [`lock::name`], and the certificates.
 pub type LeftOut = BTreeMap<String, Form>;
 
 /// A hash of each claimed or held route with its instances, by [`lock::name`]. Comparable within one process.

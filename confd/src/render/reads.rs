@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use catalog::certificate::SERVED_PREFIX;
 use catalog::route::lock;
 use store_client::mirror::ChangeKind;
 
@@ -42,15 +44,32 @@ pub type SideFiles = BTreeMap<PathBuf, BTreeMap<String, String>>;
 pub(crate) enum SideFileKind {
     Passwords,
     RouteMap,
+    Certificate,
+    /// Names certificate files, or holds a key itself.
+    CertificateList,
 }
 
 impl SideFileKind {
-    pub(crate) const ALL: [Self; 2] = [Self::Passwords, Self::RouteMap];
+    pub(crate) const ALL: [Self; 4] = [
+        Self::Passwords,
+        Self::RouteMap,
+        Self::Certificate,
+        Self::CertificateList,
+    ];
+
+    /// Whether only the proxy's master may read the file.
+    pub(crate) fn is_secret(name: &str) -> bool {
+        let kinds = [Self::Certificate, Self::CertificateList];
+        kinds.iter().any(|kind| name.ends_with(kind.suffix()))
+    }
 
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::Passwords => ".htpasswd",
             Self::RouteMap => ".map",
+            // No file of the user's has such a name, so none is removed.
+            Self::Certificate => ".served.pem",
+            Self::CertificateList => ".served.list",
         }
     }
 
@@ -69,9 +88,35 @@ pub struct RoutesRead {
     pub drained: BTreeSet<SocketAddr>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
-    /// The routes, including those that were left out.
+    /// Whether the certificates in the store were read.
+    pub(crate) has_certificates: bool,
+    /// Present if the proxy has an HTTPS port and gets its certificates from confd.
+    pub https: Option<Arc<HttpsRead>>,
+    /// The routes and certificates, including those that were left out.
     pub(crate) claimed: Fingerprints,
     pub side_files: SideFiles,
+}
+
+/// What a proxy serves over HTTPS.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HttpsRead {
+    /// Whether it has the local CA.
+    pub signs: bool,
+    /// The hosts that have a certificate: true if the operator provided it, false for a local leaf or the stand-in.
+    pub hosts: BTreeMap<String, bool>,
+    /// One for each certificate from the folder or the store.
+    pub expiries: Vec<Expiry>,
+}
+
+/// The validity of a served certificate, in Unix seconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expiry {
+    /// The first host that it serves.
+    pub host: String,
+    /// The kind of its key.
+    pub key: &'static str,
+    pub not_before: i64,
+    pub not_after: i64,
 }
 
 /// One entry of a [`ReadSet`].
@@ -145,6 +190,8 @@ impl ReadSet {
         self.registries.extend(other.registries);
         if let (Some(own), Some(other)) = (&mut self.routes, &other.routes) {
             own.has_locks |= other.has_locks;
+            own.has_certificates |= other.has_certificates;
+            own.https = own.https.take().or(other.https.clone());
             own.claimed.extend(other.claimed.clone());
             for (folder, texts) in other.side_files.clone() {
                 own.side_files.entry(folder).or_default().extend(texts);
@@ -167,6 +214,11 @@ impl ReadSet {
         })
     }
 
+    /// Whether the output depends on the certificates that a proxy can get.
+    pub(crate) fn has_certificates(&self) -> bool {
+        self.routes.as_ref().is_some_and(|one| one.has_certificates)
+    }
+
     /// True if a change of `path` can change what was read.
     pub fn matches(&self, path: &str, kind: ChangeKind) -> bool {
         let existence = match kind {
@@ -177,6 +229,7 @@ impl ReadSet {
         let has_locks = self.routes.as_ref().is_some_and(|routes| routes.has_locks);
         self.exact.contains(path)
             || (has_locks && path.starts_with(lock::PREFIX))
+            || (self.has_certificates() && path.starts_with(SERVED_PREFIX))
             || self.globs.iter().any(|glob| glob.matches(path))
             || contains_ancestor(&self.trees, path)
             || (existence && contains_ancestor(&self.names, path))

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::certificate::SERVED_PREFIX;
 use catalog::record::{Record, State};
 use catalog::route::{Route, Table, lock};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::render::glob::{Glob, GlobError};
 use crate::render::left_out::{self, LeftOut};
-use crate::render::reads::ReadSet;
+use crate::render::reads::{HttpsRead, ReadSet};
 
 /// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
 /// marked as read by a key equal to its name.
@@ -143,11 +144,12 @@ impl Scope {
     }
 }
 
-/// The key, if it is the lock of a route.
-pub(crate) fn lock_path(key: &[u8]) -> Option<&str> {
+/// The key, if it is the lock of a route or something that front ends need for HTTPS.
+pub(crate) fn optional_path(key: &[u8]) -> Option<&str> {
+    let is_lock = |key: &str| key.starts_with(lock::PREFIX) && !key.contains(lock::HOST_SEPARATOR);
     std::str::from_utf8(key)
         .ok()
-        .filter(|key| key.starts_with(lock::PREFIX) && !key.contains(lock::HOST_SEPARATOR))
+        .filter(|key| is_lock(key) || key.starts_with(SERVED_PREFIX))
 }
 
 /// Whether two ranges overlap.
@@ -352,6 +354,37 @@ impl Reader {
                 )
             });
         locks.collect()
+    }
+
+    /// The certificates and the challenge in the store, which lie outside the view; `None` for another key space.
+    /// `is_needed` reports a refusal.
+    pub(crate) fn served_certificates(&mut self, is_needed: bool) -> Option<Vec<Pair>> {
+        self.reads.routes.get_or_insert_default().has_certificates = true;
+        if !self.scope.space.is_empty() {
+            return None;
+        }
+        let marker = unread_marker(SERVED_PREFIX);
+        if is_needed && self.snapshot.get(marker.as_bytes()).is_some() {
+            self.note(format!(
+                "certificates in the store do not arrive, because this user may not read {SERVED_PREFIX}; run \
+                 `muster ctl role grant-permission ROLE read {SERVED_PREFIX} --prefix`"
+            ));
+        }
+        let all = self.snapshot.prefix(SERVED_PREFIX.as_bytes());
+        let all = all.filter_map(|(key, entry)| Some(pair(std::str::from_utf8(key).ok()?, entry)));
+        Some(all.collect())
+    }
+
+    /// Records a certificate as a suspect for a rejected file. Returns false if it is left out.
+    pub(crate) fn admits(&mut self, name: String, fingerprint: u64) -> bool {
+        let is_left_out = self.left_out.contains_key(&name);
+        let routes = self.reads.routes.get_or_insert_default();
+        routes.claimed.insert(name, fingerprint);
+        !is_left_out
+    }
+
+    pub(crate) fn record_https(&mut self, https: HttpsRead) {
+        self.reads.routes.get_or_insert_default().https = Some(Arc::new(https));
     }
 
     /// The files to write into a folder next to the destination. Earlier ones are removed from it.

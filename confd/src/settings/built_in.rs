@@ -35,8 +35,8 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
     /// The text of its resource file, and its templates. Called whenever the configuration is loaded.
     fn resource(&self) -> Result<(String, Sources), String>;
 
-    /// A folder whose changes load the configuration again.
-    fn inputs(&self) -> Option<&Path>;
+    /// The folder with the operator's certificates.
+    fn certificates(&self) -> Option<&Path>;
 
     /// Its HTTP and HTTPS addresses, for the published status.
     fn addresses(&self) -> (SocketAddr, Option<SocketAddr>);

@@ -2,6 +2,7 @@
 //! [`Args`] declares both the flags and the environment variables.
 
 mod access;
+mod certificates;
 mod discovery;
 mod error;
 mod exec;
@@ -24,6 +25,7 @@ use store_client::connect;
 use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 
 pub use self::access::Access;
+pub use self::certificates::{CertificateArgs, own_sealing_key};
 pub use self::error::ConfigError;
 pub use self::exec::Exec;
 use self::file::File;
@@ -170,6 +172,9 @@ pub struct Args {
     /// Host name in the status key [default: the host's name]
     #[arg(long, value_name = "NAME", env = "CONFD_STATUS_NAME")]
     pub status_name: Option<String>,
+    /// Certificates for proxies
+    #[command(flatten)]
+    pub certificates: CertificateArgs,
     /// The supervised service
     #[command(flatten)]
     pub exec: Exec,
@@ -210,6 +215,12 @@ pub struct Config {
     pub keep_stage_file: bool,
     /// PGP secret keys for decrypting sealed values.
     pub secret_keyring: Option<PathBuf>,
+    /// Opens the private keys in the store, and defines the local CA.
+    pub sealing_key: Option<certs::SealingKey>,
+    /// Whether `--sealing-key` named it. Otherwise this host made it, and other hosts may have another one.
+    pub is_sealing_key_given: bool,
+    /// The domains of the local CA besides [`catalog::certificate::PRIVATE_DOMAINS`].
+    pub private_domains: Vec<String>,
     /// Run one pass per resource, then exit.
     pub onetime: bool,
     /// Change nothing.
@@ -265,6 +276,9 @@ impl Config {
             accept_loss: false,
             keep_stage_file: false,
             secret_keyring: None,
+            sealing_key: None,
+            is_sealing_key_given: false,
+            private_domains: Vec::new(),
             onetime: false,
             noop: false,
             sync_only: false,
@@ -351,6 +365,9 @@ impl Args {
                 .secret_keyring
                 .clone()
                 .or(file.text("secret_keyring")?.map(PathBuf::from)),
+            sealing_key: self.certificates.key()?,
+            is_sealing_key_given: self.certificates.key_file().is_some(),
+            private_domains: self.certificates.domains()?,
             onetime: self.onetime || file.flag("onetime")?,
             noop: self.noop || file.flag("noop")?,
             sync_only: self.sync_only || file.flag("sync-only")?,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::route::lock;
 use store_client::mirror::KeyRange;
 
 use crate::backends::{Backend, Overlays, Source, from_kind};
@@ -59,16 +58,18 @@ fn is_store(backend: &str) -> bool {
     matches!(backend, "store" | "etcd" | "etcdv3")
 }
 
-/// The range with the locks of routes, if a resource needs it. Only the store has locks.
-pub(crate) fn lock_range<'a>(
+/// The ranges with the locks of routes and with certificates, if a resource needs them. Only the store has them.
+pub(crate) fn optional_ranges<'a>(
     config: &Config,
     resources: impl Iterator<Item = &'a CompiledResource>,
-) -> Option<KeyRange> {
-    let mut parts = resources
-        .filter(|compiled| compiled.resource.layers.is_empty())
-        .flat_map(CompiledResource::parts);
-    (is_store(config.backend.name()) && parts.any(|part| part.template.reads_locks()))
-        .then(|| KeyRange::prefix(lock::PREFIX.as_bytes()))
+) -> Vec<KeyRange> {
+    let prefixes = resources
+        .filter(|compiled| compiled.resource.layers.is_empty() && is_store(config.backend.name()))
+        .flat_map(CompiledResource::parts)
+        .flat_map(|part| part.template.optional_prefixes());
+    prefixes
+        .map(|prefix| KeyRange::prefix(prefix.as_bytes()))
+        .collect()
 }
 
 /// Opens one source for all resources: the default backend `rest` plus the backends that they name.

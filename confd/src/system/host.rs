@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use certs::Supply;
 use store_discovery::srv::{self, SrvEndpoint};
 
 use crate::render::engine::{Host, SrvRecord};
@@ -19,9 +20,14 @@ pub(crate) struct OsHost {
     pub(crate) keyring: Option<PathBuf>,
     /// The registries that have had keys; one for each root that templates name.
     pub(crate) registries: Mutex<BTreeSet<String>>,
+    pub(crate) certificates: Arc<Supply>,
 }
 
 impl Host for OsHost {
+    fn certificates(&self) -> Option<&Supply> {
+        Some(&self.certificates)
+    }
+
     fn has_seen_registry(&self, name: &str, has_keys: bool) -> bool {
         let mut seen = self
             .registries

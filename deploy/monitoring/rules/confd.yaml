@@ -57,3 +57,11 @@ groups:
         annotations:
           summary: A service is reloaded too often.
           description: '{{ $labels.resource }} on {{ $labels.instance }} is reloaded {{ $value | humanize }} times a second: raise quiet_min or min_reload_interval.'
+      # Clients of ACME renew with a third of the lifetime left, or earlier. A quarter is 22 of 90 days, and 40 of 160 hours.
+      - alert: MusterCertificateEndsSoon
+        expr: 'confd_certificate_lifetime_left_ratio{job="muster-confd"} < 0.25 and confd_certificate_expiry_timestamp_seconds{job="muster-confd"} - time() < 30 * 86400'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A served certificate has not been renewed.
+          description: 'The certificate of {{ $labels.host }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} of its lifetime left.'

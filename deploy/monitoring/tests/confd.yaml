@@ -155,3 +155,37 @@ tests:
       - {eval_time: 100m, alertname: MusterConfdNotReady, exp_alerts: []}
       - {eval_time: 100m, alertname: MusterConfdRolledBack, exp_alerts: []}
       - {eval_time: 100m, alertname: MusterConfdReloadsOften, exp_alerts: []}
+  - name: MusterCertificateEndsSoon fires
+    interval: 1m
+    input_series:
+      - series: 'confd_certificate_lifetime_left_ratio{job="muster-confd", instance="a", host="90-days"}'
+        values: '0.24x20'
+      - series: 'confd_certificate_expiry_timestamp_seconds{job="muster-confd", instance="a", host="90-days"}'
+        values: '1866240x20'
+      - series: 'confd_certificate_lifetime_left_ratio{job="muster-confd", instance="a", host="160-hours"}'
+        values: '0.24x20'
+      - series: 'confd_certificate_expiry_timestamp_seconds{job="muster-confd", instance="a", host="160-hours"}'
+        values: '138240x20'
+      - series: 'confd_certificate_lifetime_left_ratio{job="muster-confd", instance="a", host="due"}'
+        values: '0.33x20'
+      - series: 'confd_certificate_expiry_timestamp_seconds{job="muster-confd", instance="a", host="due"}'
+        values: '190080x20'
+      - series: 'confd_certificate_lifetime_left_ratio{job="muster-confd", instance="a", host="a-year"}'
+        values: '0.24x20'
+      - series: 'confd_certificate_expiry_timestamp_seconds{job="muster-confd", instance="a", host="a-year"}'
+        values: '7568640x20'
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: MusterCertificateEndsSoon
+        exp_alerts:
+          - exp_labels: {instance: "a", host: "90-days", job: "muster-confd", severity: "warning"}
+            exp_annotations:
+              summary: A served certificate has not been renewed.
+              description: 'The certificate of 90-days on a has 24% of its lifetime left.'
+          - exp_labels: {instance: "a", host: "160-hours", job: "muster-confd", severity: "warning"}
+            exp_annotations:
+              summary: A served certificate has not been renewed.
+              description: 'The certificate of 160-hours on a has 24% of its lifetime left.'
+      - eval_time: 0m
+        alertname: MusterCertificateEndsSoon
+        exp_alerts: []

@@ -1,6 +1,7 @@
 //! A certificate authority of a test, and the certificates it signs, as PEM files in a folder.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
@@ -84,6 +85,30 @@ impl Authority {
     /// # Panics
     /// When it cannot be made.
     pub fn issue(&mut self, file: &str, holder: Holder<'_>) -> Pair {
+        let now = OffsetDateTime::now_utc();
+        let end = now + Duration::days(holder.days) - Duration::minutes(30);
+        let begins = now + Duration::days(holder.begins);
+        self.sign(file, holder, begins.min(end - Duration::days(1)), end)
+    }
+
+    /// Like [`Self::issue`], valid for a range of seconds from now.
+    pub fn issue_for(&mut self, file: &str, hosts: &[&str], seconds: Range<i64>) -> Pair {
+        let at = |seconds| OffsetDateTime::now_utc() + Duration::seconds(seconds);
+        let holder = Holder {
+            hosts,
+            name: file,
+            ..Holder::default()
+        };
+        self.sign(file, holder, at(seconds.start), at(seconds.end))
+    }
+
+    fn sign(
+        &mut self,
+        file: &str,
+        holder: Holder<'_>,
+        begin: OffsetDateTime,
+        end: OffsetDateTime,
+    ) -> Pair {
         self.issued += 1;
         let hosts: Vec<String> = holder.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("hosts");
@@ -96,10 +121,7 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        let now = OffsetDateTime::now_utc();
-        params.not_after = now + Duration::days(holder.days) - Duration::minutes(30);
-        let begins = now + Duration::days(holder.begins);
-        params.not_before = begins.min(params.not_after - Duration::days(1));
+        (params.not_before, params.not_after) = (begin, end);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("signed");
         let pair = Pair {

@@ -11,12 +11,15 @@ use store_client::endpoint::Endpoint;
 use crate::daemon::status::Status;
 use crate::decide::agent::Routing;
 use crate::deliver::drivers;
+use crate::render::left_out::CERTIFICATE;
 use crate::settings::built_in::BuiltIn;
 
 #[derive(Default)]
 pub(super) struct Proxies {
     /// The built-in proxy, with the name of its resource.
     built_in: Option<(&'static str, Proxy)>,
+    /// The certificate of the local CA.
+    pub(super) authority: Option<String>,
     /// By resource name.
     pub(super) by_resource: BTreeMap<String, Proxy>,
 }
@@ -41,7 +44,7 @@ impl Proxies {
         };
         Self {
             built_in: Some((built_in.name(), proxy)),
-            by_resource: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -56,8 +59,13 @@ impl Proxies {
                     _ => Proxy::default(),
                 });
             proxy.registry.clone_from(&routing.read.registry);
-            let left_out = routing.left_out.iter().take(LEFT_OUT_MAX);
+            let signs = routing.read.https.as_ref().is_some_and(|one| one.signs);
+            let is_built_in = proxy.http.is_some();
+            proxy.authority = self.authority.clone().filter(|_| signs || is_built_in);
+            let left_out = routing.left_out.iter();
             proxy.left_out = left_out
+                .filter(|(name, _)| !name.starts_with(CERTIFICATE))
+                .take(LEFT_OUT_MAX)
                 .map(|(route, reason)| (route.clone(), agent::line(reason)))
                 .collect();
             let drained = &routing.read.drained;

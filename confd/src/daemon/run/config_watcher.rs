@@ -40,9 +40,9 @@ impl ConfigWatcher {
         }
     }
 
-    /// Watches `directory`, the `settings` file, which may be elsewhere, and everything below `extra`. If watching fails
+    /// Watches `directory` and the `settings` file, which may be elsewhere. If watching fails
     /// or falls back to polling, [`Self::problem`] returns the reason.
-    pub(super) fn watch(directory: &Path, settings: Option<&Path>, extra: Option<&Path>) -> Self {
+    pub(super) fn watch(directory: &Path, settings: Option<&Path>) -> Self {
         // Capacity 1: one pending event is enough to trigger a reload.
         let (sender, changes) = mpsc::channel(1);
         let (burst_sender, bursts) = mpsc::channel(1);
@@ -73,9 +73,6 @@ impl ConfigWatcher {
             let watched_ancestor = watch_all(watcher, directory)?;
             if let Some(folder) = &settings_dir {
                 watcher.watch(folder, RecursiveMode::NonRecursive)?;
-            }
-            if let Some(folder) = extra {
-                watcher.watch(folder, RecursiveMode::Recursive)?;
             }
             Ok(watched_ancestor.filter(|folder| Some(folder) != settings_dir.as_ref()))
         });

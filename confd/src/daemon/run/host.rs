@@ -11,12 +11,17 @@ use crate::system::host;
 
 /// The host data that templates can read.
 pub(crate) fn globals(config: &Config) -> Globals {
+    globals_with(config, super::certificates::supply(config))
+}
+
+pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) -> Globals {
     Globals {
         env: Arc::new(environment().collect()),
         hostname: hostname(),
         now: jiff::ZonedDateTime::now(),
         host: Arc::new(host::OsHost {
             keyring: config.secret_keyring.clone(),
+            certificates,
             ..host::OsHost::default()
         }),
         ..Globals::default()

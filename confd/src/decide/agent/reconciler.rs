@@ -33,7 +33,7 @@ use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
-use crate::render::tree::lock_path;
+use crate::render::tree::optional_path;
 
 /// Most changes buffered during a render. Beyond that, the resource is rendered again unconditionally.
 const BUFFERED_CHANGES_MAX: usize = 1024;
@@ -169,7 +169,7 @@ impl Reconciler {
         for change in changes {
             let kind = change.kind();
             let path = self.versions.scope.path(&change.key);
-            let Some(path) = path.or_else(|| lock_path(&change.key)) else {
+            let Some(path) = path.or_else(|| optional_path(&change.key)) else {
                 continue;
             };
             if !reads.matches(path, kind) {
@@ -186,6 +186,14 @@ impl Reconciler {
             self.status.counts.coalesced += u64::from(self.schedule.is_debouncing());
             self.schedule.key_changed(now, path, revision);
             return;
+        }
+    }
+
+    /// Schedules a pass if the template gets certificates, or may turn out to.
+    pub(super) fn on_certificates_changed(&mut self, now: Duration) {
+        let is_rendering = matches!(self.state, PassState::Rendering { .. });
+        if is_rendering || self.reads.as_ref().is_some_and(ReadSet::has_certificates) {
+            self.schedule.debounce(now);
         }
     }
 

@@ -12,6 +12,8 @@ use crate::render::tree::{ReadLog, Reader};
 pub(super) struct Frame {
     pub(super) reader: Reader,
     pub(super) globals: Globals,
+    /// The value of `route_certificates()`, once `routes()` has been called.
+    pub(super) certificates: Option<serde_json::Value>,
 }
 
 impl Frame {
@@ -32,7 +34,11 @@ pub(super) struct FrameGuard;
 impl FrameGuard {
     /// Begins a render on this thread.
     pub(super) fn enter(reader: Reader, globals: Globals) -> Self {
-        FRAME.with_borrow_mut(|frame| *frame = Some(Frame { reader, globals }));
+        FRAME.set(Some(Frame {
+            reader,
+            globals,
+            certificates: None,
+        }));
         Self
     }
 

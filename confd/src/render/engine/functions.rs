@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use super::host::{SrvRecord, sorted_services, srv_name};
-use super::routes::{self, AuthSupport, Certificate, FixedRoute, Selection};
+use super::routes::{self, AuthSupport, Certificate, FixedRoute, Format, Selection, Setup};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 
@@ -44,6 +44,7 @@ pub(super) const NAMES: &[&str] = &[
     "services",
     "service_names",
     "routes",
+    "route_certificates",
     "range",
     "throw",
 ];
@@ -71,6 +72,7 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_function("services", services);
     tera.register_function("service_names", service_names);
     tera.register_function("routes", routes);
+    tera.register_function("route_certificates", route_certificates);
 }
 
 /// An error with a hint.
@@ -448,6 +450,8 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             "auth_folder",
             "enforces",
             "map_folder",
+            "certificate_folder",
+            "https",
         ],
     )?;
     let auth = AuthSupport::new(
@@ -468,8 +472,23 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         fixed: &fixed,
         per_host: kwargs.get("per_host")?.unwrap_or(false),
         held: kwargs.get("held")?.unwrap_or(false),
+        https: None,
     };
-    let found = with_frame(|frame| Ok(routes::routes(&mut frame.reader, root, selection, &auth)))?;
+    let folder = kwargs.get("certificate_folder")?.map(routes::folder_name);
+    let folder = folder.transpose().map_err(Error::message)?;
+    let format = Format::parse(kwargs.get("https")?.unwrap_or_default()).map_err(Error::message)?;
+    let found = with_frame(|frame| {
+        let supply = frame.globals.host.certificates();
+        let https = folder.zip(supply).map(|(folder, supply)| Setup {
+            folder,
+            format,
+            supply,
+        });
+        let selection = Selection { https, ..selection };
+        let (found, certificates) = routes::routes(&mut frame.reader, root, selection, &auth);
+        frame.certificates = Some(certificates);
+        Ok(found)
+    })?;
     let value = |route: routes::TemplateRoute| {
         let fields = Value::try_from_serializable(&route.fields)?;
         let mut map = fields.into_map().unwrap_or_default();
@@ -479,6 +498,14 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     };
     let found: TeraResult<Vec<Value>> = found.into_iter().map(value).collect();
     found.map(Value::from)
+}
+
+/// The files that the last call of `routes()` chose for the HTTPS port as a whole: `default` and `list`.
+fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
+    check("route_certificates", &kwargs, &[])?;
+    let found = with_frame(|frame| Ok(frame.certificates.clone()))?;
+    let found = found.ok_or_else(|| Error::message("call `routes` before `route_certificates`"))?;
+    Value::try_from_serializable(&found)
 }
 
 /// Parses a list of maps with `names` and `file`.

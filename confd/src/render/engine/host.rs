@@ -26,6 +26,11 @@ pub trait Host: Send + Sync + std::fmt::Debug {
         true
     }
 
+    /// The certificates that a proxy on this host can get.
+    fn certificates(&self) -> Option<&certs::Supply> {
+        None
+    }
+
     /// The addresses of a local network interface, in the system's order.
     fn interface(&self, _name: &str) -> Vec<IpAddr> {
         Vec::new()

@@ -2,6 +2,8 @@
 //! Each rejected claim becomes a note of the render.
 
 mod hosts;
+mod https;
+mod listing;
 mod protection;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,9 @@ use catalog::route::{ANY_HOST, Claim, Route, Table};
 use serde_json::{Map, Value, json};
 
 pub(super) use self::hosts::Certificate;
+use self::https::Https;
+pub(super) use self::https::Setup;
+pub(super) use self::listing::Format;
 pub(super) use self::protection::AuthSupport;
 use crate::render::hash::ContentHash;
 use crate::render::reads::SideFileKind;
@@ -86,21 +91,23 @@ pub(super) struct Selection<'a> {
     pub(super) certificates: &'a [Certificate],
     /// The folder for a map of the claimed routes, next to the destination.
     pub(super) map_folder: Option<&'a str>,
+    pub(super) https: Option<Setup<'a>>,
 }
 
-/// Returns all routes in matching order.
+/// Returns all routes in matching order, and the value of `route_certificates()`.
 pub(super) fn routes(
     reader: &mut Reader,
     root: &str,
-    Selection {
+    selection: Selection<'_>,
+    support: &AuthSupport,
+) -> (Vec<TemplateRoute>, Value) {
+    let Selection {
         fixed,
         per_host,
         held,
-        certificates,
         map_folder,
-    }: Selection<'_>,
-    support: &AuthSupport,
-) -> Vec<TemplateRoute> {
+        ..
+    } = selection;
     for folder in support.folder.as_deref().into_iter().chain(map_folder) {
         // The folder is cleaned even when no route needs it any more.
         reader.side_files(folder);
@@ -118,6 +125,7 @@ pub(super) fn routes(
     };
     let mut table = Table::new(claims);
     table.hold(&locks);
+    let https = Https::read(reader, selection, &table);
     let fixed_places = Vec::from_iter(fixed.iter().map(|one| (&*one.host, &*one.path)));
     let stand_ins = reader.leave_out(&mut table, &fixed_places);
     table.hold(&stand_ins);
@@ -202,20 +210,14 @@ pub(super) fn routes(
         Some(template_route)
     });
     let mut all: Vec<TemplateRoute> = fixed_routes.chain(claimed).collect();
-    if per_host {
-        hosts::add_certified_hosts(&mut all, certificates);
-    }
+    let certificates = https.apply(reader, &mut all, per_host);
     hosts::add_path_rules(&mut all);
-    for route in &mut all {
-        route.fields["certificate"] =
-            hosts::certificate_for(route.text("host"), certificates).into();
-    }
     let map = map_folder.map(|folder| (folder, hosts::map_text(&all)));
     if let Some((folder, text)) = map.filter(|(_, text)| !text.is_empty()) {
         let file = add_side_file(reader, folder, SideFileKind::RouteMap, text);
         hosts::add_map(&mut all, &file);
     }
-    all
+    (all, certificates)
 }
 
 fn add_options(fields: &mut Map<String, Value>, route: &Route) {
@@ -290,7 +292,8 @@ fn fields(
         "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0,
         "held": false, "by_path": false, "lookalikes": [], "id": id, "log_name": log_name(host, path, service),
         "protected": false, "allow": [], "forward_auth": null, "redirect": null, "rate_limit": null, "compress": false,
-        "sticky": null, "http2": false, "map": null});
+        "sticky": null, "http2": false, "map": null, "certificates": [], "own_certificate": false, "certified": [],
+        "thumbprint": null});
     match value {
         Value::Object(fields) => fields,
         // Unreachable: the literal above is an object.

@@ -141,12 +141,20 @@ impl Template for Compiled {
         &self.files
     }
 
-    fn reads_locks(&self) -> bool {
-        let mut calls = self
-            .sources
-            .iter()
-            .flat_map(|(_, source)| source.text.split("routes(").skip(1));
-        calls.any(|call| call.contains("held"))
+    fn optional_prefixes(&self) -> Vec<&'static str> {
+        let is_given = |argument: &str| {
+            let mut calls = self
+                .sources
+                .iter()
+                .flat_map(|(_, source)| source.text.split("routes(").skip(1));
+            calls.any(|call| call.contains(argument))
+        };
+        let all = [
+            ("held", catalog::route::lock::PREFIX),
+            ("certificate_folder", catalog::certificate::SERVED_PREFIX),
+        ];
+        let given = all.into_iter().filter(|(argument, _)| is_given(argument));
+        given.map(|(_, prefix)| prefix).collect()
     }
 }
 

@@ -41,6 +41,8 @@ pub enum ConfigError {
     Endpoint(#[from] EndpointError),
     #[error(transparent)]
     Access(#[from] AccessError),
+    #[error(transparent)]
+    SealingKey(#[from] certs::sealing::KeyFileError),
 }
 
 impl ConfigError {
@@ -83,6 +85,7 @@ impl ConfigError {
             Self::Value { .. } => None,
             Self::Endpoint(error) => error.hint(),
             Self::Access(error) => error.hint(),
+            Self::SealingKey(error) => Some(error.hint().to_owned()),
         }
     }
 }

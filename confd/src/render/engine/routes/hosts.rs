@@ -25,7 +25,7 @@ pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<
     found.map(|one| one.file.as_str())
 }
 
-fn is_pattern(host: &str) -> bool {
+pub(super) fn is_pattern(host: &str) -> bool {
     host == ANY_HOST || host.starts_with('*')
 }
 
@@ -56,27 +56,24 @@ pub(super) fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a ServedRou
     found
 }
 
-/// Repeats the routes of a wildcard host for each name below it that has a certificate but no routes of its own.
-pub(super) fn add_certified_hosts(all: &mut Vec<TemplateRoute>, certificates: &[Certificate]) {
-    let hosts: BTreeSet<&str> = all.iter().map(|route| route.text("host")).collect();
-    let patterns: Vec<&str> = hosts
-        .iter()
-        .copied()
-        .filter(|host| is_pattern(host))
-        .collect();
-    let names: BTreeSet<&String> = certificates.iter().flat_map(|one| &one.names).collect();
+/// Repeats the routes of a wildcard host for each of `names` below it, which have a certificate but no routes of their own.
+pub(super) fn add_certified_hosts(
+    all: &mut Vec<TemplateRoute>,
+    names: &BTreeSet<String>,
+    has_certificate: impl Fn(&str) -> bool,
+) {
+    let mut patterns: BTreeMap<&str, Vec<&TemplateRoute>> = BTreeMap::new();
+    for route in all.iter().filter(|route| is_pattern(route.text("host"))) {
+        patterns.entry(route.text("host")).or_default().push(route);
+    }
     let mut added = Vec::new();
     for name in names {
-        let is_host = Route::new(name, "/").is_ok_and(|route| route.host == *name);
-        if !is_host || hosts.contains(name.as_str()) {
-            continue;
-        }
-        let wider = patterns.iter().filter(|pattern| covers(pattern, name));
-        let Some(nearest) = wider.max_by_key(|pattern| pattern.len()) else {
+        let wider = patterns.iter().filter(|(pattern, _)| covers(pattern, name));
+        let Some((nearest, routes)) = wider.max_by_key(|(pattern, _)| pattern.len()) else {
             continue;
         };
-        let is_redirected = certificate_for(nearest, certificates).is_some();
-        for route in all.iter().filter(|route| route.text("host") == *nearest) {
+        let is_redirected = has_certificate(nearest);
+        for &route in routes {
             let mut route = route.clone();
             route.fields["host"] = name.as_str().into();
             route.fields["any_host"] = false.into();

@@ -1,0 +1,38 @@
+//! Pure: Tells each resource about changes to its inputs: keys, and the certificates of a proxy.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use store_client::mirror::{Change, KeyState, Snapshot};
+
+use super::Machine;
+
+impl Machine {
+    /// Call this when a render may choose other certificates although no key has changed.
+    pub fn certificates_changed(&mut self, now: Duration) {
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.on_certificates_changed(now);
+        }
+    }
+
+    /// The keys of the current snapshot that are missing from `listing`, as deletions.
+    pub(super) fn deleted_keys(&self, listing: &Snapshot) -> Vec<Change> {
+        let before = self.snapshot.iter().flat_map(Snapshot::iter);
+        let gone = before.filter(|(key, _)| listing.get(key).is_none());
+        let change = |(key, entry): (&Bytes, &KeyState)| Change {
+            key: key.clone(),
+            before: Some(entry.clone()),
+            after: None,
+        };
+        gone.map(change).collect()
+    }
+
+    pub(super) fn on_store_event(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
+        for (name, reconciler) in &mut self.reconcilers {
+            reconciler.on_key_changed(now, changes);
+            reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
+        }
+        self.snapshot = Some(snapshot);
+        self.is_partial = false;
+    }
+}
