@@ -42,7 +42,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Store the policies of muster's YAML, a dynamic configuration of Traefik, or the snippets of a Caddyfile
+    /// Store the policies of muster's YAML, a configuration of Traefik, or the snippets of a Caddyfile
     Apply {
         /// Files or folders; policies that they do not name stay as they are
         #[arg(value_name = "PATH", required = true)]
@@ -158,7 +158,10 @@ impl Store {
     async fn apply(&mut self, read: policy::file::Parsed) -> Result<ExitCode, Failure> {
         let mut all = self.read().await?;
         let (mut writes, mut results) = (Vec::new(), Vec::new());
-        for (name, policy) in read.policies {
+        for (name, mut policy) in read.policies {
+            if let Some(Some(earlier)) = all.get(&name) {
+                policy.keep_other_kind(earlier);
+            }
             let value = json!(policy).to_string();
             let result = match all.insert(name.clone(), Some(policy.clone())) {
                 None => "created",

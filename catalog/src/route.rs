@@ -15,6 +15,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::certificate;
 pub use auth::{Auth, HASH_KINDS};
 pub use login::{ForwardAuth, LoginInstances};
 pub use options::{Headers, Options, RateLimit, SameSite, Sticky, Tls, add_header};
@@ -153,12 +154,45 @@ impl Route {
         if self.strip && (self.exact || self.path.ends_with('/')) {
             return Err(RouteError::Path("it is not in its canonical form".into()));
         }
-        match self.timeout_seconds {
-            Some(seconds) if seconds == 0 || seconds > TIMEOUT_SECONDS_MAX => {
-                Err(RouteError::Timeout(seconds))
-            }
-            _ => self.options.check(),
+        if let Some(seconds) = self.timeout_seconds
+            && !(1..=TIMEOUT_SECONDS_MAX).contains(&seconds)
+        {
+            return Err(RouteError::Timeout(seconds));
         }
+        self.options.check()?;
+        self.check_certificate()?;
+        self.options.closed_parts.iter().try_for_each(|part| {
+            let options = &part.options;
+            match options.is_closed() && options.closed_parts.is_empty() && self.contains(part) {
+                true => part.check(),
+                false => Err(RouteError::Option {
+                    name: "closed part",
+                    reason: "it must be a closed route within this one",
+                }),
+            }
+        })
+    }
+
+    fn check_certificate(&self) -> Result<(), RouteError> {
+        let is_valid = |name: &str| {
+            let is_wildcard = name.starts_with("*.") && canonical_host(name).as_deref() == Ok(name);
+            name == certificate::NONE || (is_wildcard && certificate::covers(name, &self.host))
+        };
+        match self.options.certificate.as_deref().is_none_or(is_valid) {
+            true => Ok(()),
+            false => Err(RouteError::Option {
+                name: "certificate",
+                reason: "it must be none, or a wildcard that covers the host",
+            }),
+        }
+    }
+
+    /// Whether it matches every request that `narrow` matches.
+    #[must_use]
+    pub fn contains(&self, narrow: &Self) -> bool {
+        let below = if narrow.strip { "/x" } else { "x" };
+        self.matches(&narrow.host, &narrow.path)
+            && (narrow.exact || self.matches(&narrow.host, &format!("{}{below}", narrow.path)))
     }
 
     /// Whether a request matches the route. `host` must be canonical.

@@ -119,3 +119,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_certificate_is_none_or_a_wildcard_that_covers_the_host() {
+    for (name, is_valid) in [
+        ("none", true),
+        ("*.example.com", true),
+        ("*.Example.com", false),
+        ("*.com", false),
+        ("*.example.org", false),
+        ("a.example.com", false),
+        ("", false),
+    ] {
+        let mut route = Route::parse("a.example.com").unwrap();
+        route.options.certificate = Some(name.to_owned());
+        assert_eq!(route.check().is_ok(), is_valid, "{name}");
+    }
+}

@@ -9,6 +9,7 @@ mod hosts;
 mod https;
 mod life_cycle;
 mod login_service;
+mod neighbours;
 mod options;
 mod outages;
 mod policies;
@@ -160,7 +161,7 @@ fn labels_are_served_by(proxy: &str) {
     );
     let of_caddy = start(
         plain()
-            .label("caddy", &host("caddy"))
+            .label("caddy", &format!("http://{}", host("caddy")))
             .label("caddy.reverse_proxy", "{{upstreams 8080}}"),
     );
     fixture.answers(&host("own"), "/", &own, "/");
@@ -176,6 +177,44 @@ fn labels_are_served_by(proxy: &str) {
     fixture.answers(&host("OWN"), "/apix", &own, "/apix");
     let unknown = fixture.get(&host("unknown"), "/").expect("an answer");
     assert_eq!(unknown.status, 404, "{unknown:?}");
+    fixture.stop();
+}
+
+#[test]
+fn labels_for_tls_only_are_not_served_in_the_clear_unless_a_label_allows_it() {
+    let fixture = Fixture::start("nginx");
+    let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
+    let site = |name: &str| {
+        Spec::web(&host(name))
+            .label("caddy", &host(name))
+            .label("caddy.reverse_proxy", "{{upstreams}}")
+    };
+    let router = Spec::web(&format!("router-{}", fixture.proxy.port()))
+        .label(
+            "traefik.http.routers.a.rule",
+            &format!("Host(`{}`)", host("router")),
+        )
+        .label("traefik.http.routers.a.tls.certresolver", "acme");
+    let specs = [
+        router,
+        site("site"),
+        site("open").label("muster.route.tls", "optional"),
+    ];
+    let containers = specs.map(|spec| web::start_with(&Engine::of_machine(), &spec));
+    for (name, status) in [("router", 403), ("site", 403), ("open", 200)] {
+        let found = wait::until("the route", wait::LONG, || {
+            match fixture.get(&host(name), "/")?.status {
+                404 | 503 => Err(name.to_owned()),
+                found => Ok(found),
+            }
+        });
+        assert_eq!(found, status, "{name}");
+    }
+    fixture.prints(
+        &["registrator", "lint", containers[0].id()],
+        0,
+        &["only with --acme"],
+    );
     fixture.stop();
 }
 

@@ -46,7 +46,10 @@ impl Traffic {
             echo::put(store, ("app", "a"), services[1].port, &routes);
             // The store is a gRPC server.
             let port = store.rsplit(':').next().unwrap().parse().unwrap();
-            let routes = [json!({"host": "localhost", "options": {"http2": true}})];
+            let routes = [
+                json!({"host": "localhost", "options": {"http2": true}}),
+                json!({"host": "localhost", "path": "/rpc", "strip": true, "options": {"http2": true}}),
+            ];
             echo::put(store, ("grpc", "a"), port, &routes);
         });
         Self { front, services }
@@ -161,6 +164,23 @@ impl Traffic {
         key.trim().to_owned()
     }
 
+    /// Whether the store knows the method that it receives for a path.
+    fn knows_method(&self, path: &str) -> bool {
+        let options = [
+            "--header",
+            "Content-Type: application/grpc",
+            "--header",
+            "TE: trailers",
+            "--data",
+            "",
+        ];
+        let answer = self
+            .front
+            .curl(&format!("https://localhost{path}"), &options);
+        // 12 is UNIMPLEMENTED.
+        !["12", ""].contains(&answer.header("grpc-status").as_str())
+    }
+
     /// Whether two requests on one connection reach the service on one.
     fn reuse(&self) -> String {
         // A pause of the machine may outlast the idle connection.
@@ -221,6 +241,8 @@ fn table_holds_for(kind: Kind) {
         ("a chunked body over body-max", &|| t.chunked(100_000), "413"),
         ("HTTP/2", &|| front.curl("https://secure.test/", &[]).head.split(' ').next().unwrap().to_owned(), "HTTP/2"),
         ("gRPC", &|| t.grpc(), "/services/grpc/a"),
+        ("gRPC below a stripped path", &|| t.knows_method("/rpc/etcdserverpb.KV/Range").to_string(), "true"),
+        ("the same with an encoded line break, which must not end the path", &|| t.knows_method("/rpc/etcdserverpb.KV/Range%0ax").to_string(), "false"),
         ("a WebSocket", &|| echoes(&t.socket("site.test")).to_string(), "true"),
         ("a WebSocket that is idle for the route's timeout", &|| format!("{:?}", t.socket("timed.test").read(&mut [0]).ok()), "Some(0) | = | -"),
         ("an encoded slash after a stripped path", &|| t.summary("http://site.test/api/a%2Fb%2B?c=%26", &[]), "one GET /a%2Fb%2B?c=%26"),

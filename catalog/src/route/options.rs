@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{Auth, ForwardAuth, Redirect, RouteError, is_default};
+use super::{Auth, ForwardAuth, Redirect, Route, RouteError, is_default};
 
 /// 32 headers in each direction, of 1 KiB each: nginx limits a configuration token to 4 KiB.
 const HEADERS_MAX: usize = 32;
@@ -39,7 +39,7 @@ pub enum Tls {
     Auto,
     /// Always served.
     Optional,
-    /// Never served.
+    /// Never served: redirected, or refused by a front end without HTTPS.
     Required,
 }
 
@@ -109,6 +109,10 @@ pub struct Options {
     pub compress: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub sticky: Option<Sticky>,
+    /// Closed routes within this one, for the protections of other containers. They take no lock, and get only the
+    /// requests that this route would get.
+    #[serde(skip_serializing_if = "is_default")]
+    pub closed_parts: Vec<Route>,
     /// Rank among the overlapping routes of one container. The registrator has already applied it; readers only show it.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: i64,

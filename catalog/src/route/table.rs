@@ -34,6 +34,14 @@ pub struct ServedRoute<'a> {
 }
 
 impl ServedRoute<'_> {
+    fn is_closed_part(&self) -> bool {
+        let is_claimed = |record: &&Record| {
+            let mut routes = record.routes.iter();
+            routes.any(|route| route.match_key() == self.route.match_key())
+        };
+        self.route.options.is_closed() && !self.instances.iter().all(is_claimed)
+    }
+
     /// Describes Compose projects that share the route because their service is named after a common image. A service with
     /// another name is shared on purpose.
     #[must_use]
@@ -138,7 +146,37 @@ impl<'a> Table<'a> {
             }));
         }
         table.routes.sort_by_key(|served| order(served.route));
+        table.add_closed_parts();
         table
+    }
+
+    /// Adds the closed parts of each route, unless another route takes their requests.
+    fn add_closed_parts(&mut self) {
+        let mut parts = BTreeMap::new();
+        for (at, served) in self.routes.iter().enumerate() {
+            let own = served.instances.iter().copied();
+            let own = own.flat_map(|record| &record.routes);
+            let own = own.filter(|route| route.match_key() == served.route.match_key());
+            for part in own.flat_map(|route| &route.options.closed_parts) {
+                let takes = |other: &ServedRoute<'_>| other.route.contains(part);
+                if !self.routes[..at].iter().any(takes) {
+                    parts
+                        .entry(part.match_key())
+                        .or_insert_with(|| ServedRoute {
+                            route: part,
+                            ..served.clone()
+                        });
+                }
+            }
+        }
+        if !parts.is_empty() {
+            // A part never replaces a claimed route.
+            for served in &self.routes {
+                parts.remove(&served.route.match_key());
+            }
+            self.routes.extend(parts.into_values());
+            self.routes.sort_by_cached_key(|served| order(served.route));
+        }
     }
 
     /// Adds the routes that have an owner but no instance, so that no wider route gets their requests.
@@ -146,6 +184,11 @@ impl<'a> Table<'a> {
         if locks.is_empty() {
             return;
         }
+        self.routes.retain(|served| {
+            let is_held =
+                |(route, _): &(Route, String)| route.match_key() == served.route.match_key();
+            !(served.is_closed_part() && locks.iter().any(is_held))
+        });
         let served: BTreeSet<_> = self
             .routes
             .iter()
@@ -346,6 +389,38 @@ mod tests {
             };
             assert_eq!(Table::new([claim]).routes.len(), served, "{wider}");
         }
+    }
+
+    #[test]
+    fn a_closed_part_gets_only_the_requests_of_its_own_route() {
+        let with_part = |service: &str, route: &str| {
+            let mut record = record(service, service, &[route]);
+            let mut part = Route::parse("a.test/x/admin").unwrap();
+            part.options.auth = Some(Auth::closed("protected"));
+            record.routes[0].options.closed_parts = vec![part];
+            record
+        };
+        let (wide, near) = (with_part("wide", "*.test"), with_part("near", "a.test/x"));
+        let closed = "a.test/x/admin wide wide";
+        assert_eq!(table(&[(1, &wide)]), [closed, "*.test wide wide"]);
+        assert_eq!(
+            table(&[(1, &wide), (2, &near)])[..2],
+            ["a.test/x/admin near near", "a.test/x near near"]
+        );
+        for route in ["a.test", "a.test/x/admin"] {
+            let later = record("b", "b", &[route]);
+            let expected = [&format!("{route} b b"), "*.test wide wide"];
+            assert_eq!(table(&[(1, &wide), (2, &later)]), expected);
+        }
+        let locks = [(Route::parse("a.test/x/admin").unwrap(), "b".to_owned())];
+        let mut held = Table::new([Claim {
+            since: 1,
+            record: &wide,
+        }]);
+        held.hold(&locks);
+        assert_eq!((held.routes.len(), held.routes[0].service), (2, "b"));
+        let outside = with_part("outside", "b.test");
+        assert!(table(&[(1, &outside)])[0].contains("invalid closed part"));
     }
 
     #[test]

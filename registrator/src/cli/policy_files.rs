@@ -3,7 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::rules::routes::policy::ENTRY_POINT;
 use crate::rules::routes::policy::file::{self, Format, Outside, Parsed};
+use crate::rules::routes::static_config;
 
 /// 8: bounds the search in a folder with a cycle of links.
 const DEPTH_MAX: usize = 8;
@@ -16,16 +18,18 @@ pub fn read(paths: &[PathBuf]) -> Result<Parsed, String> {
             .map_err(|error| format!("read {}: {error}", path.display()))?;
     }
     let mut all = Parsed::default();
-    for path in files {
+    let parsed = files
+        .iter()
+        .map(|path| Ok((path.clone(), parse(path, &text(path)?)?)));
+    let mut parsed = parsed.collect::<Result<Vec<_>, String>>()?;
+    if let Some(path) = static_file(&parsed) {
+        let mut one = parse(&path, &text(&path)?)?;
+        one.policies.retain(|name, _| name.ends_with(ENTRY_POINT));
+        one.incomplete.retain(|name, _| name.ends_with(ENTRY_POINT));
+        parsed.push((path, one));
+    }
+    for (path, one) in parsed {
         let shown = path.display();
-        let outside = Outside {
-            variable: &|name| std::env::var(name).ok(),
-            users: &|named| users(named, &path),
-        };
-        let text = text(&path)?;
-        let format = format(&path).unwrap_or_else(|| guess(&text));
-        let one =
-            file::parse(&text, format, &outside).map_err(|reason| format!("{shown}: {reason}"))?;
         for (name, policy) in one.policies {
             if !all.policies.entry(name.clone()).or_default().join(policy) {
                 return Err(format!("{shown}: another file defines {name} differently"));
@@ -40,6 +44,35 @@ pub fn read(paths: &[PathBuf]) -> Result<Parsed, String> {
     all.policies
         .retain(|name, _| !all.incomplete.contains_key(name));
     Ok(all)
+}
+
+/// Parses the text of the file at `path`.
+pub(crate) fn parse(path: &Path, text: &str) -> Result<Parsed, String> {
+    let outside = Outside {
+        variable: &|name| std::env::var(name).ok(),
+        users: &|named| users(named, path),
+    };
+    let format = format(path).unwrap_or_else(|| guess(text));
+    file::parse(text, format, &outside).map_err(|reason| format!("{}: {reason}", path.display()))
+}
+
+/// Traefik's static configuration beside a file of middlewares or one folder above, unless entry points are given. Its
+/// entry points may be what applies those middlewares.
+fn static_file(given: &[(PathBuf, Parsed)]) -> Option<PathBuf> {
+    let has_entry_points = |one: &Parsed| {
+        one.has_entry_points || one.policies.keys().any(|name| name.ends_with(ENTRY_POINT))
+    };
+    if given.iter().any(|(_, one)| has_entry_points(one)) {
+        return None;
+    }
+    let dynamic = given.iter().filter(|(_, one)| {
+        let mut policies = one.policies.values();
+        policies.any(|policy| !policy.middleware.is_empty() || policy.tls.is_some())
+    });
+    let folders = dynamic.filter_map(|(path, _)| path.parent());
+    let folders = folders.flat_map(|folder| [folder.to_owned(), folder.join("..")]);
+    let mut files = folders.flat_map(|folder| static_config::FILES.map(|name| folder.join(name)));
+    files.find(|path| path.is_file())
 }
 
 /// In a folder, only files with a known name count, as for Traefik's file provider.
@@ -71,7 +104,12 @@ fn format(path: &Path) -> Option<Format> {
 fn guess(text: &str) -> Format {
     let mut lines = text.lines().map(str::trim);
     let found = lines.find_map(|line| match line {
-        _ if line.starts_with("[http") || line.starts_with("[tls") => Some(Format::Toml),
+        _ if ["[http", "[tls", "[entry"]
+            .iter()
+            .any(|start| line.starts_with(start)) =>
+        {
+            Some(Format::Toml)
+        }
         _ => (line.starts_with('(') && line.ends_with('{')).then_some(Format::Caddyfile),
     });
     found.unwrap_or(Format::Yaml)

@@ -105,6 +105,7 @@ fn labels() -> Vec<String> {
         ("timeout", "90s"),
         ("body-max", "64m"),
         ("tls", "required"),
+        ("certificate", "*.example.com"),
         ("scheme", "https"),
         ("request-header.x-name", "a"),
         ("response-header.x-name", "a"),

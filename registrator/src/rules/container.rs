@@ -23,7 +23,7 @@ pub struct Container {
     pub image: String,
     /// Labels of container and image.
     pub labels: BTreeMap<String, String>,
-    /// Environment as `NAME=value`, in the order of the engine.
+    /// Environment as `NAME=value`, in the order of the engine; then Traefik's flags for entry points, as variables.
     pub env: Vec<String>,
     pub run: Run,
     /// Result of the engine's health check; `None` if the container has no check.

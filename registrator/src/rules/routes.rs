@@ -17,6 +17,8 @@ pub mod policy;
 mod redirect;
 mod rule;
 mod settings;
+pub(crate) mod static_config;
+mod tls;
 pub(crate) mod trace;
 mod traefik;
 
@@ -35,9 +37,6 @@ const NONE: &str = "none";
 
 /// The names at which a proxy in a container reaches a service on the host's network.
 const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker.internal"];
-
-/// Reported for a label that asks for TLS only.
-const PLAIN_HTTP: &str = "asks for TLS, but the route is served over plain HTTP until the proxy has a certificate for its host";
 
 /// What the meaning of a container's labels depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,6 +57,8 @@ pub struct Claims {
     default_auth: Option<Auth>,
     /// The other protections of `muster.route.*`. Each applies to every route that has none of its kind.
     defaults: Options,
+    /// What `muster.route.*` says about TLS. It replaces what the labels of other proxies say.
+    tls: tls::Choice,
     /// The network that another proxy's label selects, with that label.
     pub network: Option<(String, String)>,
     pub references: policy::References,
@@ -66,7 +67,7 @@ pub struct Claims {
     /// Labels for other front ends, or parts of them, that are not supported.
     pub unsupported: Vec<String>,
     /// What the other proxies may have been set to do outside of the container's labels.
-    pub notes: BTreeSet<&'static str>,
+    pub notes: BTreeSet<String>,
     /// Whether a label asks for a route, with or without success.
     pub wants_route: bool,
 }
@@ -158,11 +159,25 @@ impl Claims {
     ) -> Self {
         let mut found = Self::default();
         if native::read(labels, &context.definitions, &mut found) {
+            let own = found.claims.len();
             traefik::read(labels, context, &mut found);
             caddy::read(labels, names, &context.definitions, &mut found);
             nginx_proxy::read(labels, env, &mut found);
+            for claim in &mut found.claims[own..] {
+                found.tls.apply(&mut claim.route);
+            }
         }
         found.resolve_overlaps();
+        let parts = found
+            .claims
+            .iter()
+            .flat_map(|claim| &claim.route.options.closed_parts);
+        found.notes.extend(parts.filter_map(|part| {
+            Some(format!(
+                "{part} is closed unless another container serves it: {}",
+                part.closed_reason()?
+            ))
+        }));
         found
     }
 
@@ -216,6 +231,7 @@ impl Claims {
                         if options.priority < first.options.priority {
                             options.redirect = None;
                         }
+                        tls::merge(&mut first.options, &options);
                         self.merge(&mut first.options, options, &label);
                     }
                 }
@@ -227,6 +243,8 @@ impl Claims {
         }
         for route in routes.values_mut().flatten() {
             self.complete(&mut route.options);
+            overlap::fit_closed_parts(route);
+            tls::fit_certificate(route);
         }
         routes
     }
@@ -388,7 +406,11 @@ fn host(text: &str) -> Result<String, RouteError> {
 }
 
 #[cfg(test)]
+mod neighbours_tests;
+#[cfg(test)]
 mod options_tests;
 #[cfg(test)]
 #[path = "routes_tests.rs"]
 mod tests;
+#[cfg(test)]
+mod tls_tests;

@@ -202,8 +202,15 @@ fn variables_of_nginx_proxy() {
             &["80 a.test/api"],
         ),
         (
-            &["VIRTUAL_HOST=a.test", "LETSENCRYPT_HOST=a.test"],
-            &["80 a.test", "LETSENCRYPT_HOST orders no certificate"],
+            &[
+                "VIRTUAL_HOST=a.test",
+                "LETSENCRYPT_HOST=a.test,b.test",
+                "LETSENCRYPT_EMAIL=ann@a.test",
+            ],
+            &[
+                "80 a.test",
+                "LETSENCRYPT_HOST orders nothing for \"b.test\"…",
+            ],
         ),
         (
             &["VIRTUAL_HOST=\"a.test\""],
@@ -367,7 +374,6 @@ fn traefik_labels_beside_a_rule_are_applied_or_reported() {
             &["traefik.http.routers.web.tls.options=mtls@file"],
             &[
                 closed,
-                "traefik.http.routers.web.tls asks for TLS…",
                 &*format!(
                     "{closes}its tls.options may ask for a client certificate: there is no policy mtls…"
                 ),
@@ -458,11 +464,7 @@ fn traefik_labels_beside_a_rule_are_applied_or_reported() {
                 "traefik.http.routers.secure.entrypoints=websecure",
                 "traefik.http.routers.secure.tls.certresolver=le",
             ],
-            &[
-                "80 a.test/api",
-                "traefik.http.routers.secure.tls asks for TLS…",
-                "traefik.http.routers.secure.tls.certresolver is not applied",
-            ],
+            &["80 a.test/api"],
         ),
     ] {
         check(&[&[rule], labels].concat(), want);
@@ -504,7 +506,7 @@ fn sites_of_caddy() {
                 "caddy.reverse_proxy={{upstreams}}",
                 "caddy.tls=internal",
             ],
-            &["80 a.test", "caddy.tls is not applied"],
+            &["80 a.test"],
         ),
         (
             &[
@@ -557,22 +559,22 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
             &traefik[..],
             "traefik.http.services.a.loadbalancer.strategy traefik.http.services.a.loadBalancer.healthCheck.path
              traefik.http.services.a.loadbalancer.passhostheader traefik.constraint-label
-             traefik.http.routers.a.tls.certresolver traefik.http.routers.a.tls.domains[0].main traefik.port
+             traefik.port
              traefik.tcp.services.a.loadbalancer.server.port
-             traefik.http.routers.b.middlewares traefik.http.routers.a.tls traefik.invented
+             traefik.http.routers.b.middlewares traefik.invented
              !traefik.http.routers.a.middleware !traefik.http.routers.a.parentrefs
              !traefik.tls.options.default.clientauth.cafiles",
         ),
         (
             &caddy,
-            "caddy_3.reverse_proxy caddy.log caddy.tls.dns caddy.reverse_proxy.lb_policy
+            "caddy_3.reverse_proxy caddy.log caddy.tls.ca caddy.reverse_proxy.lb_policy
              !caddy.tls.client_auth !caddy.tls.0_client_auth.mode !caddy.forward_auth
              !caddy.handle !caddy.handle_1.respond !caddy.reverse_proxy.rewrite",
         ),
         (
             &nginx_proxy,
             "VIRTUAL_HOST_MULTIPORTS VIRTUAL_ROOT EXTERNAL_HTTP_PORT EXTERNAL_HTTPS_PORT CERT_NAME SSL_POLICY HTTPS_METHOD
-             LETSENCRYPT_EMAIL com.github.nginx-proxy.nginx-proxy.keepalive !NETWORK_ACCESS
+             LETSENCRYPT_KEYSIZE com.github.nginx-proxy.nginx-proxy.keepalive !NETWORK_ACCESS
              !com.github.nginx-proxy.nginx-proxy.ssl_verify_client !com.github.nginx-proxy.nginx-proxy.invented",
         ),
     ] {
@@ -679,11 +681,11 @@ fn tls_and_headers_from_labels_of_each_kind() {
         (
             "caddy=a.test|caddy.reverse_proxy={{upstreams}}|caddy.reverse_proxy.header_up=-X-A|caddy.request_header=X-B 1\
              |caddy.reverse_proxy.header_up_1=X-Real-IP {remote_host}|caddy.request_header_1=+X-C 1".to_owned(),
-            r#"{"request_headers":{"x-a":"","x-b":"1"}}"#,
+            r#"{"tls":"required","request_headers":{"x-a":"","x-b":"1"}}"#,
         ),
         (
             "VIRTUAL_HOST=a.test|VIRTUAL_PROTO=https|HTTPS_METHOD=noredirect".to_owned(),
-            r#"{"tls":"optional","https":true}"#,
+            r#"{"tls":"optional","certificate":"none","https":true}"#,
         ),
         (
             format!(

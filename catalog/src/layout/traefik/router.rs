@@ -43,10 +43,16 @@ pub(super) fn keys(
     }];
     let routers = routers.map_or(Vec::from_iter(&default), Vec::from_iter);
     let keys = routers.into_iter().flat_map(|router| {
-        let group = group(route, router, service);
-        let mut keys = service_keys(route, &group, server);
-        keys.extend(router_keys(route, router, &group, server.0));
-        keys
+        // A claimed route with the address of a closed part wins.
+        let parts = route.options.closed_parts.iter();
+        let all = parts.map(|part| (part, priority(part) - 2));
+        all.chain([(route, priority(route))])
+            .flat_map(move |(route, priority)| {
+                let group = group(route, router, service);
+                let mut keys = service_keys(route, &group, server);
+                keys.extend(router_keys(route, router, &group, server.0, priority));
+                keys
+            })
     });
     keys.collect()
 }
@@ -123,12 +129,18 @@ fn settings(router: &TraefikRouter) -> Fields {
     fields
 }
 
-fn router_keys(route: &Route, router: &TraefikRouter, group: &str, index: u64) -> Fields {
+fn router_keys(
+    route: &Route,
+    router: &TraefikRouter,
+    group: &str,
+    index: u64,
+    priority: i64,
+) -> Fields {
     let own = format!("{group}_{index:x}");
     let of_router = |(key, value)| (format!("routers/{own}/{key}"), value);
     let fields = [
         ("rule".to_owned(), rule(route)),
-        ("priority".to_owned(), priority(route).to_string()),
+        ("priority".to_owned(), priority.to_string()),
         ("service".to_owned(), group.to_owned()),
     ];
     let fields = fields.into_iter().chain(settings(router));

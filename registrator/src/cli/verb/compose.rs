@@ -11,11 +11,16 @@ use catalog::route::Auth;
 use serde_yaml::Value;
 use syntax::yaml::{self, Scalars};
 
+use crate::cli::policy_files;
 use crate::rules::container::Port;
+use crate::rules::routes::policy::{ENTRY_POINT, Policy};
+use crate::rules::routes::static_config;
 use variables::Expander;
 
 /// Beginnings of the labels and variables that are checked.
-const CHECKED: [&str; 8] = [
+const CHECKED: [&str; 10] = [
+    "ACME_",
+    "LETSENCRYPT_",
     "muster.",
     "traefik.",
     "caddy",
@@ -51,6 +56,8 @@ pub(super) struct Service {
     pub(super) labels: BTreeMap<String, String>,
     pub(super) env: BTreeMap<String, String>,
     pub(super) ports: Vec<Port>,
+    /// The policies of the entry points in a static configuration of Traefik that it mounts.
+    pub(super) entry_points: BTreeMap<String, Policy>,
     /// What Compose would reject or change.
     pub(super) faults: Vec<String>,
     /// What could not be checked.
@@ -115,12 +122,63 @@ pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Se
                 service.add(section, entry, value, &variable);
             }
         }
+        for pair in static_config::command_variables(settings) {
+            let (name, value) = pair.split_once('=').unwrap_or_default();
+            service.add(Section::Environment, name, Some(value), &variable);
+        }
+        for volume in settings["volumes"].as_sequence().into_iter().flatten() {
+            service.read_static_config(volume, &surroundings);
+        }
+        for (key, value) in [("extends", &settings["extends"]), ("include", &file["include"])] {
+            let text = format!("`{key}` is not followed; lint the output of `docker compose config` to check all labels");
+            service.warnings.extend((!value.is_null()).then_some(text));
+        }
         service
     });
     Ok(services.collect())
 }
 
 impl Service {
+    pub(super) fn environment(&self) -> Vec<String> {
+        let all = self.env.iter();
+        all.map(|(name, value)| format!("{name}={value}")).collect()
+    }
+
+    /// Reads the entry points if the volume is Traefik's static configuration, or its folder.
+    fn read_static_config(&mut self, volume: &Value, surroundings: &Surroundings<'_>) {
+        let long = |key: &str| volume[key].as_str().unwrap_or_default();
+        let both = format!("{}:{}", long("source"), long("target"));
+        let written = volume.as_str().unwrap_or(&both);
+        let expanded = Expander::new(surroundings.variable)
+            .expand(written)
+            .unwrap_or_default();
+        let [source, target, ..] = expanded.split(':').collect::<Vec<_>>()[..] else {
+            return;
+        };
+        let name = target.rsplit('/').next().unwrap_or_default();
+        let candidates = match target.trim_end_matches('/') {
+            "/etc/traefik" => static_config::FILES
+                .map(|name| (format!("{source}/{name}"), name))
+                .into(),
+            _ if static_config::FILES.contains(&name) => vec![(source.to_owned(), name)],
+            _ => return,
+        };
+        let parsed = candidates.iter().find_map(|(path, name)| {
+            policy_files::parse(name.as_ref(), &(surroundings.file)(path).ok()?).ok()
+        });
+        match parsed {
+            Some(parsed) => {
+                let all = parsed.policies.into_iter();
+                self.entry_points.extend(all.filter(|(name, _)| name.ends_with(ENTRY_POINT)));
+            }
+            None => self.warnings.push(format!(
+                "{}: Traefik's static configuration cannot be read from the volume {written}. If its entry points have \
+                 middlewares, their routes are open until you run `muster policy apply` on that file",
+                self.name
+            )),
+        }
+    }
+
     /// Gives each unknown value the guess with the fewest faults, so that the remaining faults are the file's own.
     pub(super) fn guess(&mut self, count_faults: &dyn Fn(&Self) -> usize) {
         // A router reports only its first fault, so no single guess would reduce the count.

@@ -169,7 +169,7 @@ impl Inspector {
         for container in containers.iter().filter(|one| one.run == Run::Running) {
             self.rules
                 .context
-                .share(&container.id, Some(&container.labels));
+                .share(&container.id, Some(&container.labels), &container.env);
         }
     }
 

@@ -42,7 +42,7 @@ fn faults(
             "label {label}: only the upper-case prefix SERVICE_ is read"
         ));
     }
-    warnings.extend(claims.notes.iter().map(ToString::to_string));
+    warnings.extend(claims.notes);
     warnings.extend(labels.iter().filter_map(|(label, value)| {
         let reason = Auth::parse(value).ok()?.locked_out(&HAPROXY_HASH_KINDS)?;
         Some(format!(
@@ -183,11 +183,11 @@ fn check_services(
     warnings: &mut Warnings,
 ) -> BTreeMap<String, Vec<String>> {
     for service in &services {
-        context.share(&service.name, Some(&service.labels));
+        context.share(&service.name, Some(&service.labels), &service.environment());
+        context.share_entry_points(&service.name, service.entry_points.clone());
     }
     let check = |service: &Service, warnings: &mut Warnings| {
-        let env = service.env.iter();
-        let env: Vec<String> = env.map(|(name, value)| format!("{name}={value}")).collect();
+        let env = service.environment();
         let names = [service.name.clone(), service.container_name.clone()];
         let claims = Claims::read(&service.labels, &env, &names, &context);
         faults(&service.labels, &env, &service.ports, claims, warnings)
@@ -213,6 +213,9 @@ mod tests {
             file: &|name| match name {
                 ".env" => Ok("TEAM=a\nDOMAIN=shop.test\n".to_owned()),
                 "web.env" => Ok("VIRTUAL_HOST=a.test\nVIRTUAL_PORT=none\n".to_owned()),
+                "./etc/traefik.yml" => {
+                    Ok("entryPoints: {web: {http: {middlewares: login@file}}}".to_owned())
+                }
                 _ => Err(std::io::ErrorKind::NotFound.into()),
             },
         };
@@ -278,6 +281,45 @@ mod tests {
             assert!(
                 warned.contains(warning) && warned.is_empty() == warning.is_empty(),
                 "{service}: {warned}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_entry_points_of_a_traefik_in_the_file_are_checked() {
+        let closed = "there is no policy web@entrypoint";
+        for (traefik, fault, warning) in [
+            (
+                "command: ['--entrypoints.web.http.middlewares=login@file']",
+                closed,
+                "",
+            ),
+            ("volumes: ['./etc:/etc/traefik:ro']", closed, ""),
+            (
+                "volumes: [{source: ./etc/traefik.yml, target: /traefik.yml}]",
+                closed,
+                "",
+            ),
+            (
+                "volumes: ['$DIR/a.yml:/traefik.yml']",
+                "",
+                "cannot be read from the volume $DIR/a.yml",
+            ),
+            ("extends: {service: a}", "", "`extends` is not followed"),
+            ("image: traefik", "", "served open (entry points: all)"),
+        ] {
+            let mut warnings = Warnings::new();
+            let text = format!(
+                "services: {{t: {{{traefik}}}, a: {{labels: ['traefik.http.routers.a.rule=Host(`a.test`)']}}}}"
+            );
+            let found = lint(&text, &mut warnings).unwrap()["a"].join("\n");
+            assert!(
+                found.contains(fault) && found.is_empty() == fault.is_empty(),
+                "{traefik}: {found}"
+            );
+            assert!(
+                warnings.iter().any(|text| text.contains(warning)),
+                "{warnings:?}"
             );
         }
     }

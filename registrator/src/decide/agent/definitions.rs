@@ -42,8 +42,9 @@ impl Agent {
         let labels = container
             .filter(|_| is_running)
             .map(|container| &container.labels);
+        let env = container.map_or(&[][..], |container| &container.env);
         self.changed_definitions
-            .extend(self.rules.context.share(id, labels));
+            .extend(self.rules.context.share(id, labels, env));
     }
 
     /// Evaluates the containers whose definitions have changed in this step, or have become certain.

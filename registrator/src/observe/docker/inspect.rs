@@ -15,6 +15,7 @@ use crate::decide::agent::{Action, Event, Summary};
 use crate::rules::container::{
     Binding, Container, Health, Network, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT,
 };
+use crate::rules::routes::static_config;
 use crate::rules::signal;
 
 /// Treats an empty id as missing.
@@ -66,6 +67,8 @@ pub(super) fn container(response: ContainerInspectResponse) -> Option<Container>
         .stop_timeout
         .and_then(|seconds| u64::try_from(seconds).ok())
         .filter(|seconds| *seconds > 0);
+    let mut env = config.env.unwrap_or_default();
+    env.extend(static_config::variables(&config.cmd.unwrap_or_default()));
     Some(Container {
         agent_tags: Vec::new(),
         agent_tags_fault: None,
@@ -77,7 +80,7 @@ pub(super) fn container(response: ContainerInspectResponse) -> Option<Container>
             .to_owned(),
         image: config.image.unwrap_or_default(),
         labels: config.labels.unwrap_or_default().into_iter().collect(),
-        env: config.env.unwrap_or_default(),
+        env,
         run: run(&state),
         health: state
             .health

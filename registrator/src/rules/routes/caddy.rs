@@ -1,36 +1,26 @@
 //! Labels of caddy-docker-proxy: `caddy` with a site's addresses, and its directives below it. An unknown directive may
 //! restrict access, so it closes the routes of its site. `caddy/directive.rs` builds the tree of directives,
-//! `caddy/block.rs` turns it into routes, and `caddy/options.rs` reads single directives.
+//! `caddy/block.rs` turns it into routes, `caddy/options.rs` reads single directives, and `caddy/neighbours.rs`
+//! those of other containers.
 
 mod block;
 pub(super) mod directive;
 mod matcher;
+mod neighbours;
 mod options;
 
 use std::collections::BTreeMap;
 
-use catalog::route::{Options, Route};
+use catalog::route::{Options, Route, Tls};
 
-use super::overlap::contains;
 use super::policy::{CHAINS_MAX, Definitions, Policy};
 use super::settings::Settings;
-use super::{Claims, PLAIN_HTTP, PortSelector, host};
+use super::{Claims, host, tls};
 use block::Site;
 use directive::Directive;
 
 const NETWORK: &str = "caddy_ingress_network";
-/// The directives that may protect a site.
-const GUARDS: [&str; 7] = [
-    "abort",
-    "basic_auth",
-    "basicauth",
-    "error",
-    "forward_auth",
-    "import",
-    "respond",
-];
-const NOTE: &str = "Caddy's base Caddyfile and global options are not read, and a site is served over plain HTTP until the \
-    proxy has a certificate for its host";
+const NOTE: &str = "Caddy's base Caddyfile and global options are not read";
 
 /// A label `caddy` or `caddy_N`, with its value and the directives below it.
 type Section<'a> = (&'a str, &'a str, Vec<Directive>);
@@ -77,73 +67,12 @@ fn snippets(sections: &[Section<'_>]) -> BTreeMap<String, Policy> {
     .collect()
 }
 
-/// The snippets that the labels define for all containers of the engine, and the protections of their sites by
-/// [`site_key`].
+/// The snippets that the labels define for all containers of the engine, and the protections of their sites.
 pub(super) fn shared(labels: &BTreeMap<String, String>) -> BTreeMap<String, Policy> {
     let sections = sections(&settings(labels));
     let mut all = snippets(&sections);
-    for (_, addresses, mut directives) in sections {
-        let is_guard = |one: &Directive| GUARDS.contains(&one.name.as_str());
-        if !addresses.starts_with('(') && directives.iter().any(is_guard) {
-            directives.retain(|one| is_guard(one) || one.name.starts_with('@'));
-            let site = all.entry(site_key(addresses)).or_default();
-            site.snippet.get_or_insert_default().extend(directives);
-        }
-    }
+    all.extend(neighbours::shared(&sections));
     all
-}
-
-fn site_key(addresses: &str) -> String {
-    format!("site {addresses}")
-}
-
-/// caddy-docker-proxy joins the labels of all containers for one site. Another container's directives are not applied
-/// here, because they could send the requests to its login service. Closes the routes that would bypass them.
-fn guard_joint_site(
-    root: &Route,
-    addresses: &str,
-    routes: &mut [(Route, PortSelector)],
-    site: &mut Site<'_>,
-) {
-    // A claim of the whole site competes with the others, and its owner decides alone.
-    if routes.iter().any(|(route, _)| contains(route, root)) {
-        return;
-    }
-    let mut scratch = Claims::default();
-    let mut other = Site::new(site.label, &[], site.definitions, &mut scratch);
-    let mut places = Vec::new();
-    for policy in site
-        .definitions
-        .of_containers(&site_key(addresses), site.found)
-    {
-        let directives = policy.snippet.clone().unwrap_or_default();
-        let directives = imported(directives, &BTreeMap::new(), &mut other, 0);
-        places.extend(other.protected(root, &directives));
-    }
-    site.found.references.join(scratch.references);
-    for place in places {
-        // The nearest wider route gets the requests of the place, and each narrower one its own.
-        let wider = routes
-            .iter()
-            .map(|(route, _)| route)
-            .filter(|route| contains(route, &place));
-        let nearest = wider.max_by_key(|route| route.path.len()).cloned();
-        for (route, _) in &mut *routes {
-            let is_inside = contains(&place, route);
-            if (is_inside || nearest.as_ref() == Some(route))
-                && !route.options.is_as_strict_as(&place.options)
-            {
-                let reason = format!(
-                    "another container protects {place}; repeat its directives on this one"
-                );
-                let closed = site.found.closed(site.label, reason);
-                match is_inside {
-                    true => route.options.auth = Some(closed),
-                    false => site.found.restricted.push(place.clone()),
-                }
-            }
-        }
-    }
 }
 
 pub(super) fn read(
@@ -155,20 +84,22 @@ pub(super) fn read(
     let settings = settings(labels);
     let sections = sections(&settings);
     let own = snippets(&sections);
+    let (earlier, shared) = (found.claims.len(), neighbours::shared(&sections));
     for (label, addresses, directives) in sections {
         if addresses.starts_with('(') {
             continue;
         }
-        found.notes.insert(NOTE);
+        found.notes.insert(NOTE.to_owned());
         if let Some(name) = settings.take(NETWORK) {
             found.network = Some((name.to_owned(), NETWORK.to_owned()));
         }
         let mut site = Site::new(label, names, definitions, found);
         let directives = imported(directives, &own, &mut site, 0);
         for address in addresses.split([',', ' ']).filter(|text| !text.is_empty()) {
-            claim(address, addresses, &directives, &mut site);
+            claim(address, addresses, &directives, &shared, &mut site);
         }
     }
+    tls::join_schemes(&mut found.claims[earlier..]);
     settings.report_unread(found);
 }
 
@@ -240,11 +171,14 @@ fn imported(
     all
 }
 
-fn claim(address: &str, addresses: &str, directives: &[Directive], site: &mut Site<'_>) {
+fn claim(
+    address: &str,
+    addresses: &str,
+    directives: &[Directive],
+    shared: &BTreeMap<String, Policy>,
+    site: &mut Site<'_>,
+) {
     let label = site.label;
-    if address.starts_with("https://") {
-        site.found.ignore(label, PLAIN_HTTP);
-    }
     let name = without_scheme(address);
     let name = name
         .strip_suffix(":80")
@@ -261,10 +195,17 @@ fn claim(address: &str, addresses: &str, directives: &[Directive], site: &mut Si
     let mut outcome = site.routes(&root, directives);
     let mut faults = site.faults.join("; ");
     if whole.is_ok() && !outcome.routes.is_empty() {
-        guard_joint_site(&root, addresses, &mut outcome.routes, site);
+        neighbours::guard(
+            &root,
+            (addresses, directives),
+            shared,
+            &mut outcome.routes,
+            site,
+        );
         let closed = (!faults.is_empty()).then(|| site.found.closed(label, &faults));
         for (mut route, port) in outcome.routes {
             route.options.auth = closed.clone().or(route.options.auth);
+            set_tls(&mut route, address, &root, outcome.upgrades, site);
             site.found.claim(route, port, label);
         }
         return site.found.restricted.extend(outcome.unserved);
@@ -288,6 +229,19 @@ fn claim(address: &str, addresses: &str, directives: &[Directive], site: &mut Si
             format!("{faults}it has no reverse_proxy to this container"),
         ),
     }
+}
+
+/// Caddy serves a site over HTTPS and redirects to it, unless its address asks for plain HTTP (Caddy documentation,
+/// "Automatic HTTPS"). The hosts of a wildcard site share its certificate.
+fn set_tls(route: &mut Route, address: &str, root: &Route, upgrades: bool, site: &Site<'_>) {
+    let is_plain = site.is_tls_off || address.starts_with("http://") || address.ends_with(":80");
+    if is_plain && !upgrades && route.options.tls != Tls::Required {
+        tls::serve_plain(&mut route.options);
+    } else {
+        route.options.tls = Tls::Required;
+        route.options.certificate = tls::wildcard(&root.host);
+    }
+    site.tls.apply(route);
 }
 
 fn without_scheme(address: &str) -> &str {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use catalog::route::{Options, Route};
+use catalog::route::{Options, Route, Tls};
 
 use super::overlap::contains;
-use super::{Claims, redirect};
+use super::{Claims, redirect, tls};
 
 /// The schemes of a route that is not limited to one, the preferred one first.
 pub(super) const BOTH_SCHEMES: [&str; 2] = ["https", "http"];
@@ -23,6 +23,7 @@ pub(super) struct Effects {
     pub(super) redirects: Vec<redirect::Rule>,
     /// Whether plain HTTP is redirected to HTTPS.
     pub(super) upgrades: bool,
+    pub(super) tls: tls::Choice,
 }
 
 impl Effects {
@@ -50,6 +51,12 @@ impl Effects {
             body_bytes_max: self.body_bytes_max,
             ..route
         };
+        if schemes == ["https"] || self.upgrades(&route) {
+            route.options.tls = Tls::Required;
+        } else if schemes == ["http"] && route.options.tls != Tls::Required {
+            tls::serve_plain(&mut route.options);
+        }
+        self.tls.apply(&mut route);
         let mut all: Vec<Route> = Vec::new();
         let derived = self
             .redirects
@@ -69,6 +76,11 @@ impl Effects {
             all.insert(0, self.stripped(route)?);
         }
         Ok(all)
+    }
+
+    /// Whether the route's requests over plain HTTP are redirected to HTTPS.
+    pub(super) fn upgrades(&self, route: &Route) -> bool {
+        self.upgrades || self.redirects.iter().any(|rule| rule.upgrades(route))
     }
 
     /// Traefik strips the first matching prefix. Only stripping the route's own path is supported here.

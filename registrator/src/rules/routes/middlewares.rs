@@ -8,7 +8,7 @@ use catalog::route::{Auth, Options, add_header};
 use super::effects::Effects;
 use super::policy::{CHAINS_MAX, Definitions, Fields};
 use super::settings::Settings;
-use super::{Claims, PLAIN_HTTP, options, pattern, redirect};
+use super::{Claims, options, pattern, redirect, static_config};
 use crate::rules::labels::boolean;
 
 /// Middlewares that are safe to ignore: they affect neither access nor content.
@@ -177,6 +177,12 @@ impl Chain<'_> {
                     self.apply(names.ok_or_else(empty)?, scope, depth + 1)?;
                     continue;
                 }
+                static_config::KIND => {
+                    if let Some(name) = one.fields.get(static_config::TLS_OPTIONS) {
+                        self.definitions.check_tls_options(name, self.found)?;
+                    }
+                    continue;
+                }
                 "basicauth" => basic_auth(one, self.found),
                 "ipallowlist" | "ipwhitelist" => allow_list(one, kind, self.found),
                 "forwardauth" => forward_auth(one, self.found).map(|mut options| {
@@ -233,14 +239,15 @@ impl Chain<'_> {
                         "its middleware {name} (headers.allowedhosts) is not supported"
                     ));
                 }
-                // Every host with a certificate is redirected, with a 301.
+                // The proxy redirects permanently, to its own port.
                 ("redirectscheme", "scheme") | ("headers", "sslredirect")
                     if value == "https" || boolean(value) == Some(true) =>
                 {
                     effects.upgrades = true;
-                    PLAIN_HTTP.to_owned()
+                    continue;
                 }
                 ("redirectscheme", "permanent") if boolean(value) == Some(true) => continue,
+                ("redirectscheme", "port") if value == "443" => continue,
                 ("headers", _) => match header(field, value, one.fields, &mut effects.options) {
                     Ok(()) => continue,
                     Err(reason) => reason,

@@ -7,12 +7,12 @@ use catalog::route::{Auth, Keep, Options, Redirect, Route, TIMEOUT_SECONDS_MAX, 
 
 use super::effects::{BOTH_SCHEMES, Effects};
 use super::policy::{Definitions, Fields};
-use super::{Claims, NONE, PortSelector, options, redirect};
+use super::{Claims, NONE, PortSelector, options, redirect, tls};
 use crate::rules::labels::boolean;
 use crate::rules::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
-pub(crate) const ROUTE_LABELS: [&str; 17] = [
+pub(crate) const ROUTE_LABELS: [&str; 18] = [
     "auth",
     "allow",
     "forward-auth",
@@ -27,6 +27,7 @@ pub(crate) const ROUTE_LABELS: [&str; 17] = [
     "timeout",
     "body-max",
     "tls",
+    "certificate",
     "scheme",
     "compress",
     "sticky",
@@ -80,7 +81,12 @@ fn read_defaults(labels: &Fields, definitions: &Definitions, found: &mut Claims)
     fields.retain(|key, _| !matches!(key.as_str(), "redirect" | "redirect.permanent"));
     let mut effects = Effects::default();
     // The other options too, and their errors are reported with those routes.
-    let _ = apply(&label, &fields, definitions, &mut effects, found, 0);
+    if let Err(reason) = apply(&label, &fields, definitions, &mut effects, found, 0)
+        && !labels.contains_key(&label)
+    {
+        found.faults.push(format!("label {label}: {reason}"));
+    }
+    found.tls = effects.tls;
     (found.default_auth, found.defaults) = (auth, effects.options);
 }
 
@@ -126,6 +132,13 @@ fn claim(
                 found.reject(label, reason);
             }
         }
+    }
+    let has_certificate = |route: &Route| route.options.certificate.is_some();
+    if fields.contains_key("certificate") && !all.is_empty() && !all.iter().any(has_certificate) {
+        let reason = "it covers none of the hosts, so each gets a certificate of its own";
+        found
+            .faults
+            .push(format!("label {label}.certificate: {reason}"));
     }
     // With `a.test,a.test/old` and the target `/new`, the redirect is meant for the second route only.
     let replaces = |route: &Route| route.options.redirect.is_some() && !route.exact;
@@ -253,13 +266,20 @@ fn apply_plain(fields: &BTreeMap<String, String>, effects: &mut Effects) -> Resu
             .parse()
             .map_err(|_| invalid("priority", text, "an integer"))?;
     }
-    options.tls = match option("tls").map(str::to_ascii_lowercase).as_deref() {
-        None => options.tls,
-        Some("auto") => Tls::Auto,
-        Some("optional") => Tls::Optional,
-        Some("required") => Tls::Required,
-        Some(text) => return Err(invalid("tls", text, "auto, optional or required")),
-    };
+    if let Some(text) = option("tls") {
+        options.tls = match text.to_ascii_lowercase().as_str() {
+            "auto" => Tls::Auto,
+            "optional" => Tls::Optional,
+            "required" => Tls::Required,
+            _ => return Err(invalid("tls", text, "auto, optional or required")),
+        };
+        effects.tls.tls = Some(options.tls);
+    }
+    if let Some(text) = option("certificate") {
+        let expected = "none or a wildcard such as *.example.com";
+        effects.tls.certificates =
+            tls::certificates(text).ok_or_else(|| invalid("certificate", text, expected))?;
+    }
     if let Some(text) = option("scheme") {
         (options.https, options.http2) =
             options::scheme(text).map_err(|reason| format!("its option scheme: {reason}"))?;

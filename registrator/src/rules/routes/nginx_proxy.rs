@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use catalog::certificate::{self, NONE};
 use catalog::route::{Options, Route, Tls};
 
 use super::settings::Settings;
-use super::{Claims, PortSelector, host, number, options};
+use super::{Claims, PortSelector, host, number, options, tls};
 
 /// Beginnings of the variables' names (nginx-proxy documentation, "Configuration summary").
 const VARIABLES: [&str; 12] = [
@@ -71,16 +72,11 @@ pub(super) fn read(labels: &BTreeMap<String, String>, env: &[String], found: &mu
         None if multiports.is_none() => return,
         None => {}
     }
-    for name in ["LETSENCRYPT_HOST", "ACME_HOST"] {
-        if get(&settings, name).is_some() {
-            found.ignore(name, "orders no certificate");
-        }
-    }
     settings.report_unread(found);
 }
 
 fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
-    found.notes.insert(NOTE);
+    found.notes.insert(NOTE.to_owned());
     let auth = restriction(settings)
         .map(|name| found.closed(name, "it is not supported and may restrict access"));
     let is_internal = settings.peek("NETWORK_ACCESS") == Some("internal");
@@ -101,11 +97,16 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
     if is_internal {
         parsed.options.allow = options::private_networks();
     }
+    let ordered = ordered_names(hosts, settings, found);
     for text in hosts.split(',').filter(|text| !text.trim().is_empty()) {
         match host(text).and_then(|host| Route::new(&host, parsed.path)) {
             Ok(mut route) => {
                 route.exact = parsed.exact;
                 route.options = parsed.options.clone();
+                if !ordered.contains(&route.host) {
+                    let wildcard = tls::certificate(&ordered, &route.host);
+                    route.options.certificate = wildcard.or_else(|| Some(NONE.to_owned()));
+                }
                 if parsed.strip {
                     route = route.with_strip();
                 }
@@ -114,6 +115,54 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
             Err(reason) => reject(found, "VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
+}
+
+/// The names for which acme-companion orders a trusted certificate that nginx-proxy serves.
+fn ordered_names(hosts: &str, settings: &Settings<'_>, found: &mut Claims) -> Vec<String> {
+    let either = |new: &'static str, old: &'static str| {
+        let [new, old] = [new, old].map(|name| Some((name, get(settings, name)?)));
+        new.or(old)
+    };
+    // The account is that of --acme, and each name gets a certificate of its own.
+    either("ACME_EMAIL", "LETSENCRYPT_EMAIL");
+    either(
+        "ACME_SINGLE_DOMAIN_CERTS",
+        "LETSENCRYPT_SINGLE_DOMAIN_CERTS",
+    );
+    let is_test =
+        get(settings, "LETSENCRYPT_TEST").is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    let Some((variable, list)) = either("ACME_HOST", "LETSENCRYPT_HOST") else {
+        return Vec::new();
+    };
+    if is_test {
+        let text = "LETSENCRYPT_TEST orders nothing; for test certificates, use --acme-directory staging without it";
+        found.notes.insert(text.to_owned());
+    }
+    if is_test
+        || settings
+            .peek("HTTPS_METHOD")
+            .is_some_and(|text| text.eq_ignore_ascii_case("nohttps"))
+    {
+        return Vec::new();
+    }
+    found.notes.insert(tls::ACME_NOTE.to_owned());
+    let served: Vec<String> = hosts
+        .split(',')
+        .filter_map(|text| host(text).ok())
+        .collect();
+    let mut names = Vec::new();
+    for text in options::items(list) {
+        match host(text) {
+            Ok(name) if served.iter().any(|host| certificate::covers(&name, host)) => {
+                names.push(name);
+            }
+            _ => found.ignore(
+                variable,
+                format!("orders nothing for {text:?}, which is not in VIRTUAL_HOST"),
+            ),
+        }
+    }
+    names
 }
 
 /// The name of a setting that may restrict access.

@@ -43,6 +43,7 @@ impl Claims {
         options.redirect = options.redirect.take().or(more.redirect);
         options.sticky = options.sticky.take().or(more.sticky);
         options.compress |= more.compress;
+        options.closed_parts.extend(more.closed_parts);
         if more.tls == Tls::Required {
             options.tls = Tls::Required;
         }

@@ -6,7 +6,7 @@ use super::*;
 
 const USER: &str = "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0";
 
-fn labels(text: &str) -> BTreeMap<String, String> {
+pub(super) fn labels(text: &str) -> BTreeMap<String, String> {
     let text = text.replace("USER", USER).replace("HASH", &USER[4..]);
     let prefixes = [
         ("R.", "traefik.http.routers."),
@@ -67,20 +67,28 @@ fn describe(route: &Route) -> String {
             .sticky
             .as_ref()
             .map(|sticky| format!("cookie {}", &sticky.cookie[..sticky.cookie.len().min(6)])),
-        flag(options.tls == catalog::route::Tls::Required, "https only"),
         flag(options.https, "tls"),
         flag(options.http2, "h2"),
     ];
+    let closed = options
+        .closed_parts
+        .iter()
+        .map(|part| format!("except {part}"));
     let headers = headers.map(|(name, value)| format!("{name}={value}"));
     parts
         .into_iter()
         .flatten()
         .chain(headers)
+        .chain(closed)
         .collect::<Vec<_>>()
         .join(" ")
 }
 
-fn check_in(context: &Context, table: &str) {
+pub(super) fn check_in(context: &Context, table: &str) {
+    check_described(context, table, describe);
+}
+
+pub(super) fn check_described(context: &Context, table: &str, describe: fn(&Route) -> String) {
     let mut wrong = Vec::new();
     for line in table.lines().map(str::trim) {
         let (settings, expected) = line.split_once(" ->").unwrap();
@@ -136,7 +144,7 @@ fn parse(text: &str, format: Format) -> Result<Parsed, String> {
     file::parse(text, format, &outside)
 }
 
-fn with_policies(files: &[(&str, Format)]) -> Context {
+pub(super) fn with_policies(files: &[(&str, Format)]) -> Context {
     let mut context = Context::default();
     for (text, format) in files {
         let policies = parse(text, *format).unwrap().policies.into_iter();
@@ -281,7 +289,6 @@ fn simple_patterns_become_hosts_and_paths() {
         R.a.rule=HostRegexp(`{sub:[a-z]{1,9}}.a.test`, `b.test`) -> *.a.test, b.test
         R.a.rule=HostRegexp(`^(www\.)?a\.test$`) -> a.test, www.a.test
         R.a.rule=HostRegexp(`.+`) -> *
-        R.a.rule=HostRegexp(`.+`); R.a.tls=true -> * https only
         R.a.rule=HostRegexp(`^pr-\d+\.a\.test$`) ->
         R.a.rule=Host(`a.test`) && PathRegexp(`^/(api/.*|ws$)`) -> a.test/api/, a.test/ws$
         R.a.rule=Host(`a.test`) && PathRegexp(`^/api/[0-9]+`) ->",
@@ -369,7 +376,6 @@ fn directives_of_caddy_become_options() {
 const OWN: &str = "policies:
   Office: {allow: [10.0.0.0/8, '::1'], compress: true, response-header: {X-A: b}}
   staff: {policy: office, forward-auth: 'http://login/v', forward-auth.headers: [X-U]}
-  secure: {tls: required}
   circle: {policy: circle}
 ";
 const TRAEFIK: &str = r#"http:
@@ -403,7 +409,6 @@ fn a_policy_of_each_form_applies_from_each_kind_of_label() {
         "muster.route=a.test; m.policy=staff -> a.test 10.0.0.0/8+::1/128 login login:80/v [x-u] compress x-a=b
         muster.route=a.test; m.policy=office,lan; m.compress=false -> a.test 10.9.0.0/16 x-a=b
         muster.route=a.test; m.policy=login, slow -> a.test login login:1/v [] 5/1s+9
-        caddy=a.test; caddy.reverse_proxy={{upstreams}}; caddy.import=secure -> a.test https only
         muster.route=a.test; m.policy=circle -> a.test closed
         muster.route=a.test; m.policy=modern -> a.test closed
         VIRTUAL_HOST=a.test; m.policy=users -> a.test password
@@ -433,6 +438,71 @@ fn the_middlewares_of_an_entry_point_apply_to_its_routers() {
         R.a.rule=Host(`a.test`); R.a.entrypoints=web,websecure -> a.test 10.9.0.0/16
         R.a.rule=Host(`a.test`); R.a.entrypoints=web -> a.test",
     );
+}
+
+#[test]
+fn an_entry_point_protects_its_routers_from_each_form_of_static_configuration() {
+    for (text, expected) in [
+        (
+            "entryPoints: {main: {address: ':443', http: {middlewares: [lan@file]}}}",
+            "10.9.0.0/16",
+        ),
+        (
+            "entryPoints: {websecure: {http: {tls: {options: mtls@file}}}}",
+            "closed",
+        ),
+        (
+            "entryPoints: {websecure: {http: {tls: {options: modern@file}}}}",
+            "",
+        ),
+        (
+            "services: {t: {command: ['--entryPoints.web_secure.http.middlewares=lan@file']}}",
+            "10.9.0.0/16",
+        ),
+        (
+            "services: {t: {command: --api --entrypoints.web.http.middlewares lan@file}}",
+            "10.9.0.0/16",
+        ),
+        (
+            "services: {t: {environment: {TRAEFIK_ENTRYPOINTS_WEB_HTTP_TLS_OPTIONS: mtls}}}",
+            "closed",
+        ),
+        (
+            "tls: {options: {default: {clientAuth: {caFiles: ['{{ env \"CA\" }}']}}}}",
+            "closed",
+        ),
+    ] {
+        let context = with_policies(&[(text, Format::Yaml), (TRAEFIK, Format::Yaml)]);
+        check_in(
+            &context,
+            &format!("R.a.rule=Host(`a.test`) -> a.test {expected}"),
+        );
+    }
+}
+
+#[test]
+fn a_middleware_does_not_replace_the_tls_options_of_its_name() {
+    let policy = |text| {
+        parse(text, Format::Yaml)
+            .unwrap()
+            .policies
+            .remove("default")
+            .unwrap()
+    };
+    let mut later = policy("http: {middlewares: {default: {compress: {}}}}");
+    later.keep_other_kind(&policy(
+        "tls: {options: {default: {clientAuth: {caFiles: [a]}}}}",
+    ));
+    assert_eq!(later.asks_for_certificates(), Some(true));
+}
+
+#[test]
+fn a_login_service_gets_the_literal_headers_of_caddys_forward_auth() {
+    let text = "caddy=a.test; caddy.reverse_proxy={{upstreams}}; caddy.forward_auth=login:1; caddy.forward_auth.uri=/v; \
+                caddy.forward_auth.header_up=X-Group staff";
+    let claims = Claims::new(&labels(text), &[]);
+    let login = claims.claims[0].route.options.forward_auth.as_ref();
+    assert_eq!(login.unwrap().request_headers["x-group"], "staff");
 }
 
 #[test]
@@ -518,7 +588,7 @@ fn middlewares_and_snippets_are_found_on_other_containers() {
     ] {
         assert!(
             !context
-                .share(container, address.map(defines).as_ref())
+                .share(container, address.map(defines).as_ref(), &[])
                 .is_empty()
         );
         check_in(&context, &users.replace("EXPECTED", expected));
@@ -528,32 +598,8 @@ fn middlewares_and_snippets_are_found_on_other_containers() {
         "policies: {lan: {allow: '::1'}, lan@docker: {allow: '::1'}}",
         Format::Yaml,
     )]);
-    context.share("b", Some(&defines("0.0.0.0/0")));
+    context.share("b", Some(&defines("0.0.0.0/0")), &[]);
     check_in(&context, &users.replace("EXPECTED", "a.test ::1/128"));
-}
-
-#[test]
-fn a_part_of_a_caddy_site_never_bypasses_the_protection_on_another_container() {
-    let mut context = Context::default();
-    for (id, text) in [
-        (
-            "a",
-            "caddy=a.test; caddy.reverse_proxy={{upstreams}}; caddy.basic_auth.ann=HASH",
-        ),
-        (
-            "b",
-            "caddy=b.test; caddy.respond=404; caddy.abort=/api/admin*",
-        ),
-    ] {
-        context.share(id, Some(&labels(text)));
-    }
-    check_in(
-        &context,
-        "caddy=a.test; caddy.reverse_proxy=/api/* {{upstreams}} -> a.test/api/ closed
-        caddy=a.test; caddy.reverse_proxy=/api/* {{upstreams}}; caddy.basic_auth.ann=HASH -> a.test/api/ password
-        caddy=a.test; caddy.reverse_proxy={{upstreams}} -> a.test
-        caddy=b.test; caddy.handle=/api/*; caddy.handle.reverse_proxy={{upstreams}} -> b.test/api/, b.test/api/admin closed",
-    );
 }
 
 #[test]
@@ -562,7 +608,7 @@ fn a_router_for_another_service_closes_its_path_only_if_that_service_exists() {
         "R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`) && PathPrefix(`/x`); R.b.service=s";
     let mut context = Context::default();
     check_in(&context, &format!("{routers} -> a.test"));
-    context.share("b", Some(&labels("S.server.port=80")));
+    context.share("b", Some(&labels("S.server.port=80")), &[]);
     check_in(&context, &format!("{routers} -> a.test, a.test/x closed"));
 }
 

@@ -2,6 +2,7 @@
 //! priority or a protection demands another result, routes are removed or added here, so all proxies agree. An added route
 //! lies within a claimed one, and its owner is decided like that of any other.
 
+use catalog::certificate;
 use catalog::route::{Auth, Route, covers};
 
 use super::{Claim, Claims, PortSelector, options};
@@ -120,9 +121,60 @@ fn outranks(high: &Route, low: &Route) -> bool {
 
 /// Whether `wide` matches every request that `narrow` matches.
 pub(super) fn contains(wide: &Route, narrow: &Route) -> bool {
-    let below = if narrow.strip { "/x" } else { "x" };
-    wide.matches(&narrow.host, &narrow.path)
-        && (narrow.exact || wide.matches(&narrow.host, &format!("{}{below}", narrow.path)))
+    wide.contains(narrow)
+}
+
+/// The requests that both routes match, as a route without options.
+pub(super) fn intersection(one: &Route, other: &Route) -> Option<Route> {
+    let mut hosts = [(one, other), (other, one)].into_iter();
+    let (_, Route { host, .. }) = hosts.find(|(wide, narrow)| covers(&wide.host, &narrow.host))?;
+    let part = |route: &Route| {
+        let part = Route::new(host, &route.path).ok()?;
+        Some(Route {
+            exact: route.exact,
+            strip: route.strip,
+            ..part
+        })
+    };
+    let mut parts = [one, other].into_iter().filter_map(part);
+    parts.find(|part| one.contains(part) && other.contains(part))
+}
+
+/// Keeps the requests of `place` from a route, and returns whether they are all of its requests. The caller then closes it.
+pub(super) fn close_part(route: &mut Route, place: &Route, closed: &Auth) -> bool {
+    let Some(mut part) = intersection(route, place) else {
+        return false;
+    };
+    if part.match_key() == route.match_key() {
+        return true;
+    }
+    part.options.auth = Some(closed.clone());
+    route.options.closed_parts.push(part);
+    false
+}
+
+/// Limits the closed parts to their route, which may have been narrowed or merged since, and gives them its use of TLS.
+pub(super) fn fit_closed_parts(route: &mut Route) {
+    for wide in std::mem::take(&mut route.options.closed_parts) {
+        if let Some(closed) = &wide.options.auth
+            && close_part(route, &wide, closed)
+        {
+            route.options.auth = Some(closed.clone());
+            route.options.redirect = None;
+        }
+    }
+    let options = &mut route.options;
+    if options.is_closed() {
+        options.closed_parts.clear();
+    }
+    options.closed_parts.sort();
+    options
+        .closed_parts
+        .dedup_by(|one, other| one.match_key() == other.match_key());
+    for part in &mut options.closed_parts {
+        (part.options.tls, part.options.certificate) =
+            (options.tls, Some(certificate::NONE.to_owned()));
+    }
 }
 
 /// `route`, limited to the hosts on which `other` matches its path too.

@@ -11,14 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::caddy::directive::Directive;
 use super::effects::Effects;
 use super::middlewares::Chain;
-use super::{Claims, Context, caddy, native, traefik};
+use super::traefik::neighbours::Routers;
+use super::{Claims, Context, caddy, native, static_config, traefik};
 
 /// The policy `NAME` is the JSON value of this prefix and its name.
 pub const PREFIX: &str = "/muster/policies/";
 /// The TLS options of the routers that name none.
 pub(super) const DEFAULT_TLS: &str = "default";
 /// Follows the name of one of Traefik's entry points in the name of the policy for all its routers.
-pub(super) const ENTRY_POINT: &str = "@entrypoint";
+pub(crate) const ENTRY_POINT: &str = "@entrypoint";
 /// 8: deeper nesting of policies, chains and imports is treated as a cycle.
 pub(super) const CHAINS_MAX: usize = 8;
 /// 4,096 uses by one container: chains that each name several others would multiply without a bound.
@@ -109,6 +110,15 @@ impl Policy {
             && join(&mut self.snippet, other.snippet)
     }
 
+    /// Keeps what an earlier policy of this name had in Traefik's other kind of name: TLS options, or a middleware.
+    pub fn keep_other_kind(&mut self, earlier: &Self) {
+        if self.tls.is_none() {
+            self.tls.clone_from(&earlier.tls);
+        } else if self.middleware.is_empty() {
+            self.middleware.clone_from(&earlier.middleware);
+        }
+    }
+
     /// `None` if it has no TLS options.
     pub(super) fn asks_for_certificates(&self) -> Option<bool> {
         let fields = self.tls.as_ref()?;
@@ -191,11 +201,21 @@ pub struct Definitions {
     pub lacks_containers: bool,
     /// By container: its middlewares as `NAME@docker`, its snippets as `(NAME)`, its services, and the protections of its sites. No entry is empty.
     containers: BTreeMap<String, BTreeMap<String, Policy>>,
+    /// By container: its routers, if they may keep requests from the routes of others.
+    routers: BTreeMap<String, Routers>,
+    /// By container that is a Traefik: the policies of its entry points. They only close routes, because any container
+    /// can define them.
+    entry_points: BTreeMap<String, BTreeMap<String, Policy>>,
 }
 
 impl Context {
     /// Notes what a container defines; `labels` is `None` if it does not run. Returns the names that this changes.
-    pub fn share(&mut self, container: &str, labels: Option<&Fields>) -> Vec<String> {
+    pub fn share(
+        &mut self,
+        container: &str,
+        labels: Option<&Fields>,
+        env: &[String],
+    ) -> Vec<String> {
         let mut shared = BTreeMap::new();
         if let Some(labels) = labels {
             shared = traefik::shared(labels, self.needs_traefik_enable);
@@ -205,11 +225,45 @@ impl Context {
         let before = containers.remove(container).unwrap_or_default();
         let names = before.keys().chain(shared.keys());
         let changed = names.filter(|name| before.get(*name) != shared.get(*name));
-        let changed = changed.cloned().collect();
+        let mut changed: Vec<String> = changed.cloned().collect();
         if !shared.is_empty() {
             containers.insert(container.to_owned(), shared);
         }
+        let routers = labels.and_then(|labels| Routers::new(labels, self.needs_traefik_enable));
+        let before = self.definitions.routers.remove(container);
+        if before != routers {
+            changed.extend(before.iter().chain(&routers).flat_map(Routers::names));
+        }
+        self.definitions
+            .routers
+            .extend(routers.map(|routers| (container.to_owned(), routers)));
+        let is_replaced = labels.is_some() && !static_config::reads_the_store(env);
+        let points = static_config::of_environment(if is_replaced { env } else { &[] });
+        if self
+            .definitions
+            .entry_points
+            .remove(container)
+            .unwrap_or_default()
+            != points
+        {
+            changed.push(ENTRY_POINT.to_owned());
+        }
+        self.share_entry_points(container, points);
         changed
+    }
+
+    /// Notes the policies of a Traefik's entry points.
+    pub(crate) fn share_entry_points(
+        &mut self,
+        container: &str,
+        policies: BTreeMap<String, Policy>,
+    ) {
+        if !policies.is_empty() {
+            let all = &mut self.definitions.entry_points;
+            all.entry(container.to_owned())
+                .or_default()
+                .extend(policies);
+        }
     }
 }
 
@@ -262,11 +316,57 @@ impl Definitions {
         }
     }
 
-    /// All distinct definitions of `key`.
-    pub(super) fn of_containers(&self, key: &str, found: &mut Claims) -> Vec<&Policy> {
-        found.references.names.insert(key.to_owned());
+    fn refer_to_containers(&self, names: impl IntoIterator<Item = String>, found: &mut Claims) {
+        found.references.names.extend(names);
         found.references.is_in_doubt |= self.lacks_containers;
         found.references.awaits_containers |= self.lacks_containers;
+    }
+
+    /// The containers' routers that may match one of these hosts.
+    pub(super) fn routers_for(&self, hosts: &[String], found: &mut Claims) -> Vec<&Routers> {
+        self.refer_to_containers(Routers::names_for(hosts), found);
+        let all = self.routers.values();
+        let mut all: Vec<_> = all.filter(|routers| routers.may_match(hosts)).collect();
+        all.sort();
+        all.dedup();
+        all
+    }
+
+    /// The policies of the containers' entry points that the operator has not applied.
+    pub(super) fn missing_entry_points(&self, found: &mut Claims) -> Vec<(&String, &Policy)> {
+        self.refer_to_containers([ENTRY_POINT.to_owned()], found);
+        let all = self.entry_points.values().flatten();
+        all.filter(|(name, _)| !self.policies.contains_key(*name))
+            .collect()
+    }
+
+    /// Fails if Traefik's TLS options with this name may ask for a client certificate.
+    pub(super) fn check_tls_options(&self, name: &str, found: &mut Claims) -> Result<(), String> {
+        let is_default = canonical_name(name) == DEFAULT_TLS;
+        if is_default && self.implied(found, |name| name == DEFAULT_TLS).is_empty() {
+            return Ok(());
+        }
+        let unknown =
+            |reason| format!("its tls.options may ask for a client certificate: {reason}");
+        match self
+            .policy(name, found)
+            .map_err(unknown)?
+            .asks_for_certificates()
+        {
+            None if is_default => Ok(()),
+            Some(false) => Ok(()),
+            Some(true) => Err(format!(
+                "its tls.options {name} ask for a client certificate, which is not supported"
+            )),
+            None => Err(format!(
+                "its tls.options name the policy {name}, which has no TLS options"
+            )),
+        }
+    }
+
+    /// All distinct definitions of `key`.
+    pub(super) fn of_containers(&self, key: &str, found: &mut Claims) -> Vec<&Policy> {
+        self.refer_to_containers([key.to_owned()], found);
         let mut all: Vec<_> = self
             .containers
             .values()

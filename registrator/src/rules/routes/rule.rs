@@ -1,7 +1,8 @@
 //! Rules of Traefik's routers (versions 2 and 3): `Host`, `PathPrefix`, `Path` and simple patterns, joined with `&&`, `||`
 //! and parentheses. Any other matcher narrows what the router answers, so a rule with one is refused as a whole.
 
-use catalog::route::Route;
+use catalog::route::{ANY_HOST, Route};
+use regex::Regex;
 
 use super::{host, pattern};
 
@@ -23,9 +24,10 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
     parse(Parser(rule.trim(), Unknown::Fails))
 }
 
-/// Routes that match at least the requests of a rule that has unsupported matchers.
-pub(super) fn widened(rule: &str) -> Vec<Route> {
-    parse(Parser(rule.trim(), Unknown::MatchesAll)).unwrap_or_default()
+/// Routes that match at least the requests of a rule that has unsupported matchers. An unsupported pattern for
+/// hosts stands for those of `hosts` that it may match.
+pub(super) fn widened(rule: &str, hosts: &[String]) -> Vec<Route> {
+    parse(Parser(rule.trim(), Unknown::MatchesAll(hosts))).unwrap_or_default()
 }
 
 fn parse(mut rest: Parser<'_>) -> Result<Vec<Route>, String> {
@@ -47,13 +49,14 @@ fn parse(mut rest: Parser<'_>) -> Result<Vec<Route>, String> {
 }
 
 /// Holds the unparsed rest of a rule.
-struct Parser<'a>(&'a str, Unknown);
+struct Parser<'a>(&'a str, Unknown<'a>);
 
 /// How a parser treats an unsupported matcher or a negation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Unknown {
+enum Unknown<'a> {
     Fails,
-    MatchesAll,
+    /// With the hosts to try a pattern on.
+    MatchesAll(&'a [String]),
 }
 
 impl Parser<'_> {
@@ -80,9 +83,13 @@ impl Parser<'_> {
         let mut all = self.parse_term(depth)?;
         while self.eat("&&") {
             let others = self.parse_term(depth)?;
-            let pairs = all
-                .iter()
-                .flat_map(|one| others.iter().map(move |other| intersect(one, other)));
+            let widens = self.1 != Unknown::Fails;
+            let pairs = all.iter().flat_map(|one| {
+                others.iter().map(move |other| {
+                    intersect(one, other)
+                        .or_else(|reason| widens.then(|| one.clone()).ok_or(reason))
+                })
+            });
             all = check_size(pairs.collect::<Result<_, _>>()?)?;
         }
         Ok(all)
@@ -95,7 +102,9 @@ impl Parser<'_> {
         if self.eat("!") {
             return match self.1 {
                 Unknown::Fails => Err("! is not supported".to_owned()),
-                Unknown::MatchesAll => self.parse_term(depth + 1).map(|_| vec![Matcher::default()]),
+                Unknown::MatchesAll(_) => {
+                    self.parse_term(depth + 1).map(|_| vec![Matcher::default()])
+                }
             };
         }
         if self.eat("(") {
@@ -122,18 +131,27 @@ impl Parser<'_> {
         if !known.contains(&lower.as_str()) {
             return match self.1 {
                 Unknown::Fails => Err(format!("{name}(…) is not supported")),
-                Unknown::MatchesAll => self.values(name).map(|_| vec![Matcher::default()]),
+                Unknown::MatchesAll(_) => self.values(name).map(|_| vec![Matcher::default()]),
             };
         }
+        let unknown = self.1;
         let values = self.values(name)?;
         let mut all = Vec::new();
         for value in values {
             let unsupported = |reason| format!("{name}(…) {reason}");
-            let (hosts, paths) = match lower.as_str() {
-                "host" => (vec![value.to_owned()], Vec::new()),
-                "hostregexp" => (pattern::hosts(value).map_err(unsupported)?, Vec::new()),
-                "pathregexp" => (Vec::new(), pattern::paths(value).map_err(unsupported)?),
-                kind => (Vec::new(), vec![(value.to_owned(), kind == "path")]),
+            let read = match lower.as_str() {
+                "host" => Ok((vec![value.to_owned()], Vec::new())),
+                "hostregexp" => pattern::hosts(value).map(|hosts| (hosts, Vec::new())),
+                "pathregexp" => pattern::paths(value).map(|paths| (Vec::new(), paths)),
+                kind => Ok((Vec::new(), vec![(value.to_owned(), kind == "path")])),
+            };
+            let (hosts, paths) = match (read, unknown) {
+                (read, Unknown::Fails) => read.map_err(unsupported)?,
+                (Ok((hosts, paths)), _) => (hosts, paths.into_iter().map(plain_prefix).collect()),
+                (Err(_), Unknown::MatchesAll(hosts)) if lower == "hostregexp" => {
+                    (matching_hosts(value, hosts), Vec::new())
+                }
+                (Err(_), _) => (Vec::new(), vec![regex_prefix(value)]),
             };
             for text in hosts {
                 let host = host(&text).map_err(|reason| format!("{text:?} {reason}"))?;
@@ -177,6 +195,43 @@ impl Parser<'_> {
             }
         }
     }
+}
+
+/// A path that cannot be routed, such as `/users/{id}`, is widened to its longest beginning that can.
+fn plain_prefix((mut path, mut exact): (String, bool)) -> (String, bool) {
+    while Route::new("", &path).is_err() {
+        exact = false;
+        if path.pop().is_none() {
+            path.push('/');
+        }
+    }
+    (path, exact)
+}
+
+/// The text with which every match of a `PathRegexp` begins.
+fn regex_prefix(regex: &str) -> (String, bool) {
+    let text = regex
+        .strip_prefix('^')
+        .filter(|_| !regex.contains('|'))
+        .unwrap_or_default();
+    let is_literal = |char: char| char.is_ascii_alphanumeric() || "/-_".contains(char);
+    let (literal, rest) = text.split_at(text.find(|char| !is_literal(char)).unwrap_or(text.len()));
+    // A quantifier applies to the last character.
+    let end = literal
+        .len()
+        .saturating_sub(usize::from(rest.starts_with(['?', '*', '{'])));
+    plain_prefix((literal[..end].to_owned(), false))
+}
+
+/// The hosts that a `HostRegexp` may match. For a wildcard, and for Traefik 2's templates, the domain decides.
+fn matching_hosts(pattern: &str, hosts: &[String]) -> Vec<String> {
+    let (regex, text) = (Regex::new(pattern).ok(), pattern.replace('\\', ""));
+    let may_match = |host: &&String| match (&regex, host.split_once('.')) {
+        _ if *host == ANY_HOST => true,
+        (Some(regex), _) if !host.starts_with('*') => regex.is_match(host),
+        (_, parts) => parts.is_some_and(|(_, domain)| text.contains(domain)),
+    };
+    hosts.iter().filter(may_match).cloned().collect()
 }
 
 fn check_size(all: Vec<Matcher>) -> Result<Vec<Matcher>, String> {

@@ -1,19 +1,23 @@
 //! Labels of Traefik 2 and 3: routers, their rules and their services. A router with a setting that may restrict access
-//! and cannot be applied gets closed routes. `rule.rs` parses rules, and `middlewares.rs` applies middlewares.
+//! and cannot be applied gets closed routes. `rule.rs` parses rules, `middlewares.rs` applies middlewares, and
+//! `traefik/neighbours.rs` the routers of other containers.
 
+mod entry_points;
+pub(super) mod neighbours;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::route::{ANY_HOST, Options, Route, Tls};
+use catalog::route::{ANY_HOST, Options, Route};
 
-use super::effects::{BOTH_SCHEMES, Effects};
+use super::effects::Effects;
 use super::entry_points::Kind;
 use super::middlewares::{Chain, Scope, local_name};
 use super::overlap::would_protect;
-use super::policy::{DEFAULT_TLS, ENTRY_POINT, Policy};
+use super::policy::Policy;
 use super::settings::Settings;
-use super::{Claim, Claims, Context, PLAIN_HTTP, PortSelector, options, rule};
+use super::{Claim, Claims, Context, PortSelector, rule, tls};
+use neighbours::Guard;
 
 const PREFIX: &str = "traefik.";
 /// Beginnings of router settings that cannot restrict access.
@@ -27,11 +31,8 @@ const IGNORABLE: [&str; 4] = [
 const TRUE: [&str; 6] = ["1", "t", "T", "true", "True", "TRUE"];
 const FALSE: [&str; 6] = ["0", "f", "F", "false", "False", "FALSE"];
 
-const NOTE: &str = "Traefik's own configuration counts only after `muster policy apply`: without it, middlewares on its entry \
-    points do not apply. Its constraints never do; for exposedByDefault=false, see --require-traefik-enable";
-
-const PRIORITY_NOTE: &str = "a router's priority counts only among the routes of this container: its protection does not cover \
-    another container's route for the same or a more specific address";
+const NOTE: &str = "Traefik's constraints and the routers in its files do not apply; for exposedByDefault=false, see \
+    --require-traefik-enable";
 
 /// Traefik's labels are case-insensitive.
 fn settings(labels: &BTreeMap<String, String>) -> Settings<'_> {
@@ -51,9 +52,8 @@ pub(super) fn shared(
     needs_enable: bool,
 ) -> BTreeMap<String, Policy> {
     let settings = settings(labels);
-    let enable = settings.peek("enable");
     let mut all: BTreeMap<String, Policy> = BTreeMap::new();
-    if enable.map_or(!needs_enable, |value| TRUE.contains(&value)) {
+    if is_enabled(&settings, needs_enable) {
         let services = settings.groups("http.services.").into_iter();
         all.extend(services.map(|name| (service_key(name), Policy::default())));
         for (key, setting) in settings.below("http.middlewares.") {
@@ -66,6 +66,11 @@ pub(super) fn shared(
         }
     }
     all
+}
+
+fn is_enabled(settings: &Settings<'_>, needs_enable: bool) -> bool {
+    let enable = settings.peek("enable");
+    enable.map_or(!needs_enable, |value| TRUE.contains(&value))
 }
 
 fn service_key(name: &str) -> String {
@@ -95,16 +100,18 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         _ => {}
     }
     let earlier = found.claims.len();
+    let guards = neighbours::guards(&settings, context, found);
     for name in &routers {
-        found.notes.insert(NOTE);
+        found.notes.insert(NOTE.to_owned());
         let router = Router {
             name,
             all: &routers,
             settings: &settings,
             context,
         };
-        router.claim(found);
+        router.claim(&guards, found);
     }
+    tls::join_schemes(&mut found.claims[earlier..]);
     if routers.iter().all(|name| {
         settings
             .peek(&format!("http.routers.{name}.priority"))
@@ -178,7 +185,7 @@ impl<'s> Router<'s> {
         self.all.iter().map(move |name| Self { name, ..self })
     }
 
-    fn claim(self, found: &mut Claims) {
+    fn claim(self, guards: &[Guard], found: &mut Claims) {
         let label = format!("{PREFIX}{}", self.key("rule"));
         let Some(rule) = self.take("rule") else {
             let reason = "it is missing, and Traefik's defaultRule is not applied";
@@ -191,18 +198,15 @@ impl<'s> Router<'s> {
         let addresses = rule::routes(rule);
         let is_foreign = service.is_err();
         let service = service.and_then(|name| self.service(name.as_deref(), &mut effects, found));
-        self.report_tls(found);
-        let mut restriction = self
-            .client_certificates(found)
-            .or_else(|| self.unknown_restriction(own_service.as_deref()))
-            .or(applied.err());
+        let mut restriction = self.restriction(own_service.as_deref(), applied, found);
         // The HTTP router of such a pair usually redirects, and the other one decides on access.
         let twin_fault = restriction.take_if(|_| self.has_https_twin());
         if let Some(reason) = restriction {
             effects.options.auth = Some(found.closed(&label, reason));
         }
-        if effects.options.is_protected() && self.peek("priority").is_some() {
-            found.notes.insert(PRIORITY_NOTE);
+        self.read_certificates(&mut effects, found);
+        if let Err(reason) = self.check_missing_entry_points(&effects, found) {
+            effects.options.auth = Some(found.closed(&label, reason));
         }
         let known = addresses.as_deref().unwrap_or_default();
         let only_upgrades = self.only_upgrades(&effects, known, is_foreign);
@@ -226,13 +230,7 @@ impl<'s> Router<'s> {
                 let is_served = |route: &Route| service.is_ok() || route.options.redirect.is_some();
                 let (served, skipped): (Vec<_>, Vec<_>) = routes.into_iter().partition(is_served);
                 for mut route in served {
-                    // The proxy cannot tell from a catch-all whether a request's host has a certificate.
-                    if route.host == ANY_HOST
-                        && rule.contains("Regexp")
-                        && self.siblings().all(|one| one.schemes() == ["https"])
-                    {
-                        route.options.tls = Tls::Required;
-                    }
+                    self.yield_to(guards, &mut route, &label, found);
                     found.claim(route, port.clone(), &label);
                 }
                 match service {
@@ -256,7 +254,7 @@ impl<'s> Router<'s> {
             }
             found
                 .restricted
-                .extend(rule::widened(rule).into_iter().map(|route| Route {
+                .extend(rule::widened(rule, &[]).into_iter().map(|route| Route {
                     options: effects.options.clone(),
                     ..route
                 }));
@@ -293,24 +291,7 @@ impl<'s> Router<'s> {
     ) -> (Effects, Result<(), String>) {
         let mut effects = Effects::default();
         let definitions = &self.context.definitions;
-        let is_own_entry_point = |name: &str| {
-            let point = name
-                .strip_suffix(ENTRY_POINT)
-                .filter(|point| self.context.entry_points.kind(point).is_some());
-            point.is_some_and(|point| {
-                self.peek("entrypoints").is_none_or(|own| {
-                    options::items(own).any(|one| one.eq_ignore_ascii_case(point))
-                })
-            })
-        };
-        let of_entry_points = definitions
-            .implied(found, is_own_entry_point)
-            .into_iter()
-            .try_for_each(|name| {
-                definitions
-                    .policy(name, found)?
-                    .apply(name, definitions, &mut effects, found, 0)
-            });
+        let of_entry_points = self.apply_entry_points(&mut effects, found);
         let mut chain = Chain {
             definitions,
             effects: &mut effects,
@@ -331,10 +312,9 @@ impl<'s> Router<'s> {
         (effects, of_entry_points.and(own).and(of_service))
     }
 
-    /// Whether its only job is the redirect to HTTPS, which the proxy does for every host with a certificate.
+    /// Whether its only job is the redirect to HTTPS, which the proxy does for every route that requires TLS.
     fn only_upgrades(self, effects: &Effects, routes: &[Route], is_foreign: bool) -> bool {
-        let upgrades = |route| effects.redirects.iter().any(|rule| rule.upgrades(route));
-        if !effects.upgrades && !routes.iter().any(upgrades) {
+        if !effects.upgrades && !routes.iter().any(|route| effects.upgrades(route)) {
             return false;
         }
         let is_open = !effects.options.is_protected();
@@ -366,48 +346,17 @@ impl<'s> Router<'s> {
         self.is_only_on(Kind::Http) && routes.any(|other| other.matches(&route.host, &route.path))
     }
 
-    fn schemes(self) -> &'static [&'static str] {
-        if self.is_only_on(Kind::Http) {
-            &["http"]
-        } else if self.is_only_on(Kind::Https) || self.has_tls() {
-            &["https"]
-        } else {
-            &BOTH_SCHEMES
-        }
-    }
-
-    /// Why its TLS options may ask for a client certificate.
-    fn client_certificates(self, found: &mut Claims) -> Option<String> {
-        let definitions = &self.context.definitions;
-        let name = self.take("tls.options").filter(|name| !name.is_empty());
-        let name = name.unwrap_or(DEFAULT_TLS);
-        let is_default = name.trim_end_matches("@file") == DEFAULT_TLS;
-        if is_default
-            && (self.is_only_on(Kind::Http)
-                || definitions
-                    .implied(found, |name| name == DEFAULT_TLS)
-                    .is_empty())
-        {
-            return None;
-        }
-        let policy = match definitions.policy(name, found) {
-            Ok(policy) => policy,
-            Err(reason) => {
-                return Some(format!(
-                    "its tls.options may ask for a client certificate: {reason}"
-                ));
-            }
-        };
-        match policy.asks_for_certificates() {
-            None if is_default => None,
-            Some(false) => None,
-            Some(true) => Some(format!(
-                "its tls.options {name} ask for a client certificate, which is not supported"
-            )),
-            None => Some(format!(
-                "its tls.options name the policy {name}, which has no TLS options"
-            )),
-        }
+    /// Why its routes must be closed. `applied` is the result of its middlewares.
+    fn restriction(
+        self,
+        service: Option<&str>,
+        applied: Result<(), String>,
+        found: &mut Claims,
+    ) -> Option<String> {
+        let certificates = self.check_client_certificates(found).err();
+        certificates
+            .or_else(|| self.unknown_restriction(service))
+            .or(applied.err())
     }
 
     /// Names a setting that was not read and may restrict access. Traefik itself rejects all labels of a container with
@@ -460,21 +409,6 @@ impl<'s> Router<'s> {
         let is_twin =
             |other: Self| other.peek("rule") == self.peek("rule") && other.schemes() == ["https"];
         self.is_only_on(Kind::Http) && self.siblings().any(is_twin)
-    }
-
-    fn has_tls(&self) -> bool {
-        self.take("tls")
-            .is_some_and(|value| !FALSE.contains(&value))
-            || !self.settings.below(&self.key("tls.")).is_empty()
-    }
-
-    /// Reports a router that Traefik would serve over TLS only.
-    fn report_tls(&self, found: &mut Claims) {
-        let has_tls = self.has_tls();
-        if has_tls || self.is_only_on(Kind::Https) {
-            let option = if has_tls { "tls" } else { "entrypoints" };
-            found.ignore(&format!("{PREFIX}{}", self.key(option)), PLAIN_HTTP);
-        }
     }
 
     /// Once a router of the container has a priority, the others get Traefik's default: the length of their rule.

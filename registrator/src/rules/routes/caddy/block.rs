@@ -2,7 +2,7 @@
 //! options to the routes of their block, and split a route if they apply to a part of it. Where Caddy's order would let
 //! a request pass a protection, the protection applies anyway.
 
-use catalog::route::{Options, Route};
+use catalog::route::{Options, Route, Tls};
 
 use super::directive::Directive;
 use super::matcher::Scope;
@@ -11,7 +11,7 @@ use crate::rules::routes::effects::Effects;
 use crate::rules::routes::overlap::contains;
 use crate::rules::routes::policy::Definitions;
 use crate::rules::routes::redirect::target_within;
-use crate::rules::routes::{Claims, PortSelector};
+use crate::rules::routes::{Claims, PortSelector, tls};
 
 /// Directives that are safe to ignore with everything below them: they affect neither access nor content.
 const IGNORABLE: [&str; 6] = [
@@ -36,6 +36,9 @@ pub(super) struct Site<'a> {
     pub(super) depth: usize,
     /// Why all routes of the site are closed.
     pub(super) faults: Vec<String>,
+    /// What its `tls` and its policies state.
+    pub(super) tls: tls::Choice,
+    pub(super) is_tls_off: bool,
     ignored: options::Ignored,
 }
 
@@ -97,6 +100,8 @@ impl<'a> Site<'a> {
             found,
             depth: 0,
             faults: Vec::new(),
+            tls: tls::Choice::default(),
+            is_tls_off: false,
             ignored: Vec::new(),
         }
     }
@@ -151,25 +156,24 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// The places that these directives protect for every container of the site.
-    pub(super) fn protected(&mut self, root: &Route, directives: &[Directive]) -> Vec<Route> {
-        let modifiers = self
-            .block(directives, &Scope::new(root), &[])
-            .modifiers
-            .into_iter();
-        let guards = modifiers.filter(|one| one.options.is_protected() && !one.is_fallback);
-        let mut places: Vec<Route> = guards
+    /// The places that these directives protect for every container of the site. With `is_last`, also those that only
+    /// get the requests which no `handle` takes.
+    pub(super) fn protected(
+        &mut self,
+        root: &Route,
+        directives: &[Directive],
+        is_last: bool,
+    ) -> Vec<Route> {
+        let block = self.block(directives, &Scope::new(root), &[]);
+        let modifiers = block.modifiers.into_iter();
+        let guards =
+            modifiers.filter(|one| one.options.is_protected() && (is_last || !one.is_fallback));
+        guards
             .map(|one| Route {
                 options: one.options,
                 ..one.place
             })
-            .collect();
-        if !self.faults.is_empty() {
-            let mut whole = root.clone();
-            whole.options.auth = Some(catalog::route::Auth::default());
-            places.push(whole);
-        }
-        places
+            .collect()
     }
 
     /// The options of directives that apply to all requests.
@@ -279,7 +283,10 @@ impl<'a> Site<'a> {
     ) -> Result<(), String> {
         let name = directive.name.as_str();
         match name {
-            "tls" => return options::tls(directive, &mut self.ignored),
+            "tls" => {
+                self.is_tls_off |= directive.arguments == ["off"];
+                return options::tls(directive, &mut self.tls, &mut self.ignored);
+            }
             "import" => return self.import(directive, outer, block),
             _ if IGNORABLE.contains(&name) => {
                 self.ignored.push(directive.first_key().to_owned());
@@ -381,6 +388,13 @@ impl<'a> Site<'a> {
                 "applies no timeout, body limit or scheme of its policy",
             );
         }
+        block.upgrades |= effects.upgrades;
+        self.tls.tls = effects
+            .tls
+            .tls
+            .filter(|tls| *tls != Tls::Required)
+            .or(self.tls.tls);
+        self.tls.certificates.append(&mut effects.tls.certificates);
         block.modify(scope, &effects.options, false);
         Ok(())
     }

@@ -3,9 +3,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use catalog::certificate;
 use catalog::route::{Auth, Headers, Keep, Options, Redirect, add_header};
 
 use super::directive::Directive;
+use crate::rules::routes::tls::Choice;
 use crate::rules::routes::{PortSelector, number, options};
 
 /// Beginnings of the settings of `tls` that are safe to ignore: they obtain the certificate or tune the handshake.
@@ -94,15 +96,23 @@ pub(super) fn modifier(
     Ok(options)
 }
 
-pub(super) fn tls(directive: &Directive, ignored: &mut Ignored) -> Result<(), String> {
-    if directive.block.is_empty() {
-        ignored.push(directive.key.clone());
-    }
+/// Reads where a site's certificate comes from. Caddy's own CA and a pair of files order nothing.
+pub(super) fn tls(
+    directive: &Directive,
+    choice: &mut Choice,
+    ignored: &mut Ignored,
+) -> Result<(), String> {
+    let mut orders = directive.arguments.len() < 2 && directive.arguments != ["internal"];
     for setting in &directive.block {
-        if !is_among(&setting.name, &IGNORABLE_TLS) {
-            return Err(unsupported(setting));
+        match setting.name.as_str() {
+            "dns" => {}
+            "issuer" if setting.arguments == ["internal"] => orders = false,
+            name if is_among(name, &IGNORABLE_TLS) => ignored.push(setting.key.clone()),
+            _ => return Err(unsupported(setting)),
         }
-        ignored.push(setting.key.clone());
+    }
+    if !orders {
+        choice.certificates = vec![certificate::NONE.to_owned()];
     }
     Ok(())
 }
@@ -249,7 +259,7 @@ fn forward_auth(
     arguments: &[String],
     ignored: &mut Ignored,
 ) -> Result<Options, String> {
-    let (mut uri, mut headers) = (None, Vec::new());
+    let (mut uri, mut headers, mut sent) = (None, Vec::new(), Headers::new());
     for setting in &directive.block {
         match setting.name.as_str() {
             "uri" => uri = setting.arguments.first(),
@@ -260,6 +270,8 @@ fn forward_auth(
                     headers.extend(line.arguments.iter().cloned());
                 }
             }
+            // The login service may decide by such a header.
+            "header_up" if request_header(&mut sent, &setting.arguments) => {}
             name if name == "header_up" || is_among(name, &IGNORABLE_PROXY) => {
                 ignored.push(setting.key.clone());
             }
@@ -274,7 +286,12 @@ fn forward_auth(
     } else {
         "http://"
     };
-    options::forward_auth(&format!("{scheme}{address}{uri}"), &headers.join(","))
+    let mut options =
+        options::forward_auth(&format!("{scheme}{address}{uri}"), &headers.join(","))?;
+    if let Some(login) = &mut options.forward_auth {
+        login.request_headers = sent;
+    }
+    Ok(options)
 }
 
 /// Reads `target [status]` for the requests of one host. `None` if it only redirects to HTTPS.

@@ -1,5 +1,5 @@
-//! Reads policies from the text of a file: muster's own YAML, a dynamic configuration of Traefik in YAML or TOML, or the
-//! snippets of a Caddyfile. The caller reads the files and the environment.
+//! Reads policies from the text of a file: muster's own YAML, a configuration of Traefik in YAML, TOML or a Compose file, or
+//! the snippets of a Caddyfile. The caller reads the files and the environment.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use syntax::yaml::{self, Scalars};
 use super::{Definitions, ENTRY_POINT, Fields, Policy, canonical_name};
 use crate::rules::routes::caddy::directive;
 use crate::rules::routes::effects::Effects;
-use crate::rules::routes::{Claims, HEADER_LABELS, ROUTE_LABELS, native};
+use crate::rules::routes::{Claims, HEADER_LABELS, ROUTE_LABELS, native, static_config};
 
 /// Stands for a variable that is not set, before its name. It is valid in every kind of YAML and TOML string.
 const UNSET: &str = "muster-unset-variable-";
@@ -39,6 +39,8 @@ pub struct Parsed {
     pub unused: Vec<String>,
     /// The policies that lack a variable or a file, with the reason.
     pub incomplete: BTreeMap<String, String>,
+    /// Whether it is a static configuration of Traefik.
+    pub has_entry_points: bool,
 }
 
 pub fn parse(text: &str, format: Format, outside: &Outside<'_>) -> Result<Parsed, String> {
@@ -92,14 +94,28 @@ fn with_variables(text: &str, format: Format, outside: &Outside<'_>) -> String {
 
 /// Reads the users of a `usersFile` into the policy. Fails if that file or a variable is missing.
 fn complete(policy: &mut Policy, outside: &Outside<'_>) -> Result<(), String> {
-    // The `tls` of a snippet is not used, and often names the variable of a DNS provider's token.
+    // The settings of a snippet's `tls` are not used, and often name the variable of a DNS provider's token.
     for directive in policy
         .snippet
         .iter_mut()
         .flatten()
         .filter(|one| one.name == "tls")
     {
-        directive.clear_values();
+        let settings = directive.block.iter_mut();
+        settings
+            .filter(|one| one.arguments != ["internal"])
+            .for_each(directive::Directive::clear_values);
+        for argument in directive
+            .arguments
+            .iter_mut()
+            .filter(|text| text.contains(UNSET))
+        {
+            argument.clear();
+        }
+    }
+    // Without the policy `default`, routes would not ask for client certificates.
+    for value in policy.tls.iter_mut().flat_map(Fields::values_mut) {
+        *value = value.replace(UNSET, "$");
     }
     if let Some((_, rest)) = policy.lines().join("\n").split_once(UNSET) {
         let name = rest
@@ -158,20 +174,40 @@ impl Parsed {
         Ok(())
     }
 
-    /// Reads the middlewares of the entry points in Traefik's static configuration.
+    /// Reads the entry points in Traefik's static configuration.
     fn read_entry_points(&mut self, all: &Value) -> Result<(), String> {
         for (name, settings) in entries(all, "entrypoints")? {
-            let mut fields = fields(settings, &format!("entrypoints.{name}"))?;
-            if let Some(names) = fields
-                .remove("http.middlewares")
-                .filter(|names| !names.is_empty())
-            {
-                let chain = Fields::from([("chain.middlewares".to_owned(), names)]);
-                self.entry(&format!("{name}{ENTRY_POINT}"))?.middleware = chain;
+            let mut settings_by_key = fields(settings, &format!("entrypoints.{name}"))?;
+            settings_by_key.insert("http.tls.domains".to_owned(), domains(settings).join(","));
+            if let Some(policy) = static_config::policy(&settings_by_key) {
+                *self.entry(&format!("{name}{ENTRY_POINT}"))? = policy;
+            }
+        }
+        self.has_entry_points = true;
+        self.unused
+            .push("entrypoints, except for their middlewares, redirections and TLS".to_owned());
+        Ok(())
+    }
+
+    /// Reads the entry points in the flags and variables of a Compose file's Traefik.
+    fn read_services(&mut self, all: &Value) -> Result<(), String> {
+        for service in entries(all, "services")?.into_values() {
+            let mut env = static_config::command_variables(service);
+            let variables = &service["environment"];
+            let list = variables.as_sequence().into_iter().flatten();
+            env.extend(list.filter_map(Value::as_str).map(str::to_owned));
+            let mapping = variables.as_mapping().into_iter().flatten();
+            env.extend(mapping.filter_map(|(name, value)| {
+                Some(format!("{}={}", name.as_str()?, value.as_str()?))
+            }));
+            for (name, policy) in static_config::of_environment(&env) {
+                if !self.entry(&name)?.join(policy) {
+                    return Err(format!("two services define {name} differently"));
+                }
             }
         }
         self.unused
-            .push("entrypoints, except for their middlewares".to_owned());
+            .push("services, except for Traefik's entry points".to_owned());
         Ok(())
     }
 
@@ -186,6 +222,10 @@ impl Parsed {
             }
             if section == "entrypoints" {
                 self.read_entry_points(value)?;
+                continue;
+            }
+            if section == "services" && value.is_mapping() {
+                self.read_services(value)?;
                 continue;
             }
             if !["http", "tls"].contains(&section.as_str()) {
@@ -209,6 +249,21 @@ impl Parsed {
         }
         Ok(())
     }
+}
+
+/// The names in the `domains` at any depth of an entry point's settings.
+fn domains(value: &Value) -> Vec<&str> {
+    let mut names = Vec::new();
+    for (key, value) in value.as_mapping().into_iter().flatten() {
+        let list = value
+            .as_sequence()
+            .map_or(std::slice::from_ref(value), Vec::as_slice);
+        match key.as_str() {
+            Some("main" | "sans") => names.extend(list.iter().filter_map(Value::as_str)),
+            _ => names.extend(list.iter().flat_map(domains)),
+        }
+    }
+    names
 }
 
 /// The entries of a mapping, with lower-case keys.
