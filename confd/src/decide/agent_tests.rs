@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use store_client::mirror::{ChangeKind, KeyState};
+use store_client::mirror::{Change, ChangeKind, KeyState};
 
 use super::*;
 
