@@ -2,9 +2,11 @@
 //! connection, takes memory up to a bound, and serves other clients meanwhile.
 
 mod answers;
+mod neighbours;
+mod pressure;
 
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -14,8 +16,10 @@ use std::time::{Duration, Instant};
 
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::cluster::Cluster;
+use end_to_end::neighbours::block_on;
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
+use end_to_end::wire::{self, Connection};
 use end_to_end::{processor, programs, wait};
 
 /// Clients that send the same at once.
@@ -287,48 +291,30 @@ fn oversized_requests_cost_no_memory() {
     ]
     .concat();
     from_many_clients(&mut store, "a million operations", |port| {
-        assert_eq!(grpc_status(port, &operations), Ok(3), "too many operations");
+        assert_eq!(
+            txn_refusal(port, &operations),
+            "etcdserver: too many operations in txn request"
+        );
     });
     // Four gigabytes announced.
     from_many_clients(&mut store, "a length of 4 GiB", |port| {
         assert_eq!(
-            grpc_status(port, b"\0\xff\xff\xff\xff"),
-            Ok(8),
-            "larger than may be"
+            txn_refusal(port, b"\0\xff\xff\xff\xff"),
+            "grpc: received message larger than max (4294967295 vs. 2097152)"
         );
     });
     bystander.was_served();
     assert_eq!(store.client().run(&["put", "k", "v"]), "OK\n");
 }
 
-/// Sends a message as a transaction; the status it is answered with.
-fn grpc_status(port: u16, message: &[u8]) -> Result<u8, String> {
-    let mut stream = connect(port);
-    stream.write_all(PREFACE).expect("the write succeeds");
-    // The windows are as large as the server announces once its settings are acknowledged, behind which it enlarges that of the
-    // connection (frame type 8).
-    while read_frame(&mut stream)
-        .map_err(|error| error.to_string())?
-        .0
-        != 8
-    {}
-    let mut request = [frame(4, 1, 0, b""), headers("/etcdserverpb.KV/Txn", 1)].concat();
-    for part in message.chunks(16_000) {
-        request.extend(frame(0, 0, 1, part));
-    }
-    request.extend(frame(0, 1, 1, b""));
-    // Refused half way is an answer too.
-    let sent = stream.write_all(&request);
-    loop {
-        let (kind, flags, payload) =
-            read_frame(&mut stream).map_err(|error| format!("{error}, sent: {sent:?}"))?;
-        if matches!(kind, 3 | 7) {
-            return Err(format!("frame {kind} with {payload:x?}"));
-        }
-        if kind == 1 && flags & 1 != 0 {
-            return status_of(&payload).ok_or_else(|| format!("{payload:x?}"));
-        }
-    }
+/// Sends bytes as a transaction and returns the text of its refusal.
+fn txn_refusal(port: u16, message: &[u8]) -> String {
+    let outcome = block_on(async {
+        let connection = Connection::open(SocketAddr::from(([127, 0, 0, 1], port))).await?;
+        let call = connection.request(wire::grpc(wire::TXN), message.to_vec().into(), true);
+        call.await?.finish().await
+    });
+    outcome.expect_err("a refusal")
 }
 
 /// Kind, flags and payload.
@@ -339,21 +325,6 @@ fn read_frame(stream: &mut TcpStream) -> std::io::Result<(u8, u8, Vec<u8>)> {
     let mut payload = vec![0; length as usize];
     stream.read_exact(&mut payload)?;
     Ok((head[3], head[4], payload))
-}
-
-/// The value of `grpc-status` in a header block whose names are Huffman-coded, as those of h2 are.
-fn status_of(block: &[u8]) -> Option<u8> {
-    // "grpc-status" in the code of RFC 7541, appendix B, with its length; then a value of one byte, coded or not.
-    const NAME: &[u8] = b"\x88\x9a\xca\xc8\xb2\x12\x34\xda\x8f";
-    let at = block.windows(NAME.len()).position(|name| name == NAME)?;
-    match block.get(at + NAME.len()..)? {
-        [0x01, digit, ..] => Some(digit - b'0'),
-        [0x81, coded, ..] => match coded >> 3 {
-            digit @ 0..=2 => Some(digit),
-            _ => (coded >> 2).checked_sub(0x19).map(|digit| digit + 3),
-        },
-        _ => None,
-    }
 }
 
 #[test]
@@ -388,10 +359,10 @@ fn frame_floods_are_disconnected_or_throttled() {
         let more = frame(9, 0, 1, &field.repeat(50)).repeat(10);
         assert_eq!(flood(&mut stream, wait::LONG, |_| more.clone()), End::Cut);
     });
-    // Calls that are given up as soon as they are made.
+    // Calls that are given up as soon as they are made are read only as fast as they are handled.
     from_many_clients(&mut store, "resets", |port| {
         let mut stream = opening(port);
-        let end = flood(&mut stream, wait::LONG, |number| {
+        let end = flood(&mut stream, FLOOD_TIME, |number| {
             let calls = (0..100).flat_map(|call| {
                 let id = u32::try_from(2 * (number * 100 + call) + 1).expect("an id");
                 [
@@ -402,7 +373,7 @@ fn frame_floods_are_disconnected_or_throttled() {
             });
             calls.collect()
         });
-        assert_eq!(end, End::Cut);
+        assert_ne!(end, End::Cut);
     });
     bystander.was_served();
     assert_eq!(store.client().run(&["put", "k", "v"]), "OK\n");

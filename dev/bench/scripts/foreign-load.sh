@@ -2,7 +2,7 @@
 # Cross-checks `bench` with etcd's own load generator (`go build ./tools/benchmark` in etcd's source tree).
 # The server runs on one core and the generator on another. Prints the medians of alternating rounds.
 #
-#   [SHARE=PERCENT] dev/bench/scripts/foreign-load.sh BENCHMARK ETCD [MUSTER]
+#   [SHARE=PERCENT] [CASES=put] [ROUNDS=5] dev/bench/scripts/foreign-load.sh BENCHMARK ETCD [MUSTER]
 #
 # On one core, the generator cannot saturate a fast server. SHARE limits both servers to that part of their core, so that
 # the rates are those of the servers. It needs root, to create a control group.
@@ -66,7 +66,7 @@ median() { cut -d' ' -f"$2" "$work/$1" | sort -n | sed -n "$(((ROUNDS + 1) / 2))
 
 echo "| case | etcd per second | muster | ratio | etcd CPU each | muster | ratio | generator's core with muster |"
 echo "|---|--:|--:|--:|--:|--:|--:|--:|"
-for name in put range txn-put lease-keepalive watch; do
+for name in ${CASES:-put range txn-put lease-keepalive watch}; do
     case $name in
         put | txn-put) arguments=("$name" --total "$REQUESTS" --val-size 256 --key-space-size 100000) ;;
         range) arguments=(range k --total "$REQUESTS") ;;

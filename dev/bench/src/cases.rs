@@ -4,6 +4,7 @@ mod agents;
 mod chain;
 mod failover;
 mod floor;
+mod neighbours;
 mod proxies;
 mod requests;
 mod state;
@@ -91,6 +92,13 @@ pub(crate) const CASES: &[Case] = &[
         headline: &[Metric::ResidentMib],
         by_default: true,
         run: |run| Box::pin(streams::watch_streams(run)),
+    },
+    Case {
+        name: "neighbours",
+        about: "99th percentile of good clients beside bad ones; peak memory",
+        headline: &[Metric::P99Ms, Metric::ResidentMib],
+        by_default: true,
+        run: |run| Box::pin(neighbours::latency(run)),
     },
     Case {
         name: "million",

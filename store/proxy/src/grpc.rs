@@ -37,9 +37,15 @@ use crate::namespace::Namespace;
 
 /// Time a client has to finish a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same as in the store: large enough for a request of the default maximum size.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
+/// Unread bytes per call, in either direction. All calls share one connection to a member, so each must take little.
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
+/// Room for 16,384 stalled calls, so that those do not block the others on their connection.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+/// As in the store: large tokens fit.
+const HEADER_BYTES_MAX: u32 = 128 << 10;
+/// Calls that are cancelled before they start, as when deadlines pass during a pause. Beyond this, the library closes
+/// the connection.
+const CANCELLED_CALLS_MAX: usize = 10_000;
 /// Interval for removing expired cache entries.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -247,12 +253,18 @@ async fn serve(stream: Stream, proxy: Arc<Proxy>, limits: Limits) {
         .auto_date_header(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
+        // This one counts over the whole life of a connection, and late data of refused requests counts too.
+        .max_local_error_reset_streams(None)
         .keep_alive_interval(Some(limits.keep_alive.0).filter(|time| !time.is_zero()))
         .keep_alive_timeout(limits.keep_alive.1)
         .max_concurrent_streams(limits.streams_max);
     builder
         .http1()
         .timer(TokioTimer::new())
+        .max_buf_size(HEADER_BYTES_MAX as usize)
         .header_read_timeout(HANDSHAKE_TIMEOUT);
     let service = service_fn(move |request: Request<Incoming>| {
         let proxy = Arc::clone(&proxy);

@@ -19,6 +19,7 @@ pub mod haproxy;
 pub mod history;
 pub mod lines;
 pub mod load;
+pub mod neighbours;
 pub mod net;
 pub mod own_engine;
 pub mod podman;
@@ -31,6 +32,7 @@ pub mod sshd;
 pub mod store;
 pub mod traffic;
 pub mod vault;
+pub mod wire;
 pub mod zookeeper;
 
 pub use parts::{docker, http, nginx, port, process, programs, wait, web};

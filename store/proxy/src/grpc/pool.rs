@@ -19,12 +19,10 @@ use tonic::body::Body;
 use transport::tls::for_http2;
 use transport::tls::rustls::ClientConfig;
 
+use super::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use crate::gateway::balancer::{Candidate, Endpoints};
 use crate::upstream::{self, UpstreamError, UpstreamTls};
 
-/// The same as in the store: large enough for a request of the default maximum size.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// Maximum backoff for an unreachable member. Short, because clients are waiting.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Timeout of a member list request.
@@ -152,6 +150,9 @@ impl Pool {
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
+            // Late responses to cancelled calls count here, over the whole life of the connection.
+            .max_local_error_reset_streams(None)
             .keep_alive_interval(Some(self.keep_alive.0).filter(|time| !time.is_zero()))
             .keep_alive_timeout(self.keep_alive.1);
         let handshake = builder.handshake(TokioIo::new(stream));

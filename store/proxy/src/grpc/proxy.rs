@@ -311,7 +311,9 @@ impl Proxy {
                 .map_err(|error| damaged(&error))?,
             false => message,
         };
-        let written = written_ranges(path, &message).map_err(|error| damaged(&error))?;
+        // The member decodes more deeply nested transactions than the proxy. Those may change any key.
+        let all_keys = |_| vec![(Bytes::new(), Bytes::from_static(b"\0"))];
+        let written = written_ranges(path, &message).unwrap_or_else(all_keys);
         let request = Request::from_parts(parts, frames::unary_body(&message));
         let response = self.pool.send(request).await;
         let evicted: Vec<u64> = self.with_cache(|cache| {

@@ -1,6 +1,7 @@
 //! State and limits shared by all gRPC and HTTP handlers.
 //! `call.rs` adds the caller's identity.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,9 +11,8 @@ use tokio_util::task::TaskTracker;
 use transport::tls::TlsReloader;
 
 use crate::clients::auth::Authenticator;
-use crate::clients::body_reader::BodyReader;
+use crate::clients::budget::{Account, Budget};
 use crate::clients::connection::ConnectionStats;
-use crate::clients::grpc::large::Budget;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::grpc::stats::CallStats;
 use crate::clients::http::access::Access;
@@ -21,8 +21,38 @@ use crate::clients::leader_loss::LeaderLoss;
 use crate::clients::spans::Spans;
 use crate::replica::handle::Handle;
 
-/// Shared by all connections of a server.
+/// The server as one connection sees it.
 pub(crate) struct Api {
+    shared: Arc<Shared>,
+    pub(crate) account: Arc<Account>,
+}
+
+impl Api {
+    pub(crate) fn new(shared: Shared) -> Arc<Self> {
+        Self::with_account(Arc::new(shared))
+    }
+
+    /// Returns the view of a new connection.
+    pub(crate) fn connect(&self) -> Arc<Self> {
+        Self::with_account(Arc::clone(&self.shared))
+    }
+
+    fn with_account(shared: Arc<Shared>) -> Arc<Self> {
+        let account = Account::new(&shared.budget);
+        Arc::new(Self { shared, account })
+    }
+}
+
+impl Deref for Api {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+/// Shared by all connections of a server.
+pub(crate) struct Shared {
     pub(crate) handle: Handle,
     pub(crate) authenticator: Authenticator,
     pub(crate) limits: Limits,
@@ -33,10 +63,8 @@ pub(crate) struct Api {
     pub(crate) upgraded: TaskTracker,
     /// Whether this member listens for peers.
     pub(crate) peer_port: bool,
-    pub(crate) body_reader: BodyReader,
-    /// Memory budget for large responses.
-    pub(crate) ranges: Budget,
-    /// Limits concurrent snapshot transfers.
+    pub(crate) budget: Arc<Budget>,
+    /// Limits the threads that build snapshots.
     pub(crate) snapshots: Arc<Semaphore>,
     /// Ends streams that require a leader.
     pub(crate) leader_loss: LeaderLoss,

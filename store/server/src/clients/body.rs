@@ -2,7 +2,6 @@
 //!
 //! It is an enum, so that common responses (one gRPC message, one short text) need no box or virtual call.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -12,6 +11,7 @@ use futures::stream::BoxStream;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::{Frame, SizeHint};
 
+use crate::clients::budget::Reservation;
 use crate::clients::grpc::large::ChunkEncoder;
 use crate::clients::grpc::stream::ResponseStream;
 use crate::clients::spans::Traced;
@@ -40,6 +40,26 @@ pub(crate) enum Body {
     Stream(Box<ResponseStream>),
     /// Wraps the body of a traced request.
     Traced(Box<Traced>),
+    /// Holds the memory of a body until it has been sent.
+    Reserved(Box<(Self, Reservation)>),
+}
+
+impl Body {
+    pub(crate) fn holding(self, reservation: Option<Reservation>) -> Self {
+        match reservation {
+            Some(reservation) => Self::Reserved(Box::new((self, reservation))),
+            None => self,
+        }
+    }
+
+    /// Whether this is a gRPC stream of watch events or lease renewals.
+    pub(crate) fn is_subscription(&self) -> bool {
+        match self {
+            Self::Stream(responses) => responses.is_subscription,
+            Self::Traced(traced) => traced.body.is_subscription(),
+            _ => false,
+        }
+    }
 }
 
 impl hyper::body::Body for Body {
@@ -84,6 +104,7 @@ impl hyper::body::Body for Body {
             Self::Uncounted(body) => Pin::new(body).poll_frame(cx),
             Self::Stream(responses) => responses.poll_frame(cx).map(|frame| frame.map(Ok)),
             Self::Traced(traced) => traced.poll_frame(cx),
+            Self::Reserved(reserved) => Pin::new(&mut reserved.0).poll_frame(cx),
         }
     }
 
@@ -95,6 +116,7 @@ impl hyper::body::Body for Body {
             Self::Uncounted(body) => body.is_end_stream(),
             Self::Stream(responses) => responses.has_ended(),
             Self::Traced(traced) => traced.is_end_stream(),
+            Self::Reserved(reserved) => reserved.0.is_end_stream(),
         }
     }
 
@@ -110,6 +132,7 @@ impl hyper::body::Body for Body {
             | Self::Uncounted(_)
             | Self::Stream(_) => SizeHint::default(),
             Self::Traced(traced) => traced.size_hint(),
+            Self::Reserved(reserved) => reserved.0.size_hint(),
         }
     }
 }
@@ -131,6 +154,3 @@ impl From<String> for Body {
         Self::Plain(text.into())
     }
 }
-
-/// The result of a connection's service. Errors are sent as responses, so it is infallible.
-pub(crate) type ServiceResult = Result<http::Response<Body>, Infallible>;

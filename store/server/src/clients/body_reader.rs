@@ -1,27 +1,27 @@
-//! Reads request bodies with a size limit, a shared memory budget and a stall timeout.
-//!
-//! A body that arrives in one chunk needs no reservation. A longer one reserves its full size until it is complete,
-//! which bounds the memory held by partial requests.
+//! Reads request bodies with a size limit, a memory reservation and the stall timeout.
+//! The caller holds the reservation until the request has been served.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures::FutureExt as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Body;
 use thiserror::Error;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
 use tonic::Status;
 
+use crate::clients::budget::{Account, Exhausted, Reservation, SMALL_BYTES_MAX};
 use crate::clients::grpc::errors::ApiError;
+use crate::clients::stall::{Awaited, StallTimer};
 
-/// Bytes per semaphore permit.
-const PERMIT_BYTES: usize = 1 << 10;
+/// A request up to this size is not counted. It never waits for the member, which bounds their number.
+const UNCOUNTED_BYTES_MAX: usize = 1 << 10;
 
-/// The budget holds this many partial requests of the maximum size, 128 MiB by default. Further uploads wait.
-const LARGEST_AT_ONCE: usize = 64;
+/// A complete request and its memory.
+pub(crate) type Received = (Bytes, Option<Reservation>);
 
 #[derive(Debug, Error)]
 pub(crate) enum BodyError {
@@ -29,12 +29,23 @@ pub(crate) enum BodyError {
     TooLarge,
     #[error("no request data received for {} s", .0.as_secs())]
     Stalled(Duration),
-    /// Other partial requests have exhausted the budget.
-    #[error("too many partially received requests")]
+    #[error("etcdserver: too many requests")]
     Full,
     /// The stream failed, so the client will not see the response.
     #[error("failed to read the request body: {0}")]
     Broken(hyper::Error),
+}
+
+impl From<Exhausted> for BodyError {
+    fn from(Exhausted: Exhausted) -> Self {
+        Self::Full
+    }
+}
+
+impl From<Exhausted> for Status {
+    fn from(Exhausted: Exhausted) -> Self {
+        ApiError::TooManyRequests.into()
+    }
 }
 
 impl From<BodyError> for Status {
@@ -48,105 +59,110 @@ impl From<BodyError> for Status {
     }
 }
 
-pub(crate) struct BodyReader {
-    permits: Arc<Semaphore>,
-    units: u32,
-    /// Maximum time between two chunks.
-    read_timeout: Duration,
+/// Reads the next data chunk, subject to the stall timeout.
+pub(crate) fn next_chunk(
+    account: &Account,
+    body: &mut (impl Body<Data = Bytes, Error = hyper::Error> + Unpin),
+) -> impl Future<Output = Result<Option<Bytes>, BodyError>> {
+    let mut timer = StallTimer::default();
+    poll_fn(move |cx| {
+        while let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) {
+            timer.progress(account);
+            let Some(frame) = frame else {
+                return Poll::Ready(Ok(None));
+            };
+            if let Ok(data) = frame.map_err(BodyError::Broken)?.into_data() {
+                return Poll::Ready(Ok(Some(data)));
+            }
+        }
+        let waited = ready!(timer.poll(cx, account, Awaited::Transfer));
+        Poll::Ready(Err(BodyError::Stalled(waited)))
+    })
 }
 
-impl BodyReader {
-    /// `largest_bytes` is the maximum request size.
-    pub(crate) fn new(largest_bytes: usize, read_timeout: Duration) -> Self {
-        let units = (largest_bytes / PERMIT_BYTES).saturating_mul(LARGEST_AT_ONCE);
-        let units = u32::try_from(units).unwrap_or(u32::MAX).max(1);
-        let permits = usize::try_from(units).unwrap_or(usize::MAX);
-        Self {
-            permits: Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS))),
-            units,
-            read_timeout,
+/// Reads the next data chunk without a timeout.
+pub(crate) async fn next_chunk_untimed(
+    body: &mut (impl Body<Data = Bytes, Error = hyper::Error> + Unpin),
+) -> Result<Option<Bytes>, BodyError> {
+    while let Some(frame) = body.frame().await {
+        if let Ok(data) = frame.map_err(BodyError::Broken)?.into_data() {
+            return Ok(Some(data));
         }
     }
+    Ok(None)
+}
 
-    /// Reads the next data chunk, subject to the stall timeout.
-    pub(crate) async fn next_chunk(
-        &self,
-        body: &mut (impl Body<Data = Bytes, Error = hyper::Error> + Unpin),
-    ) -> Result<Option<Bytes>, BodyError> {
-        loop {
-            // The frame is nearly always ready, so start a timer only if it is not.
-            let frame = match body.frame().now_or_never() {
-                Some(frame) => frame,
-                // Boxed so that the timer does not enlarge the future of every call.
-                None => Box::pin(timeout(self.read_timeout, body.frame()))
-                    .await
-                    .map_err(|_| BodyError::Stalled(self.read_timeout))?,
-            };
-            match frame {
-                None => return Ok(None),
-                Some(Err(error)) => return Err(BodyError::Broken(error)),
-                Some(Ok(frame)) => {
-                    if let Ok(data) = frame.into_data() {
-                        return Ok(Some(data));
-                    }
-                }
-            }
-        }
-    }
+/// Counts a request that has arrived in one chunk.
+pub(crate) fn count_whole(account: &Arc<Account>, bytes: usize) -> Option<Reservation> {
+    (bytes > UNCOUNTED_BYTES_MAX).then(|| account.in_use(bytes as u64))
+}
 
-    /// Reads the next data chunk without a timeout.
-    pub(crate) async fn next_chunk_untimed(
-        body: &mut (impl Body<Data = Bytes, Error = hyper::Error> + Unpin),
-    ) -> Result<Option<Bytes>, BodyError> {
-        while let Some(frame) = body.frame().await {
-            if let Ok(data) = frame.map_err(BodyError::Broken)?.into_data() {
-                return Ok(Some(data));
-            }
-        }
-        Ok(None)
-    }
+/// The reservation of a partial request.
+#[derive(Default)]
+pub(crate) struct Partial {
+    reservation: Option<Reservation>,
+    reserved_bytes: usize,
+}
 
-    /// Reserves memory for a body of up to `bytes`, capped at the whole budget.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BodyError> {
-        let units = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
-        let permits = Arc::clone(&self.permits).acquire_many_owned(units.min(self.units));
-        match Box::pin(timeout(self.read_timeout, permits)).await {
-            Ok(Ok(permits)) => Ok(permits),
-            // The semaphore is never closed.
-            Ok(Err(_)) | Err(_) => Err(BodyError::Full),
-        }
-    }
-
-    /// Reads a whole body. Fails without reading if its declared length exceeds `bytes_max`.
-    pub(crate) async fn read_to_end(
-        &self,
-        mut body: impl Body<Data = Bytes, Error = hyper::Error> + Unpin,
+impl Partial {
+    /// Reserves memory for a request of at most `bytes_max`, of which `received` bytes have arrived. It takes two
+    /// steps at most and holds nothing while it waits, so partial requests cannot wait for each other.
+    pub(crate) async fn reserve(
+        &mut self,
+        account: &Arc<Account>,
+        received: usize,
         bytes_max: usize,
-    ) -> Result<Bytes, BodyError> {
-        let announced = body.size_hint().lower();
-        if announced > bytes_max as u64 {
-            return Err(BodyError::TooLarge);
-        }
-        let Some(first) = self.next_chunk(&mut body).await? else {
-            return Ok(Bytes::new());
+    ) -> Result<(), Exhausted> {
+        let bytes = match received {
+            ..SMALL_BYTES_MAX => bytes_max.min(SMALL_BYTES_MAX),
+            _ => bytes_max,
         };
-        let fits = |bytes: usize| {
-            let fits = bytes <= bytes_max;
-            fits.then_some(()).ok_or(BodyError::TooLarge)
-        };
-        fits(first.len())?;
-        if body.is_end_stream() {
-            return Ok(first);
+        if bytes > self.reserved_bytes {
+            *self = Self::default();
+            self.reservation = Some(account.request(bytes).await?);
+            self.reserved_bytes = bytes;
         }
-        let expected = body.size_hint().exact();
-        let expected = expected.and_then(|rest| usize::try_from(rest).ok());
-        let expected = expected.map_or(bytes_max, |rest| first.len() + rest);
-        let _reservation = self.reserve(expected).await?;
-        let mut all = BytesMut::from(first);
-        while let Some(chunk) = self.next_chunk(&mut body).await? {
-            fits(all.len() + chunk.len())?;
-            all.put_slice(&chunk);
-        }
-        Ok(all.freeze())
+        Ok(())
     }
+}
+
+/// Reads a whole body. Fails without reading if its declared length exceeds `bytes_max`.
+pub(crate) async fn read_to_end(
+    account: &Arc<Account>,
+    mut body: impl Body<Data = Bytes, Error = hyper::Error> + Unpin,
+    bytes_max: usize,
+) -> Result<Received, BodyError> {
+    let announced = body.size_hint();
+    if announced.lower() > bytes_max as u64 {
+        return Err(BodyError::TooLarge);
+    }
+    let Some(first) = next_chunk(account, &mut body).await? else {
+        return Ok((Bytes::new(), None));
+    };
+    let fits = |bytes: usize| {
+        let fits = bytes <= bytes_max;
+        fits.then_some(()).ok_or(BodyError::TooLarge)
+    };
+    fits(first.len())?;
+    if body.is_end_stream() {
+        let reservation = count_whole(account, first.len());
+        return Ok((first, reservation));
+    }
+    let expected = announced.exact().and_then(|all| usize::try_from(all).ok());
+    let mut partial = Partial::default();
+    let mut all = BytesMut::from(first);
+    loop {
+        let received = expected.unwrap_or(all.len());
+        let expected = expected.unwrap_or(bytes_max);
+        partial.reserve(account, received, expected).await?;
+        let Some(chunk) = next_chunk(account, &mut body).await? else {
+            break;
+        };
+        fits(all.len() + chunk.len())?;
+        all.put_slice(&chunk);
+    }
+    if let Some(reservation) = &mut partial.reservation {
+        reservation.shrink(all.len() as u64);
+    }
+    Ok((all.freeze(), partial.reservation))
 }

@@ -4,11 +4,15 @@
 //! broke v2 keys over TLS in etcd 3.5.26.
 
 mod executor;
+mod protocol;
+mod socket;
 mod stats;
 
+use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -17,35 +21,36 @@ use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tonic::Status;
 use transport::accept::{self, Preamble, Rejected};
 use transport::authority::AuthorityFilter;
 use transport::tls::TlsReloader;
 use transport::{Listener, Remote, Socket, Stream};
 
 use self::executor::StreamExecutor;
+use self::protocol::{METADATA_BYTES_MAX, Protocol};
+use self::socket::{ClientSocket, ROUND_BYTES};
 pub(crate) use self::stats::ConnectionStats;
 use crate::clients::api::Api;
-use crate::clients::body::{Body, ServiceResult};
+use crate::clients::body::Body;
 use crate::clients::caller::Caller;
+use crate::clients::outgoing::Outgoing;
 use crate::clients::{grpc, http as plain, spans};
 use crate::config::{Config, Protocols};
 
-/// HTTP/2 flow-control window of one call. A request of the default maximum size fits, so its upload takes a single
-/// round trip.
-const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
+/// Unsent bytes that the kernel takes from a connection. By default it takes megabytes, and a slow reader then looks
+/// like a stalled one. Bytes in flight are not limited.
+const KERNEL_UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// Flow-control window shared by all calls of one connection.
-const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-
-/// Response bytes buffered per call for a slow reader.
-const SEND_BUFFER_BYTES: usize = 1024 * 1024;
+/// The size of a header is that of its name and value plus this (RFC 9113, 6.5.2).
+const HEADER_OVERHEAD_BYTES: usize = 32;
 
 /// Pause after a failed accept. The cause is nearly always "too many open files", and connections that close during the
 /// pause free descriptors.
@@ -83,9 +88,7 @@ pub(crate) struct ClientListener {
 
 #[derive(Clone)]
 pub(crate) struct Settings {
-    concurrent_streams_max: u32,
-    keepalive_interval: Duration,
-    keepalive_timeout: Duration,
+    protocol: Protocol,
     /// One permit per allowed connection, shared by all listeners.
     permits: Arc<Semaphore>,
     /// Timeout for the first bytes and the TLS handshake, and again for protocol detection. Prevents silent connections
@@ -96,36 +99,10 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            concurrent_streams_max: config.concurrent_streams_max,
-            keepalive_interval: config.keepalive_interval,
-            keepalive_timeout: config.keepalive_timeout,
+            protocol: Protocol::new(config),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             handshake_timeout: config.client_timeout,
         }
-    }
-
-    fn builder(&self, executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
-        let mut builder = auto::Builder::new(executor);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            // gRPC clients ignore the date, which would cost a clock read and a header per response.
-            .auto_date_header(false)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_concurrent_streams(self.concurrent_streams_max)
-            .max_send_buf_size(SEND_BUFFER_BYTES)
-            .keep_alive_interval(
-                Some(self.keepalive_interval).filter(|interval| !interval.is_zero()),
-            )
-            .keep_alive_timeout(self.keepalive_timeout);
-        builder
-            .http1()
-            .timer(TokioTimer::new())
-            // Same case as etcd: scripts search curl's output for "X-Etcd-Index".
-            .title_case_headers(true)
-            .header_read_timeout(self.handshake_timeout);
-        builder
     }
 }
 
@@ -146,7 +123,7 @@ pub(crate) async fn accept(port: ClientListener, api: Arc<Api>, settings: Settin
                     let permit = ConnectionPermit(Arc::new(permit));
                     let tls = port.tls.clone();
                     let connection = Connection { socket, remote, permit, tls, plain: port.plain, protocols: port.protocols };
-                    connections.spawn(connection.serve(Arc::clone(&api), settings.clone(), graceful.watcher()));
+                    connections.spawn(connection.serve(api.connect(), settings.clone(), graceful.watcher()));
                 }
                 Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
@@ -213,6 +190,11 @@ impl Connection {
         if let Err(error) = self.socket.set_nodelay() {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
+        if let Socket::Tcp(socket) = &self.socket
+            && let Err(error) = SockRef::from(socket).set_tcp_notsent_lowat(KERNEL_UNSENT_BYTES_MAX)
+        {
+            tracing::debug!(%error, "failed to set TCP_NOTSENT_LOWAT");
+        }
         let protocols = self.protocols;
         let connection_stats = Arc::clone(&api.connection_stats);
         let _open = connection_stats.enter();
@@ -229,7 +211,7 @@ impl Connection {
             secure: matches!(stream, Stream::Tls(_)),
             loopback,
         };
-        let handle = api.handle.clone();
+        let (handle, account) = (api.handle.clone(), Arc::clone(&api.account));
         let service = service_fn(move |mut request: Request<Incoming>| {
             if let Some(caller) = &caller {
                 request.extensions_mut().insert(Arc::clone(caller));
@@ -237,11 +219,15 @@ impl Connection {
             if plain::websocket::is_upgrade(&request) {
                 request.extensions_mut().insert(permit.clone());
             }
-            route(Arc::clone(&api), info, request).map(ServiceResult::Ok)
+            let account = Arc::clone(&api.account);
+            admit(Arc::clone(&api), info, request).map(|response| {
+                Ok::<_, Infallible>(response.map(|body| Outgoing::new(body, account)))
+            })
         });
         let stream = AuthorityFilter::new(stream, settings.handshake_timeout);
-        let executor = StreamExecutor::default();
-        let builder = settings.builder(executor.clone());
+        let stream = ClientSocket::new(stream, Arc::clone(&account));
+        let executor = StreamExecutor::new(Arc::clone(&account));
+        let builder = settings.protocol.builder(executor.clone());
         let connection = builder
             .serve_connection_with_upgrades(TokioIo::new(stream), service)
             .into_owned();
@@ -251,7 +237,14 @@ impl Connection {
                 tracing::debug!(%error, "connection ended");
             }
         });
-        executor.run(connection, || handle.batch()).await;
+        let read_credit = &account.flow.read_credit;
+        let round = || {
+            read_credit.store(ROUND_BYTES, Relaxed);
+            handle.batch()
+        };
+        executor.run(connection, round).await;
+        // A WebSocket continues in a task without rounds.
+        read_credit.store(isize::MAX, Relaxed);
     }
 
     /// Waits for the first bytes and performs the TLS handshake, if any. Returns early on shutdown.
@@ -323,6 +316,24 @@ pub(crate) struct ConnectionInfo {
     pub(crate) loopback: bool,
 }
 
+/// Routes a request, after waiting if its connection holds too many small messages.
+fn admit(
+    api: Arc<Api>,
+    info: ConnectionInfo,
+    request: Request<Incoming>,
+) -> BoxFuture<'static, Response<Body>> {
+    if api.account.is_within_allowance() {
+        return route(api, info, request);
+    }
+    Box::pin(async move {
+        match api.account.admit().await {
+            Ok(()) => route(api, info, request).await,
+            Err(exhausted) if is_grpc(&request) => Status::from(exhausted).into_http(),
+            Err(exhausted) => plain::gateway::status_response(&exhausted.into()),
+        }
+    })
+}
+
 /// The future is boxed, so that a long-lived stream does not keep its memory.
 fn route(
     api: Arc<Api>,
@@ -336,6 +347,13 @@ fn route(
         let mut response = Response::new(Body::from("gRPC requires HTTP/2\n"));
         *response.status_mut() = StatusCode::HTTP_VERSION_NOT_SUPPORTED;
         return ready(response).boxed();
+    }
+    let headers = request.headers().iter();
+    let sizes = headers.map(|(name, value)| name.as_str().len() + value.len());
+    let bytes: usize = sizes.map(|bytes| bytes + HEADER_OVERHEAD_BYTES).sum();
+    if bytes > METADATA_BYTES_MAX {
+        let text = format!("grpc: metadata larger than max ({bytes} vs. {METADATA_BYTES_MAX})");
+        return ready(Status::resource_exhausted(text).into_http()).boxed();
     }
     if api.spans.is_some() {
         return spans::serve(api, request).boxed();

@@ -167,7 +167,7 @@ impl FinalStatus {
 
 /// A response body that ends its span when it completes or is dropped.
 pub(crate) struct Traced {
-    body: Body,
+    pub(crate) body: Body,
     span: Option<Span>,
     end: FinalStatus,
 }

@@ -265,8 +265,8 @@ pub struct Args {
     )]
     pub max_request_bytes: usize,
 
-    /// Total memory for large range responses, in bytes. Further requests wait briefly and are then rejected. 0 = half
-    /// the quota, at most 2 GiB.
+    /// Total memory for the requests and responses of clients, in bytes. Further calls wait. 0 = an eighth of the
+    /// quota, from 64 MiB to 2 GiB.
     #[arg(
         long,
         value_name = "BYTES",

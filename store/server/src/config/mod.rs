@@ -55,6 +55,9 @@ const FILES_RESERVED: usize = 150;
 /// Size of a log segment: see [`store_wal::WalConfig::new`] for why.
 const SEGMENT_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 
+/// The least memory for clients by default: enough for a burst of dozens of the largest requests.
+const CLIENT_BYTES_MIN: u64 = 64 << 20;
+
 /// Long enough for a slow link to send something, short enough to free the slots of silent clients.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -125,15 +128,17 @@ pub struct Config {
     pub quota_bytes: u64,
     /// Largest request that is proposed, in bytes; not 0.
     pub request_bytes_max: usize,
-    /// Total memory for large range responses; not 0.
-    pub range_bytes_max: u64,
+    /// Total memory that is held for clients; not 0.
+    pub client_bytes_max: u64,
+    /// How long a call waits for that memory. Has no flag: only tests change it.
+    pub memory_wait_max: Duration,
     /// Operations per level of a transaction; not 0.
     pub txn_ops_max: usize,
     /// Interval between checks of the history size. Has no flag: only tests change it.
     pub history_check_interval: Duration,
     /// Maximum client connections; not 0.
     pub connections_max: usize,
-    /// How long a client may stall during a handshake, request head or body. Has no flag: only tests change it.
+    /// How long a client may stall during a handshake, request or response. Has no flag: only tests change it.
     pub client_timeout: Duration,
     /// Maximum concurrent calls per connection; not 0.
     pub concurrent_streams_max: u32,
@@ -344,8 +349,9 @@ impl Config {
             client_timeout: CLIENT_TIMEOUT,
             history_check_interval: HISTORY_CHECK_INTERVAL,
             quota_bytes,
-            range_bytes_max: match args.max_range_bytes {
-                0 => (quota_bytes / 2).min(QUOTA_BYTES_DEFAULT),
+            memory_wait_max: CLIENT_TIMEOUT,
+            client_bytes_max: match args.max_range_bytes {
+                0 => (quota_bytes / 8).clamp(CLIENT_BYTES_MIN, QUOTA_BYTES_DEFAULT),
                 bytes => bytes,
             },
             request_bytes_max: at_least_one("max-request-bytes", args.max_request_bytes)?,

@@ -13,11 +13,10 @@ use tokio_util::task::TaskTracker;
 use transport::tls::{TlsError, TlsReloader};
 use transport::{Bound, Listener, Reuse};
 
-use crate::clients::api::{Api, Limits};
+use crate::clients::api::{Api, Limits, Shared};
 use crate::clients::auth::{Authenticator, JwtError};
-use crate::clients::body_reader::BodyReader;
+use crate::clients::budget::Budget;
 use crate::clients::connection::{self, ClientListener, Settings};
-use crate::clients::grpc::large::Budget;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::grpc::snapshot;
 use crate::clients::grpc::stats::CallStats;
@@ -190,7 +189,7 @@ impl Server {
         let handle = store.handle();
         let has_leader = move || handle.counters().leader.get() != 0;
         let (leader_loss, monitor) = LeaderLoss::new(has_leader, config.election);
-        let api = Arc::new(Api {
+        let api = Api::new(Shared {
             snapshots: snapshot::permits(),
             handle: store.handle(),
             authenticator,
@@ -201,8 +200,11 @@ impl Server {
                 strict_reconfig: config.strict_reconfig,
             },
             peer_port,
-            body_reader: BodyReader::new(config.receive_bytes_max(), config.client_timeout),
-            ranges: Budget::new(config.range_bytes_max),
+            budget: Budget::new(
+                config.client_bytes_max,
+                config.memory_wait_max,
+                config.client_timeout,
+            ),
             call_stats: Arc::new(CallStats::new(config.extensive_metrics)),
             closing: CancellationToken::new(),
             upgraded: TaskTracker::new(),

@@ -1,10 +1,12 @@
 //! The request handlers' interface to the driver. It is cheap to clone, and every call completes or fails by its
 //! deadline. Uses no wire types: `grpc/` and `http/` convert them.
 
+mod write_queue;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
 use futures::StreamExt as _;
@@ -26,6 +28,7 @@ pub use store_member::response::{
     Consistency, Failure, Header, LeaseTtl, MemberInfo, StatusReport,
 };
 
+use self::write_queue::{UNQUEUED_BYTES_MAX, WriteQueue};
 use crate::process::counters::Counters;
 use crate::replica::auth_view::AuthView;
 use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
@@ -35,8 +38,11 @@ use crate::replica::driver::lock::{DriverLock, RequestBatch};
 /// client costs little memory.
 const STREAM_CREDIT: usize = 32;
 
-/// Credit is returned in steps of half the total, instead of with one driver message per response.
-const CREDIT_STEP: usize = STREAM_CREDIT / 2;
+/// The limit for a new stream and after a long batch. A watcher that catches up gets batches that no other shares.
+const STREAM_CREDIT_MIN: usize = 2;
+
+/// A batch with more events is long. [`STREAM_CREDIT`] shorter ones take less than 1 MiB.
+const SHORT_BATCH_EVENTS_MAX: usize = 64;
 
 /// A body with its header.
 #[derive(Clone, Debug)]
@@ -50,6 +56,7 @@ pub struct Handle {
     inbox: Arc<Inbox>,
     driver_lock: Arc<DriverLock>,
     counters: Arc<Counters>,
+    writes: Arc<WriteQueue>,
     /// The last stream id assigned.
     streams: Arc<AtomicU64>,
     /// Cluster id and member id.
@@ -72,6 +79,7 @@ impl Handle {
             inbox,
             driver_lock,
             counters,
+            writes: Arc::default(),
             streams: Arc::default(),
             ids,
             auth,
@@ -129,6 +137,10 @@ impl Handle {
     pub async fn propose(&self, command: Command) -> Result<WithHeader<Reply>, Failure> {
         let bytes = command_bytes(&command);
         let command = command.with_actor(self.actor.clone());
+        if bytes > UNQUEUED_BYTES_MAX {
+            // Boxed so that this path does not enlarge the future of every write.
+            return Box::pin(self.propose_queued(command, bytes)).await;
+        }
         self.call(Request::Propose(command), bytes, reply).await
     }
 
@@ -175,14 +187,16 @@ impl Handle {
         let (sender, batches) = mpsc::unbounded();
         self.inbox.push(DriverMessage::OpenStream {
             stream,
-            credit: STREAM_CREDIT,
+            credit: STREAM_CREDIT_MIN,
             batches: sender,
         });
         WatchStream {
             inbox: Arc::clone(&self.inbox),
             stream,
             batches,
-            consumed: 0,
+            credit: STREAM_CREDIT_MIN,
+            credit_max: STREAM_CREDIT_MIN,
+            reads_history: AtomicBool::new(false),
         }
     }
 
@@ -387,13 +401,19 @@ pub struct WatchStream {
     inbox: Arc<Inbox>,
     stream: StreamId,
     batches: mpsc::UnboundedReceiver<(Header, Batch)>,
-    /// Responses consumed whose credit has not been returned yet.
-    consumed: usize,
+    /// Responses that the hub may send, or has sent but are not consumed.
+    credit: usize,
+    credit_max: usize,
+    /// A watcher has a start revision, so the credit grows slowly.
+    reads_history: AtomicBool,
 }
 
 impl WatchStream {
     /// Creates a watcher. The result arrives as a batch.
     pub fn create(&self, spec: WatchSpec) {
+        if spec.start.0 > 0 {
+            self.reads_history.store(true, Ordering::Relaxed);
+        }
         self.push(StreamEvent::Create(spec));
     }
 
@@ -409,22 +429,30 @@ impl WatchStream {
     /// hub. Safe to cancel: nothing is consumed unless it is returned.
     pub async fn next(&mut self) -> Option<(Header, Batch)> {
         let batch = self.batches.next().await?;
-        self.on_consumed();
+        self.on_consumed(&batch.1);
         Some(batch)
     }
 
     /// Like [`WatchStream::next`], without waiting.
     pub fn try_next(&mut self) -> Option<(Header, Batch)> {
         let batch = self.batches.try_recv().ok()?;
-        self.on_consumed();
+        self.on_consumed(&batch.1);
         Some(batch)
     }
 
-    fn on_consumed(&mut self) {
-        self.consumed += 1;
-        if self.consumed == CREDIT_STEP {
-            self.consumed = 0;
-            self.push(StreamEvent::Credit(CREDIT_STEP));
+    fn on_consumed(&mut self, batch: &Batch) {
+        self.credit = self.credit.saturating_sub(1);
+        self.credit_max = match batch {
+            Batch::Events { events, .. } if events.len() > SHORT_BATCH_EVENTS_MAX => {
+                STREAM_CREDIT_MIN
+            }
+            _ if *self.reads_history.get_mut() => (self.credit_max + 1).min(STREAM_CREDIT),
+            _ => STREAM_CREDIT,
+        };
+        // Credit is returned in steps of half the limit, instead of with one driver message per response.
+        if self.credit <= self.credit_max / 2 {
+            self.push(StreamEvent::Credit(self.credit_max - self.credit));
+            self.credit = self.credit_max;
         }
     }
 

@@ -10,6 +10,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb::KeyValue;
+use store_server::config::Config;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -62,7 +63,7 @@ fn by_value() -> pb::RangeRequest {
     }
 }
 
-const ALL_JSON: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
+pub(crate) const ALL_JSON: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
 
 /// An answer that is not read.
 pub(crate) async fn unread(
@@ -135,10 +136,16 @@ async fn unread_json(store: &Running) -> TcpStream {
     stream
 }
 
+/// Memory for one response with all pairs, which takes 15 MB or more, and no stall timeout that would free it.
+pub(crate) fn room_for_one(config: &mut Config) {
+    config.client_bytes_max = 16 << 20;
+    config.memory_wait_max = Duration::from_secs(3);
+    config.client_timeout = Duration::from_hours(1);
+}
+
 /// While a client leaves a response unread, there is no memory for another one in any form. Afterwards there is.
 async fn holds_up_large_ranges_alone<H>(hold: impl AsyncFnOnce(&Running) -> H) {
-    // Room for one, which takes some 15 MB, not for two.
-    let store = start_with(|config| config.range_bytes_max = 16 << 20).await;
+    let store = start_with(room_for_one).await;
     fill(&store, 1_200).await;
     let held = hold(&store).await;
     let client = || store.kv().max_decoding_message_size(usize::MAX);

@@ -23,6 +23,7 @@ mod maintenance;
 mod memory_budget;
 mod metrics;
 mod raw;
+mod readers;
 mod reflection;
 mod running;
 mod snapshot;

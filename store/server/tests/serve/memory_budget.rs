@@ -6,7 +6,7 @@ use store_proto::etcdserverpb as pb;
 
 use self::pb::request_op::Request as Op;
 use super::http::ask_at;
-use super::large::{KEYS, all, fill, unread};
+use super::large::{KEYS, all, fill, room_for_one, unread};
 use super::running::{Running, bytes, refusal, start_with};
 
 const REFUSED: &str = "ResourceExhausted: etcdserver: too many requests";
@@ -38,9 +38,8 @@ fn txn(ops: impl IntoIterator<Item = Op>) -> pb::TxnRequest {
     }
 }
 
-/// Room for one answer with all pairs, which takes some 29 MB in a transaction and 15 in a range.
 async fn filled() -> Running {
-    let store = start_with(|config| config.range_bytes_max = 32 << 20).await;
+    let store = start_with(room_for_one).await;
     fill(&store, 1_200).await;
     store
 }
@@ -100,10 +99,10 @@ async fn an_answer_holds_its_memory_until_it_is_read() {
     assert_eq!(read.responses.len(), 1);
 }
 
-/// A response larger than the budget gets the whole budget. But a response could repeat the same pairs many times.
+/// A response larger than the budget gets most of the budget. But a response could repeat the same pairs many times.
 #[tokio::test]
 async fn a_response_many_times_the_store_s_size_is_refused() {
-    let store = start_with(|config| config.range_bytes_max = 4 << 20).await;
+    let store = start_with(room_for_one).await;
     fill(&store, 1_200).await;
     let mut client = store.kv().max_decoding_message_size(usize::MAX);
     let one = client.txn(txn([put_op(), range_op()])).await.unwrap();

@@ -1,6 +1,7 @@
 //! A snapshot over gRPC: one revision, counted down, with its checksum behind it.
 
 use bytes::Bytes;
+use end_to_end::wire::{Connection, SNAPSHOT};
 use sha2::{Digest as _, Sha256};
 use store_bolt::Tree;
 use store_bolt::etcd::import;
@@ -9,7 +10,8 @@ use store_machine::revision::Revision;
 use store_machine::{Limits, Machine};
 use store_proto::etcdserverpb as pb;
 
-use crate::running::{Running, bytes, refusal, start};
+use crate::large::room_for_one;
+use crate::running::{Running, bytes, start, start_with};
 
 const DIGEST_BYTES: usize = 32;
 
@@ -103,31 +105,25 @@ async fn a_snapshot_excludes_later_writes() {
 }
 
 #[tokio::test]
-async fn concurrent_snapshots_are_bounded() {
-    let store = start().await;
+async fn one_connection_cannot_take_all_snapshots() {
+    let store = start_with(room_for_one).await;
     // More than fits between server and client unread.
     for number in 0..20 {
         store
             .put(&format!("key-{number}"), &"v".repeat(500_000))
             .await;
     }
-    let mut streams = Vec::new();
-    for _ in 0..4 {
-        // Left unread: they share a connection, and one alone fills its window.
-        streams.push(ask(&store).await);
-    }
-    let refused = store.maintenance().snapshot(pb::SnapshotRequest {}).await;
-    assert_eq!(
-        refusal(refused),
-        "ResourceExhausted: etcdserver: too many requests"
-    );
-    // A place is free again once the server has seen that a client has gone.
-    drop(streams);
-    let stream = loop {
-        let asked = store.maintenance().snapshot(pb::SnapshotRequest {}).await;
-        if let Ok(stream) = asked {
-            break stream;
+    let connection = Connection::open(store.address()).await.unwrap();
+    let mut unread = Vec::new();
+    let refusal = loop {
+        let mut call = connection.start(SNAPSHOT, &()).await.unwrap();
+        if let Err(refusal) = call.accepted().await {
+            break refusal;
         }
+        unread.push(call);
+        assert!(unread.len() <= 8, "more than half of the budget");
     };
-    whole(stream.into_inner()).await;
+    assert_eq!(refusal, "etcdserver: too many requests");
+    assert!(unread.len() >= 4, "{}", unread.len());
+    whole(ask(&store).await).await;
 }

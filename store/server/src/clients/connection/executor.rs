@@ -2,9 +2,10 @@
 //!
 //! Requests that arrive together are then decoded, answered and written together, while their state is in the CPU
 //! cache. With one task per stream, other connections run between those steps and evict it. The price is that one
-//! connection uses one core at a time.
+//! connection uses one core at a time. A stream whose client stops reading is dropped, which resets it.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
@@ -15,6 +16,9 @@ use futures::task::AtomicWaker;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::task::unconstrained;
 
+use crate::clients::budget::Account;
+use crate::clients::stall::StallTimer;
+
 /// Rounds before the task yields to other connections. A request that is answered inline takes about four.
 const ROUNDS_MAX: usize = 8;
 
@@ -24,18 +28,51 @@ enum Finished {
 }
 
 /// Collects the streams that hyper starts on one connection.
-#[derive(Clone, Default)]
-pub(super) struct StreamExecutor(Arc<Mutex<Vec<BoxFuture<'static, Finished>>>>);
+#[derive(Clone)]
+pub(super) struct StreamExecutor(Arc<Streams>);
+
+struct Streams {
+    started: Mutex<Vec<BoxFuture<'static, Finished>>>,
+    account: Arc<Account>,
+}
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         // All streams would share the task's budget. They need none: they wait for the connection, which has it.
-        let stream = unconstrained(stream).map(|_| Finished::Stream);
+        let stream = unconstrained(until_stalled(stream, Arc::clone(&self.0.account)));
         self.started().push(Box::pin(stream));
     }
 }
 
+/// Runs a stream until it ends or its client stops reading.
+///
+/// hyper asks a body for more as soon as it has queued the previous data. If data was the body's last result, the
+/// stream therefore waits for the client.
+async fn until_stalled(stream: impl Future, account: Arc<Account>) -> Finished {
+    let mut stream = pin!(stream);
+    let (mut timer, mut awaited) = (StallTimer::default(), None);
+    poll_fn(|cx| {
+        let ended = stream.as_mut().poll(cx).is_ready();
+        if let Some(offer) = account.flow.take_offer() {
+            timer.progress(&account);
+            awaited = offer;
+        }
+        match awaited {
+            _ if ended => Poll::Ready(()),
+            Some(awaited) => timer.poll(cx, &account, awaited).map(drop),
+            None => Poll::Pending,
+        }
+    })
+    .await;
+    Finished::Stream
+}
+
 impl StreamExecutor {
+    pub(super) fn new(account: Arc<Account>) -> Self {
+        let started = Mutex::default();
+        Self(Arc::new(Streams { started, account }))
+    }
+
     /// Runs until `connection` ends, then drops its streams. Each round of polls holds a value from `round_guard`.
     pub(super) fn run<G>(
         self,
@@ -91,7 +128,10 @@ impl StreamExecutor {
     }
 
     fn started(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, Finished>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .started
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -121,15 +161,25 @@ impl Wake for TaskWaker {
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::time::Duration;
 
     use hyper::rt::Executor as _;
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::clients::budget::Budget;
+
+    fn executor() -> StreamExecutor {
+        StreamExecutor::new(Account::new(&Budget::new(
+            0,
+            Duration::ZERO,
+            Duration::ZERO,
+        )))
+    }
 
     #[test]
     fn a_stream_responds_within_one_poll_of_the_task() {
-        let executor = StreamExecutor::default();
+        let executor = executor();
         let streams = executor.clone();
         let connection = async move {
             let (sender, response) = oneshot::channel();
@@ -141,7 +191,7 @@ mod tests {
 
     #[test]
     fn streams_end_with_their_connection() {
-        let (executor, resource) = (StreamExecutor::default(), Arc::new(()));
+        let (executor, resource) = (executor(), Arc::new(()));
         let held = (executor.clone(), Arc::clone(&resource));
         executor.execute(pending().map(|()| drop(held)));
         executor.run(async {}, || ()).now_or_never().unwrap();
@@ -150,7 +200,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_stream_starves_neither_other_tasks_nor_its_connection() {
-        let executor = StreamExecutor::default();
+        let executor = executor();
         executor.execute(poll_fn(|cx| {
             cx.waker().wake_by_ref();
             Poll::<()>::Pending

@@ -1,11 +1,10 @@
 //! Range reads. A large range is read in chunks, so other requests run in between, and encoded in chunks
-//! (`encoder.rs`), so the whole message is never in memory. `budget.rs` bounds the memory over all calls.
+//! (`encoder.rs`), so the whole message is never in memory. Its pairs count against the budget.
 //!
 //! All chunks are read in key order at the revision of the first. Sorting and revision filters are applied here. The
 //! collected pairs share their keys and values with the store. `admission.rs` handles responses that cannot be chunked.
 
 mod admission;
-mod budget;
 mod encoder;
 
 use bytes::Bytes;
@@ -15,20 +14,23 @@ use store_machine::request::{RangeEnd, RangeRequest, SortTarget, TxnOp, TxnReque
 use store_proto::etcdserverpb as pb;
 use tonic::Status;
 
-pub(crate) use self::admission::{Budgeted, admit, with_reservation};
-pub(crate) use self::budget::{Budget, RESERVE_TIMEOUT, Reservation};
+pub(crate) use self::admission::{Budgeted, admit};
 pub(crate) use self::encoder::{ChunkEncoder, RangeEncoding};
 use super::errors::{ApiError, status};
 use super::range_stream::after;
 use super::{kv, translate};
+use crate::clients::budget::{Exhausted, Reservation, UNRESERVED_BYTES_MAX};
 use crate::clients::call::Call;
 use crate::replica::handle::{Consistency, WithHeader};
 
 /// Pairs that are read in one turn of the driver: about a millisecond.
 const CHUNK_PAIRS: usize = 4_096;
 
-/// Larger responses are written in chunks. Smaller ones fit the stream's window and are sent at once anyway.
-pub(crate) const LARGE_BYTES: usize = 1 << 20;
+/// Memory of a pair that shares its key and value with the store.
+const SCANNED_PAIR_BYTES: usize = 128;
+
+/// Larger responses are encoded in chunks.
+const LARGE_BYTES: usize = 1 << 20;
 
 /// Size of a written chunk: twice tonic's frame size.
 pub(crate) const FRAME_BYTES: usize = 64 << 10;
@@ -56,9 +58,26 @@ fn check_send_size(bytes: usize) -> Result<usize, Status> {
 pub(crate) struct RangeResult {
     pub(crate) response: pb::RangeResponse,
     reservation: Option<Reservation>,
+    /// Covers the pairs while there is no reservation.
+    scan: Option<Reservation>,
 }
 
 impl RangeResult {
+    /// The size of the response, or 0 if it has a reservation.
+    pub(crate) fn unreserved_bytes(&self) -> usize {
+        if self.reservation.is_some() {
+            return 0;
+        }
+        let pairs = self.response.kvs.iter();
+        let sizes = pairs.map(|kv| kv.key.len() + kv.value.len() + SCANNED_PAIR_BYTES);
+        sizes.sum()
+    }
+
+    /// The caller must hold the reservation until the response is written.
+    pub(crate) const fn take_reservation(&mut self) -> Option<Reservation> {
+        self.reservation.take()
+    }
+
     /// Returns the encoded size, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn bytes(&self) -> Result<usize, Status> {
         check_send_size(self.response.encoded_len())
@@ -75,21 +94,26 @@ impl RangeResult {
         Self {
             response,
             reservation: None,
+            scan: None,
         }
     }
 
     /// The caller must hold the reservation until the response is written.
     pub(crate) fn into_parts(self) -> (pb::RangeResponse, Option<Reservation>) {
-        (self.response, self.reservation)
+        (self.response, self.reservation.or(self.scan))
     }
 }
 
 pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<RangeResult, Status> {
     let consistency = kv::range_consistency(&call, request.serializable)?;
     let request = translate::range_request(request)?;
+    let scan = match scan_bytes(&request) {
+        ..=UNRESERVED_BYTES_MAX => None,
+        bytes => Some(call.account.scan(bytes as u64).await?),
+    };
     if !needs_chunks(&request) {
         let full = call.handle().range(request, consistency).await;
-        return Ok(range_result(full.map_err(status)?, None));
+        return Ok(scanned(full.map_err(status)?, scan));
     }
     for _ in 0..CHUNKED_ATTEMPTS_MAX {
         let first = chunk(&request, CHUNK_PAIRS);
@@ -97,7 +121,7 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
         let mut first = first.map_err(status)?;
         if !first.body.more {
             first.body.more = request.finish(&mut first.body.kvs);
-            return Ok(range_result(first, None));
+            return Ok(scanned(first, scan));
         }
         // Boxed so that this rare path does not enlarge the future of every range call.
         match Box::pin(read_remaining(&call, &request, first)).await {
@@ -123,6 +147,12 @@ impl From<Status> for ChunkedReadError {
     }
 }
 
+impl From<Exhausted> for ChunkedReadError {
+    fn from(exhausted: Exhausted) -> Self {
+        Self::Refused(exhausted.into())
+    }
+}
+
 impl From<ApiError> for ChunkedReadError {
     fn from(refused: ApiError) -> Self {
         Self::Refused(refused.into())
@@ -145,7 +175,7 @@ async fn read_in_one_turn(
         .estimate_size(txn, u64::MAX)
         .await
         .map_err(status)?;
-    let reservation = call.ranges.reserve(weight, RESERVE_TIMEOUT).await?;
+    let reservation = call.account.response(weight).await?;
     let full = call.handle().range(request, consistency).await;
     Ok(range_result(full.map_err(status)?, Some(reservation)))
 }
@@ -155,7 +185,27 @@ fn range_result(response: WithHeader<RangeReply>, reservation: Option<Reservatio
     RangeResult {
         response: translate::range_response(header, response.body),
         reservation,
+        scan: None,
     }
+}
+
+/// The result of a single read, with the reservation of its pairs reduced to those that were found.
+fn scanned(response: WithHeader<RangeReply>, mut scan: Option<Reservation>) -> RangeResult {
+    if let Some(scan) = &mut scan {
+        scan.shrink((response.body.kvs.len() * SCANNED_PAIR_BYTES) as u64);
+    }
+    RangeResult {
+        scan,
+        ..range_result(response, None)
+    }
+}
+
+/// The most memory that the first read of a range takes.
+fn scan_bytes(request: &RangeRequest) -> usize {
+    if request.keys.end == RangeEnd::Single {
+        return 0;
+    }
+    request.walk_limit(request.revision.0 > 0).min(CHUNK_PAIRS) * SCANNED_PAIR_BYTES
 }
 
 /// Whether the request may scan more than one chunk of pairs.
@@ -181,7 +231,7 @@ async fn read_remaining(
     first: WithHeader<RangeReply>,
 ) -> Result<RangeResult, ChunkedReadError> {
     let bytes = estimate(request, &first.body);
-    let mut reservation = call.ranges.reserve(bytes, RESERVE_TIMEOUT).await?;
+    let mut reservation = call.account.response(bytes).await?;
     let RangeReply {
         kvs,
         mut more,
@@ -218,13 +268,10 @@ async fn read_remaining(
             selection = selection.truncate().await?;
         }
         // Later pairs may be larger than those used for the estimate.
-        let grown = call
-            .ranges
-            .grow(&mut reservation, selection.bytes, RESERVE_TIMEOUT);
-        grown.await?;
+        reservation.grow(selection.bytes).await?;
     }
     let selection = selection.truncate().await?;
-    call.ranges.shrink(&mut reservation, selection.bytes);
+    reservation.shrink(selection.bytes);
     let (kvs, more) = selection.finish();
     let full = WithHeader {
         header: first.header,

@@ -27,7 +27,7 @@ pub(crate) mod translate;
 pub(crate) mod txn;
 pub(crate) mod unary;
 mod wait_queue;
-mod watch;
+pub(crate) mod watch;
 
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -39,6 +39,7 @@ use hyper::body::Incoming;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use store_proto::etcdserverpb as pb;
 use tonic::Status;
 
 use self::large::Budgeted;
@@ -46,10 +47,26 @@ use self::method::Method;
 use self::reflection::Reflection;
 use self::services::{CallTransport, StreamMessage};
 use self::stream::{Messages, bidi, refuse, server};
-use self::unary::{encode_body, unary, unary_with_encoder};
+use self::txn::{nesting, op_limit};
+use self::unary::{Codec, Encoded, decode, encode_body, unary, unary_with_codec};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
+
+const RANGE: Codec<pb::RangeRequest, large::RangeResult> = Codec {
+    decode: |_, message| decode(message),
+    unreserved_bytes: large::RangeResult::unreserved_bytes,
+    encode: range_body,
+};
+
+const TXN: Codec<pb::TxnRequest, Budgeted<pb::TxnResponse>> = Codec {
+    decode: |api, message| {
+        op_limit::check(&message, api.limits.txn_ops_max)?;
+        nesting::decode(message)
+    },
+    unreserved_bytes: Budgeted::unreserved_bytes,
+    encode: Budgeted::into_body,
+};
 
 /// Serves one gRPC request.
 ///
@@ -64,12 +81,10 @@ pub(crate) fn serve(
             ready(refuse(&api, method, &status)).boxed()
         }
         Some(method @ Method::Range) => {
-            unary_with_encoder(api, method, request, large::range, range_body).boxed()
+            unary_with_codec(api, method, request, large::range, RANGE).boxed()
         }
         Some(method @ Method::Put) => unary(api, method, request, kv::put).boxed(),
-        Some(method @ Method::Txn) => {
-            unary_with_encoder(api, method, request, kv::txn, Budgeted::into_body).boxed()
-        }
+        Some(method @ Method::Txn) => unary_with_codec(api, method, request, kv::txn, TXN).boxed(),
         Some(method) => {
             let transport = GrpcCall {
                 api,
@@ -94,11 +109,13 @@ pub(crate) fn serve(
 }
 
 /// Returns the body of a range response and the message length.
-fn range_body(ranged: large::RangeResult) -> Result<(Body, usize), Status> {
-    Ok(match ranged.into_encoding()? {
+fn range_body(mut ranged: large::RangeResult) -> Result<Encoded, Status> {
+    let reservation = ranged.take_reservation();
+    let (body, bytes) = match ranged.into_encoding()? {
         large::RangeEncoding::Whole(response) => encode_body(&response),
         large::RangeEncoding::Chunks(writing, bytes) => (Body::Chunks(writing), bytes),
-    })
+    };
+    Ok((body.holding(reservation), bytes))
 }
 
 struct GrpcCall {
@@ -125,25 +142,16 @@ impl CallTransport for GrpcCall {
         R: Message + Serialize,
         F: Future<Output = Result<Budgeted<R>, Status>> + Send,
     {
-        unary_with_encoder(
-            self.api,
-            self.method,
-            self.request,
-            serve,
-            Budgeted::into_body,
-        )
-        .await
+        let codec = Codec {
+            decode: |_, message| decode(message),
+            unreserved_bytes: Budgeted::unreserved_bytes,
+            encode: Budgeted::into_body,
+        };
+        unary_with_codec(self.api, self.method, self.request, serve, codec).await
     }
 
     async fn range(self) -> Response<Body> {
-        unary_with_encoder(
-            self.api,
-            self.method,
-            self.request,
-            large::range,
-            range_body,
-        )
-        .await
+        unary_with_codec(self.api, self.method, self.request, large::range, RANGE).await
     }
 
     async fn server<C, M, A, S, F>(self, open: impl FnOnce(C, M) -> F + Send) -> Response<Body>

@@ -81,6 +81,9 @@ pub(crate) trait StreamMessage: Send + 'static {
     /// Appends the protobuf encoding, without the gRPC prefix.
     fn write(&self, out: &mut BytesMut);
 
+    /// The memory that the message takes until it is sent.
+    fn memory_bytes(&self) -> usize;
+
     fn into_message(self) -> Self::Message;
 }
 
@@ -89,6 +92,10 @@ impl<R: Message + Serialize + 'static> StreamMessage for R {
 
     fn write(&self, out: &mut BytesMut) {
         self.encode_raw(out);
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.encoded_len()
     }
 
     fn into_message(self) -> R {

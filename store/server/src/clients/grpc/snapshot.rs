@@ -11,12 +11,13 @@ use futures::Stream;
 use ring::digest::{Context, SHA256};
 use store_bolt::etcd::{self, Export};
 use store_proto::etcdserverpb as pb;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tonic::Status;
 
 use super::errors::{ApiError, status};
 use crate::clients::api::Api;
+use crate::clients::budget::Reservation;
 
 /// Payload size of one message, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
@@ -24,13 +25,15 @@ const BLOB_BYTES: usize = 32 << 10;
 /// Bytes built per blocking task. That takes a few milliseconds, which amortizes the thread switch.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Maximum concurrent snapshots, each of which can keep a thread busy. Four allows a manual one, a scheduled one and
-/// two that overlap.
-const SNAPSHOTS_MAX: usize = 4;
+/// Threads that build chunks. Four allows a manual snapshot, a scheduled one and two that overlap. More take turns.
+const THREADS_MAX: usize = 4;
 
-/// Creates the semaphore that limits concurrent snapshots.
+/// A snapshot reserves the budget divided by this: for its two chunks, and for the compacted data that it keeps.
+const BUDGET_DIVISOR: u64 = 16;
+
+/// Creates the semaphore that limits the building threads.
 pub(crate) fn permits() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(SNAPSHOTS_MAX))
+    Arc::new(Semaphore::new(THREADS_MAX))
 }
 
 struct SnapshotStream {
@@ -45,7 +48,7 @@ struct SnapshotStream {
     left: u64,
     ended: bool,
     started_at: Instant,
-    _permit: OwnedSemaphorePermit,
+    _reservation: Reservation,
 }
 
 /// Builds the file incrementally.
@@ -71,8 +74,8 @@ pub(crate) async fn snapshot(
     api: Arc<Api>,
     _request: pb::SnapshotRequest,
 ) -> Result<impl Stream<Item = Result<pb::SnapshotResponse, Status>> + Send, Status> {
-    let permit = Arc::clone(&api.snapshots).try_acquire_owned();
-    let permit = permit.map_err(|_| Status::from(ApiError::TooManyRequests))?;
+    let reservation = api.account.response(api.budget.bytes() / BUDGET_DIVISOR);
+    let reservation = reservation.await?;
     let response = api.handle.snapshot().await.map_err(status)?;
     let (term, content) = (response.header.term, response.body);
     let begin = move || FileBuilder {
@@ -80,18 +83,19 @@ pub(crate) async fn snapshot(
         digest: Context::new(&SHA256),
         chunk: None,
     };
-    let builder = spawn_blocking(begin)
+    let builder = build(&api, begin)
+        .await
         .await
         .map_err(|error| build_failed(&error))?;
     let sending = SnapshotStream {
-        api,
         left: builder.export.bytes(),
-        build_task: Some(spawn_blocking(|| builder.next())),
+        build_task: Some(build(&api, || builder.next()).await),
+        api,
         digest: Bytes::new(),
         ready: Bytes::new(),
         ended: false,
         started_at: Instant::now(),
-        _permit: permit,
+        _reservation: reservation,
     };
     Ok(futures::stream::unfold(sending, async |mut sending| {
         if sending.ended {
@@ -142,12 +146,25 @@ impl SnapshotStream {
         match builder.chunk.take() {
             Some(chunk) => {
                 self.ready = Bytes::from(chunk);
-                self.build_task = Some(spawn_blocking(|| builder.next()));
+                self.build_task = Some(build(&self.api, || builder.next()).await);
             }
             None => self.digest = Bytes::copy_from_slice(builder.digest.finish().as_ref()),
         }
         Ok(())
     }
+}
+
+/// Waits for one of the building threads and starts `step` on it.
+async fn build(
+    api: &Api,
+    step: impl FnOnce() -> FileBuilder + Send + 'static,
+) -> JoinHandle<FileBuilder> {
+    // The semaphore is never closed.
+    let permit = Arc::clone(&api.snapshots).acquire_owned().await;
+    spawn_blocking(move || {
+        let _permit = permit;
+        step()
+    })
 }
 
 fn build_failed(error: &JoinError) -> Status {

@@ -1,6 +1,7 @@
 //! Streaming gRPC calls, implemented directly on the HTTP/2 stream.
 //! Unary calls are in `unary.rs`.
 
+mod paced;
 mod requests;
 mod responses;
 
@@ -16,11 +17,12 @@ use hyper::body::Incoming;
 use prost::Message;
 use tonic::Status;
 
+pub(crate) use self::paced::Paced;
 use self::requests::RequestStream;
 pub(crate) use self::responses::ResponseStream;
 use super::errors::ApiError;
 use super::metadata::{self, Precondition};
-use super::method::Method;
+use super::method::{Kind, Method};
 use super::services::StreamMessage;
 use super::stats::{MessageCount, StreamStats};
 use super::unary::{GRPC, decode, message_bytes};
@@ -58,6 +60,8 @@ where
     );
     let responses = open(call.into(), requests.boxed()).await;
     stream_response(
+        &api,
+        method,
         require_leader(precondition, api.leader_loss.clone(), responses),
         stats,
     )
@@ -83,7 +87,7 @@ where
     };
     let opened = async {
         let bytes_max = api.limits.receive_bytes_max;
-        let message = message_bytes(request.into_body(), &api.body_reader, bytes_max).await?;
+        let (message, _) = message_bytes(request.into_body(), &api.account, bytes_max).await?;
         stats
             .request_counter()
             .received(MessageCount::one(message.len()));
@@ -91,6 +95,8 @@ where
     };
     match opened.await {
         Ok(responses) => stream_response(
+            &api,
+            method,
             require_leader(precondition, api.leader_loss.clone(), responses),
             stats,
         ),
@@ -102,12 +108,15 @@ where
 }
 
 fn stream_response<A: StreamMessage>(
+    api: &Api,
+    method: Method,
     responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
     stats: StreamStats,
 ) -> Response<Body> {
-    let mut response = Response::new(Body::Stream(Box::new(ResponseStream::new(
-        responses, stats,
-    ))));
+    let responses = Paced::new(Box::pin(responses), Arc::clone(&api.account));
+    let mut responses = ResponseStream::new(responses, stats);
+    responses.is_subscription = method.kind() == Kind::BidiStream;
+    let mut response = Response::new(Body::Stream(Box::new(responses)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
 }

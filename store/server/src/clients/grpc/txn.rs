@@ -1,8 +1,9 @@
 //! Converts and validates transactions: operation limits, field checks, duplicate keys.
 //!
-//! The rules are etcd's. Sizes are bounded by the request limit and the depth by the
-//! decoders' own recursion limits, so recursion here is safe.
+//! The rules are etcd's. Sizes are bounded by the request limit and the depth by
+//! `nesting.rs`, so recursion here is safe.
 
+pub(crate) mod nesting;
 pub(crate) mod op_limit;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,18 +12,19 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use hyper::body::Incoming;
-use prost::Message;
+use prost::{DecodeError, Message};
 use tonic::{Code, Status};
 
+use super::errors::ApiError;
 use super::gzip;
 use super::metadata::{self, Precondition};
 use super::method::Method;
 use super::stopwatch::Stopwatch;
-use super::txn::op_limit;
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
-use crate::clients::body_reader::BodyReader;
+use crate::clients::body_reader::{self, Received};
+use crate::clients::budget::{Account, Reservation, UNRESERVED_BYTES_MAX};
 use crate::clients::call::Call;
 
 /// Size of the compression flag and the length.
@@ -31,6 +32,17 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// The content type of every gRPC response.
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+
+/// How a method decodes its request and encodes its response.
+pub(crate) struct Codec<M, R> {
+    pub(crate) decode: fn(&Api, Bytes) -> Result<M, Status>,
+    /// The size of a response, or 0 if it already has a reservation.
+    pub(crate) unreserved_bytes: fn(&R) -> usize,
+    pub(crate) encode: fn(R) -> Result<Encoded, Status>,
+}
+
+/// A response body and the length of its message.
+pub(crate) type Encoded = (Body, usize);
 
 /// Reads the request, calls `serve` and encodes the response. The request head is consumed before the future is
 /// created, because it is large and the future is moved into a task.
@@ -46,18 +58,21 @@ where
     R: Message,
     F: Future<Output = Result<R, Status>>,
 {
-    unary_with_encoder(api, method, request, serve, |message: R| {
-        Ok(encode_body(&message))
-    })
+    let codec = Codec {
+        decode: |_, message| decode(message),
+        unreserved_bytes: R::encoded_len,
+        encode: |message: R| Ok(encode_body(&message)),
+    };
+    unary_with_codec(api, method, request, serve, codec)
 }
 
-/// Like [`unary`], with a custom encoder. `write` returns the body and the message length.
-pub(crate) fn unary_with_encoder<C, M, R, F>(
+/// Like [`unary`], with a custom codec.
+pub(crate) fn unary_with_codec<C, M, R, F>(
     api: Arc<Api>,
     method: Method,
     request: Request<Incoming>,
     serve: impl FnOnce(C, M) -> F,
-    write: impl FnOnce(R) -> Result<(Body, usize), Status>,
+    codec: Codec<M, R>,
 ) -> impl Future<Output = Response<Body>>
 where
     C: From<Call>,
@@ -82,12 +97,13 @@ where
                     body,
                     &mut watch,
                     serve,
+                    &codec,
                 )
                 .await
             }
             Err(status) => Err(status),
         };
-        match outcome.and_then(write) {
+        match outcome {
             Ok((body, bytes)) => {
                 let took = watch.stop(&api, method, Code::Ok, bytes);
                 api.call_stats.unary_finished(method, Code::Ok, bytes, took);
@@ -114,7 +130,8 @@ async fn handle<C, M, R, F>(
     body: Incoming,
     watch: &mut Stopwatch,
     serve: impl FnOnce(C, M) -> F,
-) -> Result<R, Status>
+    codec: &Codec<M, R>,
+) -> Result<Encoded, Status>
 where
     C: From<Call>,
     M: Message + Default,
@@ -122,51 +139,77 @@ where
 {
     precondition.check(api).await?;
     let call = admission.call(api, method).await?;
-    let message = message_bytes(body, &api.body_reader, api.limits.receive_bytes_max).await?;
+    let (message, request_memory) =
+        message_bytes(body, &api.account, api.limits.receive_bytes_max).await?;
     watch.request_read(message.len());
     api.call_stats.unary_received(method, message.len());
-    if method == Method::Txn {
-        op_limit::check(&message, api.limits.txn_ops_max)?;
+    let message = (codec.decode)(api, message)?;
+    let response = serve(call.into(), message).await?;
+    drop(request_memory);
+    let bytes = (codec.unreserved_bytes)(&response);
+    let reservation = reserve_response(&api.account, method, bytes).await?;
+    let (body, bytes) = (codec.encode)(response)?;
+    Ok((body.holding(reservation), bytes))
+}
+
+/// Waits for the memory to encode a response.
+pub(crate) async fn reserve_response(
+    account: &Arc<Account>,
+    method: Method,
+    bytes: usize,
+) -> Result<Option<Reservation>, ApiError> {
+    if bytes <= UNRESERVED_BYTES_MAX {
+        return Ok(None);
     }
-    let message = decode(message)?;
-    serve(call.into(), message).await
+    // Boxed so that this rarer path does not enlarge the future of every call.
+    match Box::pin(account.response(bytes as u64)).await {
+        Ok(reservation) => Ok(Some(reservation)),
+        Err(_) if method == Method::Range => Err(ApiError::TooManyRequests),
+        // The call may have written, which "too many requests" would deny.
+        Err(_) => Err(ApiError::TimedOut),
+    }
 }
 
 pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    M::decode(message).map_err(|error| {
-        Status::internal(format!(
-            "grpc: failed to unmarshal the received message: {error}"
-        ))
-    })
+    M::decode(message).map_err(undecodable)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "an argument of `map_err`")]
+pub(super) fn undecodable(error: DecodeError) -> Status {
+    Status::internal(format!(
+        "grpc: failed to unmarshal the received message: {error}"
+    ))
 }
 
 /// Reads the single message of a request body and strips its prefix.
 pub(super) async fn message_bytes(
     mut body: Incoming,
-    body_reader: &BodyReader,
+    account: &Arc<Account>,
     bytes_max: usize,
-) -> Result<Bytes, Status> {
+) -> Result<Received, Status> {
     let mut all = Bytes::new();
     let mut joined = BytesMut::new();
-    let mut _reservation = None;
-    while let Some(data) = body_reader.next_chunk(&mut body).await? {
+    let mut reservation = None;
+    while let Some(data) = body_reader::next_chunk(account, &mut body).await? {
         if joined.is_empty() && all.is_empty() {
             all = data;
         } else {
             if joined.is_empty() {
-                let bytes = frame_len(&all, bytes_max)?.max(all.len() + data.len());
-                _reservation = Some(body_reader.reserve(bytes).await?);
-                joined.reserve(bytes);
-                joined.put_slice(&all);
+                joined.put_slice(&std::mem::take(&mut all));
             }
             joined.put_slice(&data);
         }
         // Checked on every frame, so that a client cannot make us buffer more than one message.
         let received: &[u8] = if joined.is_empty() { &all } else { &joined };
-        if received.len() > frame_len(received, bytes_max)? {
+        let (have, needed) = (received.len(), frame_len(received, bytes_max)?);
+        if have > needed {
             return Err(Status::internal(
                 "grpc: more than one message in a unary request",
             ));
+        }
+        if (PREFIX_BYTES..needed).contains(&have) && reservation.is_none() {
+            reservation = Some(Box::pin(account.request(needed)).await?);
+            joined.reserve(needed - joined.len());
         }
     }
     if !joined.is_empty() {
@@ -175,7 +218,17 @@ pub(super) async fn message_bytes(
     if all.len() < PREFIX_BYTES || all.len() != frame_len(&all, bytes_max)? {
         return Err(Status::internal("grpc: the request ends inside a message"));
     }
-    unframe(all, bytes_max)
+    if all[0] != 0 {
+        // The size of a compressed message is unknown.
+        drop(reservation.take());
+        reservation = Some(Box::pin(account.request(bytes_max)).await?);
+    }
+    let message = unframe(all, bytes_max)?;
+    match &mut reservation {
+        Some(reservation) => reservation.shrink(message.len() as u64),
+        None => reservation = body_reader::count_whole(account, message.len()),
+    }
+    Ok((message, reservation))
 }
 
 /// Strips the prefix and decompresses the message if necessary.
@@ -213,7 +266,7 @@ fn too_large(bytes: usize, bytes_max: usize) -> Status {
 }
 
 /// Encodes a single-message body. Also returns the message length.
-pub(crate) fn encode_body(message: &impl Message) -> (Body, usize) {
+pub(crate) fn encode_body(message: &impl Message) -> Encoded {
     let bytes = framed(message);
     let length = bytes.len() - PREFIX_BYTES;
     (Body::Message(bytes), length)

@@ -147,7 +147,7 @@ fn certificate(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
     })
 }
 
-fn status_response(status: &Status) -> Response<Body> {
+pub(crate) fn status_response(status: &Status) -> Response<Body> {
     let mut refused = error_response(http_status(status.code()), status.code(), status.message());
     // Lets the request's span record the status.
     refused.extensions_mut().insert(status.clone());

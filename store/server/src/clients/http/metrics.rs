@@ -14,6 +14,7 @@ use transport::tls::TlsReloader;
 use super::response;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
+use crate::clients::budget::Budget;
 use crate::clients::connection::ConnectionStats;
 use crate::clients::grpc::maintenance::alarm_name;
 use crate::clients::grpc::stats::CallStats;
@@ -32,6 +33,7 @@ struct MetricSources<'n> {
     auth_revision: u64,
     call_stats: &'n CallStats,
     connection_stats: &'n ConnectionStats,
+    budget: &'n Budget,
 }
 
 /// `GET /metrics`.
@@ -44,6 +46,7 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
         auth_revision: api.handle.auth_view().current().revision(),
         call_stats: &api.call_stats,
         connection_stats: &api.connection_stats,
+        budget: &api.budget,
     });
     if !api.reloaders.is_empty() {
         expiry(&mut page, &api.reloaders);
@@ -62,6 +65,7 @@ pub(crate) fn names() -> Vec<String> {
         auth_revision: 1,
         call_stats: &CallStats::new(true),
         connection_stats: &ConnectionStats::default(),
+        budget: &Budget::new(0, Default::default(), Default::default()),
     });
     expiry(&mut page, &[]);
     let text = page.text();
@@ -91,7 +95,7 @@ fn page(sources: &MetricSources<'_>) -> Exposition {
     calls::call_times(&mut page, sources.call_stats);
     calls::maintenance(&mut page, sources.call_stats);
     calls::checks(&mut page, sources.call_stats);
-    connections(&mut page, sources.connection_stats);
+    connections(&mut page, sources.connection_stats, sources.budget);
     process::process(&mut page);
     page
 }
@@ -119,7 +123,7 @@ fn versions(page: &mut Exposition, member: u64) {
     page.sample(name, &[("server_id", &format!("{member:x}"))], 1);
 }
 
-fn connections(page: &mut Exposition, connection_stats: &ConnectionStats) {
+fn connections(page: &mut Exposition, connection_stats: &ConnectionStats, budget: &Budget) {
     use Kind::{Counter, Gauge};
     let accepted = connection_stats.accepted.load(Relaxed);
     let ended = connection_stats.ended.load(Relaxed);
@@ -147,6 +151,18 @@ fn connections(page: &mut Exposition, connection_stats: &ConnectionStats) {
             Counter,
             "Times the client connection limit was reached.",
             connection_stats.waited.load(Relaxed),
+        ),
+        (
+            "muster_client_memory_bytes",
+            Gauge,
+            "Memory reserved for the requests and responses of clients.",
+            budget.used_bytes(),
+        ),
+        (
+            "muster_client_stalls_total",
+            Counter,
+            "Calls and connections cut off because the client made no progress.",
+            budget.stalls.count.load(Relaxed),
         ),
     ] {
         page.single(name, kind, help, value);

@@ -20,8 +20,8 @@ use serde::Serialize;
 use self::query::Query;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
+use crate::clients::budget::Reservation;
 use crate::clients::connection::ConnectionInfo;
-use crate::clients::grpc::large::{Reservation, with_reservation};
 use crate::clients::upload::Upload;
 use crate::config::Protocols;
 use crate::process::version;
@@ -193,7 +193,7 @@ fn json_with_reservation(
 ) -> Response<Body> {
     let mut out = Vec::with_capacity(bytes.max(JSON_BYTES_MIN));
     match serde_json::to_writer(&mut out, body) {
-        Ok(()) => response(status, JSON, with_reservation(out.into(), reservation)),
+        Ok(()) => response(status, JSON, Body::Plain(out.into()).holding(reservation)),
         Err(error) => {
             // Only a map with non-string keys could fail, and no message has one.
             tracing::error!(%error, "failed to encode a response as JSON");

@@ -3,8 +3,11 @@
 //!
 //! Requests are forwarded to the gateway over an in-process HTTP/2 connection.
 
+mod reader;
+
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -30,22 +33,24 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
 
+use self::reader::MessageReader;
 use super::{gateway, text};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::caller::Caller;
 use crate::clients::connection::ConnectionPermit;
 use crate::clients::grpc::method::Kind;
+use crate::clients::outgoing::Outgoing;
 use crate::clients::upload::Upload;
 
 /// The GUID for `Sec-WebSocket-Accept` (RFC 6455, 1.3).
 const ACCEPT_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The subprotocol that precedes a token. Browsers can set no other header on a WebSocket.
 const BEARER: &str = "Bearer";
-/// Maximum messages queued for the gateway before reading pauses.
-const WAITING_MAX: usize = 16;
-/// Buffer size of the in-process connection.
-const INNER_BYTES: usize = 64 << 10;
+/// Size of each buffer and window between the socket and the gateway. They are outside the budget.
+const INNER_BYTES: u16 = u16::MAX;
+/// The header and mask of a client's control frame (RFC 6455, 5.2).
+const CONTROL_HEAD_BYTES: usize = 6;
 
 /// Whether the request asks for a WebSocket upgrade.
 pub(crate) fn is_upgrade<B>(request: &Request<B>) -> bool {
@@ -100,14 +105,18 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
             return;
         };
         // Same limit as JSON over HTTP, allowing for base64 and field names.
-        let text_bytes_max = Some(api.limits.receive_bytes_max.saturating_mul(2));
+        let text_bytes_max = api.limits.receive_bytes_max.saturating_mul(2);
         let config = WebSocketConfig::default()
-            .max_message_size(text_bytes_max)
-            .max_frame_size(text_bytes_max);
-        let socket = TokioIo::new(upgraded);
+            .read_buffer_size(INNER_BYTES.into())
+            .max_message_size(Some(text_bytes_max))
+            .max_frame_size(Some(text_bytes_max));
+        let account = Arc::clone(&api.account);
+        let socket = MessageReader::new(TokioIo::new(upgraded), account, text_bytes_max);
+        let partial = Arc::clone(&socket.partial);
         let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
         let _permit = permit;
-        if let Err(error) = relay(socket, (api, rpc, caller), (inner, streaming)).await {
+        if let Err(error) = relay((socket, &partial), (api, rpc, caller), (inner, streaming)).await
+        {
             // Client disconnects and protocol errors are routine.
             tracing::debug!(%error, "a WebSocket ended");
         }
@@ -130,23 +139,33 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Relays in both directions until either side closes.
 async fn relay<S: AsyncRead + AsyncWrite + Unpin>(
-    socket: WebSocketStream<S>,
+    (socket, partial): (WebSocketStream<S>, &AtomicUsize),
     (api, rpc, caller): (Arc<Api>, String, Option<Arc<Caller>>),
     (request, streaming): (http::request::Builder, bool),
 ) -> Result<(), BoxError> {
-    let (client_io, server_io) = tokio::io::duplex(INNER_BYTES);
+    let (client_io, server_io) = tokio::io::duplex(INNER_BYTES.into());
     let serve = service_fn(move |mut request: Request<Incoming>| {
         if let Some(caller) = &caller {
             request.extensions_mut().insert(Arc::clone(caller));
         }
         let (api, rpc) = (Arc::clone(&api), rpc.clone());
-        async move { Ok::<_, Infallible>(gateway::serve(api, &rpc, Upload::wrap(request)).await) }
+        async move {
+            let account = Arc::clone(&api.account);
+            let response = gateway::serve(api, &rpc, Upload::wrap(request)).await;
+            Ok::<_, Infallible>(response.map(|body| Outgoing::new(body, account)))
+        }
     });
-    let served = server::Builder::new(TokioExecutor::new());
-    let served = served.serve_connection(TokioIo::new(server_io), serve);
-    let (mut sender, connection) =
-        client::handshake(TokioExecutor::new(), TokioIo::new(client_io)).await?;
-    let (texts, body) = mpsc::channel(WAITING_MAX);
+    let served = server::Builder::new(TokioExecutor::new())
+        .initial_stream_window_size(u32::from(INNER_BYTES))
+        .max_send_buf_size(INNER_BYTES.into())
+        .serve_connection(TokioIo::new(server_io), serve);
+    let handshake = client::Builder::new(TokioExecutor::new())
+        .initial_stream_window_size(u32::from(INNER_BYTES))
+        .max_send_buf_size(INNER_BYTES.into())
+        .handshake(TokioIo::new(client_io));
+    let (mut sender, connection) = handshake.await?;
+    // Reading pauses while the gateway has not taken the previous message.
+    let (texts, body) = mpsc::channel(0);
     let mut texts = Some(texts);
     let request = request.body(StreamBody::new(body))?;
     let (mut out, mut incoming) = socket.split();
@@ -157,8 +176,16 @@ async fn relay<S: AsyncRead + AsyncWrite + Unpin>(
                 Message::Binary(bytes) => bytes,
                 Message::Close(_) => break,
                 // Pings are answered by the library.
-                _ => continue,
+                control => {
+                    let bytes = partial.load(Relaxed);
+                    partial.store(
+                        bytes.saturating_sub(control.len() + CONTROL_HEAD_BYTES),
+                        Relaxed,
+                    );
+                    continue;
+                }
             };
+            partial.store(0, Relaxed);
             let mut object = BytesMut::with_capacity(text.len() + 1);
             object.put_slice(&text);
             object.put_u8(b'\n');

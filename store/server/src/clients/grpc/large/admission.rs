@@ -3,18 +3,18 @@
 //! These responses are built during apply, when a member can no longer reject the request. Their size is therefore
 //! estimated and reserved before the proposal.
 
-use bytes::Bytes;
 use store_machine::request::{RangeEnd, RangeRequest, TxnOp, TxnRequest};
 use tonic::Status;
 
-use super::budget::{self, Reservation};
-use super::{LARGE_BYTES, check_send_size};
+use super::check_send_size;
 use crate::clients::body::Body;
+use crate::clients::budget::{Reservation, UNRESERVED_BYTES_MAX};
 use crate::clients::call::Call;
 use crate::clients::grpc::errors::{ApiError, status};
 use crate::clients::grpc::unary::framed;
 
-/// Responses with at most this many pairs need no estimate. Covers typical guarded writes, and is 6 MiB at worst.
+/// Responses with at most this many pairs need no estimate. Covers typical guarded writes. They get their
+/// reservation when they are encoded.
 const LIGHT_PAIRS: u64 = 4;
 
 /// Each pair is in memory twice: as read and as encoded.
@@ -41,32 +41,20 @@ impl<R> Budgeted<R> {
 }
 
 impl<R: prost::Message> Budgeted<R> {
+    /// The size of the response, or 0 if it has a reservation.
+    pub(crate) fn unreserved_bytes(&self) -> usize {
+        match self.reservation {
+            Some(_) => 0,
+            None => self.response.encoded_len(),
+        }
+    }
+
     /// Returns the gRPC body and the message length, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn into_body(self) -> Result<(Body, usize), Status> {
         let bytes = check_send_size(self.response.encoded_len())?;
         let message = framed(&self.response);
         drop(self.response);
-        Ok((
-            Body::Message(with_reservation(message, self.reservation)),
-            bytes,
-        ))
-    }
-}
-
-/// Attaches a reservation to `bytes`. It is released when the last clone is dropped.
-pub(crate) fn with_reservation(bytes: Bytes, reservation: Option<Reservation>) -> Bytes {
-    struct Held(
-        Bytes,
-        #[expect(dead_code, reason = "released on drop")] Reservation,
-    );
-    impl AsRef<[u8]> for Held {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
-        }
-    }
-    match reservation {
-        Some(reservation) => Bytes::from_owner(Held(bytes, reservation)),
-        None => bytes,
+        Ok((Body::Message(message).holding(self.reservation), bytes))
     }
 }
 
@@ -83,16 +71,16 @@ pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Reserv
     }
     // Boxed so that this rare path does not enlarge the future of every transaction.
     Box::pin(async {
-        let all = call.ranges.bytes();
+        let all = call.budget.bytes();
         let weight = call.handle().estimate_size(txn.clone(), all / COPIES).await;
         let bytes = weight.map_err(status)?.saturating_mul(COPIES);
-        if bytes <= LARGE_BYTES as u64 {
+        if bytes <= UNRESERVED_BYTES_MAX as u64 {
             return Ok(None);
         }
         if bytes >= all && demand.ranges > 1 {
             return Err(ApiError::TooManyRequests.into());
         }
-        let reservation = call.ranges.reserve(bytes, budget::RESERVE_TIMEOUT).await?;
+        let reservation = call.account.response(bytes).await?;
         Ok(Some(reservation))
     })
     .await
@@ -160,6 +148,7 @@ impl Demand {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use store_machine::request::{DeleteRequest, KeyRange, SortOrder, SortTarget};
     use store_machine::revision::Revision;
 

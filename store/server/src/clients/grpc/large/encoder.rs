@@ -8,7 +8,6 @@ use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb;
 use tonic::Status;
 
-use super::budget::Reservation;
 use super::{FRAME_BYTES, RangeResult};
 
 /// Field number of `RangeResponse.kvs`.
@@ -20,8 +19,6 @@ pub(crate) struct ChunkEncoder {
     kvs: std::vec::IntoIter<mvccpb::KeyValue>,
     /// The fields `more` and `count`, written after the pairs.
     tail: Bytes,
-    /// Held until all has been written.
-    _reservation: Option<Reservation>,
 }
 
 pub(crate) enum RangeEncoding {
@@ -59,7 +56,6 @@ impl RangeResult {
             head: head.freeze(),
             kvs: kvs.into_iter(),
             tail: only(None, more, count).encode_to_vec().into(),
-            _reservation: self.reservation,
         };
         Ok(RangeEncoding::Chunks(Box::new(writing), bytes))
     }

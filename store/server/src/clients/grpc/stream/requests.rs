@@ -16,7 +16,7 @@ use prost::Message;
 use tonic::Status;
 
 use crate::clients::api::Api;
-use crate::clients::body_reader::BodyError;
+use crate::clients::body_reader::{self, BodyError};
 use crate::clients::grpc::stats::{MessageCount, RequestCounter};
 use crate::clients::grpc::unary::{PREFIX_BYTES, decode, frame_len, unframe};
 
@@ -127,10 +127,10 @@ async fn read_remainder(
             return Ok((body, joined.freeze()));
         }
         if joined.len() >= PREFIX_BYTES && reservation.is_none() {
-            reservation = Some(api.body_reader.reserve(needed).await?);
+            reservation = Some(api.account.request(needed).await?);
             joined.reserve(needed - joined.len());
         }
-        match api.body_reader.next_chunk(&mut body).await? {
+        match body_reader::next_chunk(&api.account, &mut body).await? {
             Some(chunk) => joined.put_slice(&chunk),
             None => return Err(Status::internal("grpc: the stream ends inside a message")),
         }

@@ -59,6 +59,8 @@ pub(crate) struct ResponseStream {
     /// The final status, until it is sent.
     status: Option<Status>,
     stats: StreamStats,
+    /// Whether the stream carries watch events or lease renewals.
+    pub(crate) is_subscription: bool,
 }
 
 impl ResponseStream {
@@ -70,6 +72,7 @@ impl ResponseStream {
             responses: Some(Box::pin(responses)),
             status: None,
             stats,
+            is_subscription: false,
         }
     }
 

@@ -2,6 +2,7 @@
 //! over a hundred in memory, so a 2 MB request could expand to hundreds of megabytes.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
+use store_machine::request::TXN_DEPTH_MAX;
 
 use crate::clients::grpc::errors::ApiError;
 
@@ -9,18 +10,18 @@ use crate::clients::grpc::errors::ApiError;
 const UNCHECKED_BYTES_MAX: usize = 64 << 10;
 
 /// The decoder's recursion limit.
-const LEVELS_MAX: usize = 100;
+const LEVELS_MAX: usize = TXN_DEPTH_MAX;
 
 /// JSON objects allowed per operation: the operation, its request, and the request's content.
 const OBJECTS_PER_OP: usize = 3;
 
 /// Fields of `TxnRequest`.
 const COMPARE: u32 = 1;
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
+pub(super) const SUCCESS: u32 = 2;
+pub(super) const FAILURE: u32 = 3;
 
 /// Field of `RequestOp` that holds a nested transaction.
-const REQUEST_TXN: u32 = 4;
+pub(super) const REQUEST_TXN: u32 = 4;
 
 /// Limit on operations and compares over all nesting levels: the capacity of two full levels.
 const fn all_max(ops_max: usize) -> usize {

@@ -19,6 +19,9 @@ use crate::clients::grpc::translate;
 /// Number of the field `events` in `WatchResponse`.
 const EVENTS: u32 = 11;
 
+/// Memory of an event besides its keys and values, with a share for the batches that are queued behind it.
+const EVENT_BYTES: usize = 512;
+
 /// One `WatchResponse`.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchMessage {
@@ -46,6 +49,13 @@ pub(crate) fn encoded(event: &SharedEvent, prev_kv: bool) -> &Bytes {
         wire.encode_raw(&mut out);
         out.freeze()
     })
+}
+
+/// An upper estimate of an event's memory, without encoding it.
+pub(crate) fn event_bytes(event: &SharedEvent, prev_kv: bool) -> usize {
+    let prev = event.event.prev.iter().filter(|_| prev_kv);
+    let pairs = prev.chain([&event.event.kv]);
+    EVENT_BYTES + pairs.map(|kv| kv.key.len() + kv.value.len()).sum::<usize>()
 }
 
 fn message(event: &SharedEvent, prev_kv: bool) -> mvccpb::Event {
@@ -77,6 +87,11 @@ impl StreamMessage for WatchMessage {
         for event in &self.events {
             out.extend_from_slice(encoded(event, self.prev_kv));
         }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let events = self.events.iter();
+        events.map(|event| event_bytes(event, self.prev_kv)).sum()
     }
 
     fn into_message(self) -> pb::WatchResponse {

@@ -21,20 +21,26 @@ use super::{chunks, http_status, malformed, status_response, text};
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
+use crate::clients::body_reader;
+use crate::clients::budget::{Account, Reservation};
 use crate::clients::call::Call;
 use crate::clients::grpc::large::{self, Budgeted, RangeResult};
 use crate::clients::grpc::metadata::{self, Precondition};
 use crate::clients::grpc::method::Method;
 use crate::clients::grpc::services::{CallTransport, StreamMessage};
 use crate::clients::grpc::stats::{MessageCount, StreamStats};
-use crate::clients::grpc::stream::{Messages, require_leader};
-use crate::clients::grpc::txn::op_limit;
+use crate::clients::grpc::stream::{Messages, Paced, require_leader};
+use crate::clients::grpc::txn::{nesting, op_limit};
+use crate::clients::grpc::unary::reserve_response;
 use crate::clients::http::{JSON, json, json_with_reservation, response};
 use crate::clients::spans::FinalStatus;
 use crate::clients::upload::Upload;
 
 /// The name under which the gateway forwards the gRPC content type.
 const OF_GRPC: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
+/// A request message and its memory.
+type Decoded<M> = (M, Option<Reservation>);
 
 pub(super) struct GatewayCall {
     pub(super) api: Arc<Api>,
@@ -89,21 +95,26 @@ impl GatewayCall {
     }
 
     /// Reads and decodes the single request message.
-    async fn message<M: DeserializeOwned + Default>(self) -> Result<M, Status> {
+    async fn message<M: DeserializeOwned + Default>(self) -> Result<Decoded<M>, Status> {
         let bytes_max = json_bytes_max(self.api.limits.receive_bytes_max);
-        let body = self
-            .api
-            .body_reader
-            .read_to_end(self.request.into_body(), bytes_max)
-            .await?;
+        let body = body_reader::read_to_end(&self.api.account, self.request.into_body(), bytes_max);
+        let (body, reservation) = body.await?;
         if body.is_empty() {
             // An empty body stands for an empty message.
-            return Ok(M::default());
+            return Ok((M::default(), None));
         }
         if self.method == Method::Txn {
             op_limit::check_json(&body, self.api.limits.txn_ops_max)?;
         }
-        text::message(&body).map_err(malformed)
+        match text::message(&body) {
+            Ok(message) => Ok((message, reservation)),
+            Err(error) => {
+                if self.method == Method::Txn {
+                    nesting::check_json(&body)?;
+                }
+                Err(malformed(error))
+            }
+        }
     }
 }
 
@@ -112,18 +123,21 @@ impl GatewayCall {
     async fn unary_with_encoder<C, M, R, F>(
         self,
         serve: impl FnOnce(C, M) -> F + Send,
+        unreserved_bytes: fn(&R) -> usize,
         write: impl FnOnce(R) -> Result<(Response<Body>, usize), Status> + Send,
     ) -> Response<Body>
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send,
+        R: Send,
         F: Future<Output = Result<R, Status>> + Send,
     {
+        let account = Arc::clone(&self.api.account);
         let started = Instant::now();
         let (call_stats, method) = (Arc::clone(&self.api.call_stats), self.method);
         let deadline = self.deadline;
         call_stats.gateway_requests.fetch_add(1, Relaxed);
-        let (call, message) = match self.read_request::<M>().await {
+        let (call, (message, request_memory)) = match self.read_request::<M>().await {
             Ok(read_request) => read_request,
             Err(status) => return status_response(&status),
         };
@@ -133,7 +147,15 @@ impl GatewayCall {
             Ok((_, call)) => deadline.unary(serve(call.into(), message)).await,
             Err(status) => Err(status),
         };
-        let reply = reply.and_then(write);
+        drop(request_memory);
+        let reply = async {
+            let reply = reply?;
+            let text_bytes = json_bytes_max(unreserved_bytes(&reply));
+            let reservation = reserve_response(&account, method, text_bytes).await?;
+            let (response, bytes) = write(reply)?;
+            Ok::<_, Status>((response.map(|body| body.holding(reservation)), bytes))
+        };
+        let reply = reply.await;
         let (code, bytes) = match &reply {
             Ok((_, bytes)) => (Code::Ok, *bytes),
             Err(status) => (status.code(), 0),
@@ -150,14 +172,16 @@ impl GatewayCall {
 
     /// Returns the admission result and the request message. A malformed request gives the outer error and is not
     /// counted, as in etcd.
-    async fn read_request<M>(self) -> Result<(Result<(Precondition, Call), Status>, M), Status>
+    async fn read_request<M>(
+        self,
+    ) -> Result<(Result<(Precondition, Call), Status>, Decoded<M>), Status>
     where
         M: DeserializeOwned + Default,
     {
         let call = self.admit().await;
         let message = match &call {
             Ok(_) => self.message().await?,
-            Err(_) => M::default(),
+            Err(_) => (M::default(), None),
         };
         Ok((call, message))
     }
@@ -172,7 +196,8 @@ impl CallTransport for GatewayCall {
         F: Future<Output = Result<R, Status>> + Send,
     {
         let written = |response: R| Ok((json(StatusCode::OK, &response), response.encoded_len()));
-        self.unary_with_encoder(serve, written).await
+        self.unary_with_encoder(serve, R::encoded_len, written)
+            .await
     }
 
     async fn budgeted<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
@@ -192,22 +217,27 @@ impl CallTransport for GatewayCall {
                 bytes,
             ))
         };
-        self.unary_with_encoder(serve, written).await
+        self.unary_with_encoder(serve, Budgeted::unreserved_bytes, written)
+            .await
     }
 
     async fn range(self) -> Response<Body> {
         let written = |ranged: RangeResult| {
             let bytes = ranged.bytes()?;
             if !RangeResult::is_large(bytes) {
-                let (reply, _) = ranged.into_parts();
-                return Ok((json(StatusCode::OK, &reply), bytes));
+                let (reply, reservation) = ranged.into_parts();
+                return Ok((
+                    json_with_reservation(StatusCode::OK, &reply, bytes, reservation),
+                    bytes,
+                ));
             }
             let body = chunks::body(ranged).map_err(|error| {
                 Status::internal(format!("failed to encode the response as JSON: {error}"))
             })?;
             Ok((response(StatusCode::OK, JSON, body), bytes))
         };
-        self.unary_with_encoder(large::range, written).await
+        self.unary_with_encoder(large::range, RangeResult::unreserved_bytes, written)
+            .await
     }
 
     async fn server<C, M, A, S, F>(self, open: impl FnOnce(C, M) -> F + Send) -> Response<Body>
@@ -221,7 +251,7 @@ impl CallTransport for GatewayCall {
         let (api, method) = (Arc::clone(&self.api), self.method);
         let deadline = self.deadline;
         api.call_stats.gateway_requests.fetch_add(1, Relaxed);
-        let (call, message) = match self.read_request::<M>().await {
+        let (call, (message, _)) = match self.read_request::<M>().await {
             Ok(read_request) => read_request,
             Err(status) => return status_response(&status),
         };
@@ -239,7 +269,14 @@ impl CallTransport for GatewayCall {
             Err(status) => Err(status),
         };
         match opened {
-            Ok(responses) => lines(deadline.streaming(responses), stats).await,
+            Ok(responses) => {
+                lines(
+                    deadline.streaming(responses),
+                    Arc::clone(&api.account),
+                    stats,
+                )
+                .await
+            }
             Err(status) => {
                 stats.record_status(status.code());
                 status_response(&status)
@@ -264,6 +301,7 @@ impl CallTransport for GatewayCall {
         match self.admit().await {
             Ok((precondition, call)) => {
                 let leader_loss = self.api.leader_loss.clone();
+                let account = Arc::clone(&self.api.account);
                 let bytes_max = json_bytes_max(self.api.limits.receive_bytes_max);
                 let requests = Objects::new(self.api, self.request.into_body(), bytes_max);
                 let request_counter = stats.request_counter();
@@ -276,7 +314,7 @@ impl CallTransport for GatewayCall {
                     });
                 let responses = open(call.into(), requests.boxed()).await;
                 let responses = require_leader(precondition, leader_loss, responses).boxed();
-                lines(deadline.streaming(responses), stats).await
+                lines(deadline.streaming(responses), account, stats).await
             }
             Err(status) => {
                 stats.record_status(status.code());
@@ -290,9 +328,10 @@ impl CallTransport for GatewayCall {
 /// line.
 async fn lines<A: StreamMessage>(
     responses: BoxStream<'static, Result<A, Status>>,
+    account: Arc<Account>,
     mut stats: StreamStats,
 ) -> Response<Body> {
-    let mut responses = responses.fuse();
+    let mut responses = Paced::new(responses, account).fuse();
     let first = responses.next().await;
     let status = match &first {
         Some(Err(error)) => http_status(error.code()),

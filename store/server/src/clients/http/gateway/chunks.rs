@@ -8,7 +8,8 @@ use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb;
 
 use crate::clients::body::Body;
-use crate::clients::grpc::large::{FRAME_BYTES, RangeResult, Reservation};
+use crate::clients::budget::Reservation;
+use crate::clients::grpc::large::{FRAME_BYTES, RangeResult};
 
 struct Chunks {
     /// The text before the pairs, up to the opening bracket of `kvs`.

@@ -7,17 +7,13 @@ use std::sync::Arc;
 use bytes::{Buf as _, BytesMut};
 use futures::Stream;
 use serde::de::DeserializeOwned;
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use super::{malformed, text};
 use crate::clients::api::Api;
-use crate::clients::body_reader::{BodyError, BodyReader};
+use crate::clients::body_reader::{self, BodyError, Partial};
 use crate::clients::grpc::errors::ApiError;
 use crate::clients::upload::Upload;
-
-/// Minimum memory reservation for a partial object: one body frame.
-const RESERVATION_BYTES_MIN: usize = 16 << 10;
 
 /// Finds object boundaries incrementally, scanning each byte once.
 #[derive(Debug, Default)]
@@ -70,10 +66,7 @@ pub(super) struct Objects<M> {
     splitter: Splitter,
     /// Maximum size of an object.
     bytes_max: usize,
-    /// Memory reservation for a partial object.
-    reservation: Option<OwnedSemaphorePermit>,
-    /// Size of that reservation.
-    reserved_bytes: usize,
+    partial: Partial,
     ended: bool,
     message: PhantomData<fn() -> M>,
 }
@@ -86,8 +79,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
             bytes: BytesMut::new(),
             splitter: Splitter::default(),
             bytes_max,
-            reservation: None,
-            reserved_bytes: 0,
+            partial: Partial::default(),
             ended: false,
             message: PhantomData,
         }
@@ -117,20 +109,16 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
     /// Reads one more chunk. Safe to cancel.
     async fn read(&mut self) -> Result<(), BodyError> {
         let chunk = if self.bytes.is_empty() {
-            (self.reservation, self.reserved_bytes) = (None, 0);
-            BodyReader::next_chunk_untimed(&mut self.body).await?
+            // An idle stream keeps no buffer.
+            (self.partial, self.bytes) = Default::default();
+            body_reader::next_chunk_untimed(&mut self.body).await?
         } else {
-            // The final size is unknown, so double the reservation.
-            if self.bytes.len() > self.reserved_bytes {
-                let more = self.bytes.len().max(RESERVATION_BYTES_MIN);
-                let reservation = self.api.body_reader.reserve(more).await?;
-                match &mut self.reservation {
-                    Some(existing) => existing.merge(reservation),
-                    None => self.reservation = Some(reservation),
-                }
-                self.reserved_bytes += more;
-            }
-            self.api.body_reader.next_chunk(&mut self.body).await?
+            let account = &self.api.account;
+            let reserved = self
+                .partial
+                .reserve(account, self.bytes.len(), self.bytes_max);
+            reserved.await?;
+            body_reader::next_chunk(account, &mut self.body).await?
         };
         match chunk {
             Some(chunk) => self.bytes.extend_from_slice(&chunk),

@@ -15,6 +15,7 @@ use super::cluster::{message, value};
 use super::{V2Caller, not_allowed};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
+use crate::clients::body_reader;
 use crate::clients::grpc::errors::{ApiError, status};
 use crate::clients::http::{JSON, response};
 use crate::clients::upload::Upload;
@@ -184,10 +185,8 @@ async fn hash(api: &Api, password: String) -> Result<String, Denied> {
 
 async fn read(api: &Api, request: Request<Upload>) -> Result<Bytes, Denied> {
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api
-        .body_reader
-        .read_to_end(request.into_body(), bytes_max)
-        .await;
+    let body = body_reader::read_to_end(&api.account, request.into_body(), bytes_max).await;
+    let body = body.map(|(body, _)| body);
     body.map_err(|_| denied(400, "Invalid JSON in request body."))
 }
 

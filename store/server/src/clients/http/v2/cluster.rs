@@ -17,6 +17,7 @@ use tonic::Status;
 use super::{V2Caller, error_response, is_read, not_allowed, to_v2_error};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
+use crate::clients::body_reader;
 use crate::clients::grpc::cluster;
 use crate::clients::grpc::errors::ApiError;
 use crate::clients::http::{JSON, response, text};
@@ -166,11 +167,9 @@ async fn peer_urls(api: &Api, request: Request<Upload>) -> Result<Vec<String>, R
     let unread =
         |cause: &dyn std::fmt::Display| message(StatusCode::BAD_REQUEST, &cause.to_string());
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api
-        .body_reader
-        .read_to_end(request.into_body(), bytes_max)
-        .await;
-    let parsed = serde_json::from_slice::<PeerUrls>(&body.map_err(|cause| unread(&cause))?);
+    let body = body_reader::read_to_end(&api.account, request.into_body(), bytes_max).await;
+    let (body, _) = body.map_err(|cause| unread(&cause))?;
+    let parsed = serde_json::from_slice::<PeerUrls>(&body);
     Ok(parsed.map_err(|cause| unread(&cause))?.urls)
 }
 

@@ -8,7 +8,7 @@ use http::{Method, Request, Response, StatusCode};
 use store_machine::auth::{Actor, Need};
 use store_machine::command::Command;
 use store_machine::error::Refusal;
-use store_machine::reply::{KeyValue, RangeReply, Reply};
+use store_machine::reply::{KeyValue, RangeReply, Reply, TxnOpReply};
 use store_machine::request::RangeEnd;
 use store_machine::revision::LeaseId;
 use store_v2::{
@@ -21,9 +21,8 @@ use super::{
 };
 use crate::clients::api::Api;
 use crate::clients::body::Body;
-use crate::clients::grpc::large::{
-    Budget, LARGE_BYTES, RESERVE_TIMEOUT, Reservation, with_reservation,
-};
+use crate::clients::body_reader::{self, BodyError};
+use crate::clients::budget::{Account, Reservation, UNRESERVED_BYTES_MAX};
 use crate::clients::http::{JSON, response};
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, Failure, Handle};
@@ -68,9 +67,9 @@ async fn perform(
 ) -> Result<Response<Body>, Error> {
     let mut caller = V2Caller::authenticate(api, &request).await?;
     let query = request.uri().query().unwrap_or_default().to_owned();
-    let form = match verb {
+    let (form, _reservation) = match verb {
         Verb::Put | Verb::Post => form(api, request).await?,
-        Verb::Get | Verb::Delete => String::new(),
+        Verb::Get | Verb::Delete => (String::new(), None),
     };
     let params = Params::parse(verb, raw, &[&form, &query])?;
     for _ in 1..AUTH_ATTEMPTS_MAX {
@@ -102,23 +101,24 @@ async fn attempt(
 }
 
 /// Reads the body if it is a form. Otherwise returns an empty string.
-async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
+async fn form(api: &Api, request: Request<Upload>) -> Result<(String, Option<Reservation>), Error> {
     let kind = request.headers().get(CONTENT_TYPE);
     let is_form = kind.is_some_and(|kind| {
         kind.as_bytes()
             .starts_with(b"application/x-www-form-urlencoded")
     });
     if !is_form {
-        return Ok(String::new());
+        return Ok((String::new(), None));
     }
     let unread = |cause: String| Error::without_index(Code::InvalidForm, cause);
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api
-        .body_reader
-        .read_to_end(request.into_body(), bytes_max)
-        .await;
-    let body = body.map_err(|cause| unread(cause.to_string()))?;
-    String::from_utf8(body.into()).map_err(|cause| unread(cause.to_string()))
+    let body = body_reader::read_to_end(&api.account, request.into_body(), bytes_max).await;
+    let (body, reservation) = body.map_err(|cause| match cause {
+        BodyError::Full => to_v2_error(Failure::TooManyRequests),
+        cause => unread(cause.to_string()),
+    })?;
+    let form = String::from_utf8(body.into()).map_err(|cause| unread(cause.to_string()))?;
+    Ok((form, reservation))
 }
 
 fn authorize(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error> {
@@ -150,13 +150,29 @@ fn authorize(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error>
     }
 }
 
-async fn look_up(handle: &Handle, path: Path, consistency: Consistency) -> Result<Lookup, Error> {
+/// Reads a node. Also returns the memory that a response with it takes.
+async fn look_up(
+    handle: &Handle,
+    path: Path,
+    consistency: Consistency,
+) -> Result<(Lookup, u64), Error> {
     let response = handle
         .read_txn(Lookup::request(&path), consistency)
         .await
         .map_err(to_v2_error)?;
     let revision = response.header.revision.0;
-    Lookup::from_reply(path, response.body, revision).ok_or_else(|| to_v2_error(Failure::Stopped))
+    let pages = response.body.replies.iter().map(|reply| match reply {
+        TxnOpReply::Range(page) => page_bytes(page),
+        _ => 0,
+    });
+    let bytes = pages.sum();
+    let lookup = Lookup::from_reply(path, response.body, revision);
+    Ok((lookup.ok_or_else(|| to_v2_error(Failure::Stopped))?, bytes))
+}
+
+fn page_bytes(page: &RangeReply) -> u64 {
+    let cost = |kv: &KeyValue| COPIES * (kv.key.len() + kv.value.len()) as u64 + NODE_BYTES;
+    page.kvs.iter().map(cost).sum()
 }
 
 /// A response and its memory reservation.
@@ -164,17 +180,17 @@ type Listed = (KeysResponse, Option<Reservation>);
 
 /// The memory reservation of a growing listing.
 struct ListingMemory<'b> {
-    budget: &'b Budget,
+    account: &'b Arc<Account>,
     reservation: Option<Reservation>,
     bytes: u64,
-    /// The listing keeps every pair in the range, so the full amount can be reserved up front.
+    /// The listing keeps every pair in the range, so the full amount is reserved with the first page.
     keeps_all: bool,
 }
 
 impl<'b> ListingMemory<'b> {
-    const fn new(budget: &'b Budget, keeps_all: bool) -> Self {
+    const fn new(account: &'b Arc<Account>, keeps_all: bool) -> Self {
         Self {
-            budget,
+            account,
             reservation: None,
             bytes: 0,
             keeps_all,
@@ -183,31 +199,29 @@ impl<'b> ListingMemory<'b> {
 
     /// Reserves memory for another page.
     async fn add(&mut self, page: &RangeReply) -> Result<(), Error> {
-        let cost = |kv: &KeyValue| COPIES * (kv.key.len() + kv.value.len()) as u64 + NODE_BYTES;
-        let bytes: u64 = page.kvs.iter().map(cost).sum();
+        let bytes = page_bytes(page);
+        let pairs = (page.kvs.len() as u64).max(1);
+        let expected = match std::mem::take(&mut self.keeps_all) {
+            true => (bytes / pairs).saturating_mul(page.count),
+            false => 0,
+        };
+        self.add_bytes(bytes, expected).await
+    }
+
+    async fn add_bytes(&mut self, bytes: u64, expected: u64) -> Result<(), Error> {
         self.bytes += bytes;
-        if self.bytes <= LARGE_BYTES as u64 {
+        let needed = self.bytes.max(expected);
+        if needed <= UNRESERVED_BYTES_MAX as u64 {
             return Ok(());
         }
-        let full = |_| to_v2_error(Failure::TooManyRequests);
         match &mut self.reservation {
-            Some(reservation) => {
-                self.budget
-                    .grow(reservation, self.bytes, RESERVE_TIMEOUT)
-                    .await
-            }
+            Some(reservation) => reservation.grow(needed).await,
             None => {
-                let pairs = (page.kvs.len() as u64).max(1);
-                let all = (bytes / pairs).saturating_mul(page.count);
-                let needed = if self.keeps_all { all } else { 0 };
-                let reservation = self
-                    .budget
-                    .reserve(needed.max(self.bytes), RESERVE_TIMEOUT)
-                    .await;
+                let reservation = self.account.response(needed).await;
                 reservation.map(|reservation| self.reservation = Some(reservation))
             }
         }
-        .map_err(full)
+        .map_err(|_| to_v2_error(Failure::TooManyRequests))
     }
 }
 
@@ -222,15 +236,16 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
         return get_raw_keys(api, &handle, raw_keys, consistency).await;
     }
     for _ in 0..LISTINGS_MAX {
-        let lookup = look_up(&handle, params.path.clone(), consistency).await?;
+        let (lookup, bytes) = look_up(&handle, params.path.clone(), consistency).await?;
         lookup.check_exists()?;
         if lookup.is_dir() {
             // A directory listing includes the values of its children.
             let below = params.path.subtree();
             caller.require(api, &Need::Read(&below.start, &below.end))?;
         }
+        let mut memory = ListingMemory::new(&api.account, params.recursive);
+        memory.add_bytes(bytes, 0).await?;
         let mut listing = Listing::new(lookup, params.recursive);
-        let mut memory = ListingMemory::new(&api.ranges, params.recursive);
         let mut complete = true;
         while let Some(page) = listing.request() {
             match handle.range(page, Consistency::Serializable).await {
@@ -260,7 +275,7 @@ async fn get_raw_keys(
     mut raw_keys: RawKeys,
     mut consistency: Consistency,
 ) -> Result<Listed, Error> {
-    let mut memory = ListingMemory::new(&api.ranges, false);
+    let mut memory = ListingMemory::new(&api.account, false);
     while let Some(page) = raw_keys.request() {
         let page = handle.range(page, consistency).await.map_err(to_v2_error)?;
         memory.add(&page.body).await?;
@@ -311,10 +326,10 @@ async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<KeysResp
 }
 
 async fn plan_write(handle: &Handle, params: &Params) -> Result<(Plan, i64), Error> {
-    let mut lookup = look_up(handle, params.path.clone(), Consistency::Linearizable).await?;
+    let (mut lookup, _) = look_up(handle, params.path.clone(), Consistency::Linearizable).await?;
     if params.verb == Verb::Post {
         let path = params.target(lookup.revision());
-        lookup = look_up(handle, path, Consistency::Linearizable).await?;
+        (lookup, _) = look_up(handle, path, Consistency::Linearizable).await?;
     }
     let lease_ttls = read_lease_ttls(handle, &lookup.foreign_leases()).await;
     let plan = decide(params, &lookup, &lease_ttls, now_ms())?;
@@ -361,11 +376,10 @@ fn respond(api: &Api, result: &KeysResponse, reservation: Option<Reservation>) -
     } else {
         StatusCode::OK
     };
-    let mut reply = response(
-        status,
-        JSON,
-        with_reservation(result.json().into(), reservation),
-    );
+    let json = result.json();
+    // A write cannot be refused any more, so its response is counted without a wait.
+    let reservation = reservation.or_else(|| body_reader::count_whole(&api.account, json.len()));
+    let mut reply = response(status, JSON, Body::Plain(json.into()).holding(reservation));
     with_index(api, &mut reply, result.index);
     reply
 }

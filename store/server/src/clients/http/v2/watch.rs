@@ -18,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 use super::{V2Caller, now_ms, to_v2_error, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
+use crate::clients::budget::Reservation;
+use crate::clients::grpc::watch::codec::event_bytes;
 use crate::clients::http::{JSON, response};
 use crate::replica::handle::WatchStream;
 
@@ -29,6 +31,8 @@ struct V2Watch {
     /// End after the first event.
     once: bool,
     lines: VecDeque<Bytes>,
+    /// The memory of the latest batch, until its lines have been sent.
+    reservation: Option<Reservation>,
     ended: bool,
 }
 
@@ -71,6 +75,7 @@ pub(super) async fn serve(
         api: Arc::clone(api),
         once: !params.stream,
         lines: VecDeque::new(),
+        reservation: None,
         ended: false,
     };
     api.v2.watchers.fetch_add(1, Relaxed);
@@ -99,13 +104,19 @@ impl V2Watch {
             if self.ended {
                 return None;
             }
-            tokio::select! {
+            self.reservation = None;
+            let batch = tokio::select! {
                 biased;
                 // Safe to cancel: it stays cancelled.
                 () = self.closing.cancelled() => return None,
                 // Safe to cancel: a batch is either still queued or returned.
-                batch = self.hub.next() => self.push_batch(batch?.1)?,
+                batch = self.hub.next() => batch?.1,
+            };
+            if let Batch::Events { events, .. } = &batch {
+                let bytes: usize = events.iter().map(|event| event_bytes(event, true)).sum();
+                self.reservation = Some(self.api.account.stream_response(bytes as u64).await);
             }
+            self.push_batch(batch)?;
         }
     }
 
