@@ -15,7 +15,7 @@ PHASE := scripts/phase.sh
 CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 
 # The ignored tests below these paths need the programs of `make peers`.
-PEER_TESTS := dns:: routes::auth:: routes::login_service:: routes::life_cycle::newest routes::options::peer routes::requests:: routes::traffic::peer routes::traefik::
+PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::login_service:: routes::life_cycle::newest routes::options::peer routes::requests:: routes::traffic::peer routes::traefik::
 
 ## Everyday
 
@@ -112,7 +112,7 @@ torture: long ## run `make long`, 600 simulation seeds and 200 differential test
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all cluster::faults:: -- --include-ignored --nocapture
 
 .PHONY: peers
-peers: deps ## test with Traefik, Envoy, nginx 1.31, oauth2-proxy, CoreDNS and Go's resolver; needs micromamba and Go
+peers: deps ## test with Traefik, Envoy, nginx 1.31, oauth2-proxy, Pebble 2.10, CoreDNS and Go's resolver; needs micromamba and Go
 	scripts/peers.sh
 	cargo test --test all -- --ignored $(PEER_TESTS)
 
@@ -143,8 +143,8 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 .PHONY: bench-proxies
 bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load and the tools of `make peers`; writes docs/benchmarks.md
 	scripts/peers.sh
-	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https routes change)
-	$(BENCH) --rounds 1 --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
+	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https routes change certificate)
+	$(BENCH) --rounds 1 --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 
 .PHONY: instructions
 instructions: deps ## compare the instruction counts of the hot paths with dev/bench/instructions/counts.json (KEEP=1: record them)

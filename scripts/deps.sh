@@ -137,6 +137,8 @@ find_missing_for_demo() {
 find_missing_for_tests() {
     [ -e /usr/lib/nginx/modules/ngx_stream_module.so ] || need "nginx's stream module" libnginx-mod-stream
     have haproxy || need "haproxy" haproxy
+    have pebble || need "Pebble, a test CA for ACME" pebble
+    have certutil || need "certutil" libnss3-tools
     have dnsmasq || need "dnsmasq" dnsmasq-base
     have musl-gcc || need "musl" musl-tools
     have dig || need "dig" bind9-dnsutils

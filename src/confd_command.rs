@@ -1,5 +1,5 @@
-//! `muster confd`: confd, with the built-in proxy if it is asked for.
-//! This is the only place besides `muster up` that joins the two.
+//! `muster confd`: confd, with the built-in proxy and the ACME orderer if they are asked for.
+//! This is the only place besides `muster up` that joins them.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,13 +16,25 @@ pub(crate) struct Args {
     confd: confd::Args,
     #[command(flatten)]
     front: front::FrontArgs,
+    #[command(flatten)]
+    acme: acme::Args,
 }
 
 /// `notes` are warnings about the flags of the original confd.
 pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<ExitCode, Failure> {
     let invalid = |error: confd::ConfigError| Failure::from_error(&error).maybe_hint(error.hint());
     let config = args.confd.resolve().map_err(invalid)?;
-    let proxy = args.front.proxy_options(config.onetime).map_err(invalid)?;
+    let mut proxy = args.front.proxy_options(config.onetime).map_err(invalid)?;
+    // The variables of a service's environment must not disturb `confd lint` or `--proxy-stop`.
+    let runs_agent = config.request.is_none() && !args.front.proxy_stop;
+    let acme = args.acme.options()?.filter(|_| runs_agent);
+    let folder = args.front.proxy_certs.clone();
+    let acme = acme
+        .map(|options| crate::orderer::config(options, &config, folder, true))
+        .transpose()?;
+    if let Some(options) = &mut proxy {
+        options.wants_https = acme.is_some();
+    }
     // confd's configuration file may set the log level and format.
     logging.or_json(config.log_json).start(&config.log_level);
     for note in notes {
@@ -31,16 +43,23 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
     if args.front.proxy_stop {
         return stop_proxy(config.state_dir.as_deref());
     }
-    let add_proxy = |config: confd::Config| {
-        let Some(options) = &proxy else {
-            return Ok(config);
-        };
-        let front = front::resolve(options, &config)
-            .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
-        tracing::info!("{}", front.front().summary());
-        Ok(config.with_own_sealing_key().with_built_in(Arc::new(front)))
+    let mut orderer = None;
+    let prepare = |mut config: confd::Config| {
+        if let Some(options) = &proxy {
+            let front = front::resolve(options, &config)
+                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
+            tracing::info!("{}", front.front().summary());
+            config = config.with_own_sealing_key().with_built_in(Arc::new(front));
+        }
+        orderer = acme.map(acme::Orderer::start);
+        Ok(config)
     };
-    Ok(crate::runtime()?.block_on(confd::run_config(config, add_proxy)))
+    let runtime = crate::runtime()?;
+    let status = runtime.block_on(confd::run_config(config, prepare));
+    if let Some(orderer) = orderer {
+        runtime.block_on(orderer.stop());
+    }
+    Ok(status)
 }
 
 /// Performs `--proxy-stop`. It succeeds if no proxy runs.

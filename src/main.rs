@@ -9,6 +9,7 @@ mod health;
 mod logging;
 mod manual;
 mod name;
+mod orderer;
 mod pause;
 mod policy;
 mod reference;

@@ -1,6 +1,8 @@
 //! Certificates in the store: their keys and values, and which names get one from where. Private keys are sealed; the
 //! crate `certs` opens them.
 
+pub mod order;
+
 use serde::{Deserialize, Serialize};
 
 use crate::route::{ANY_HOST, Route};
@@ -80,6 +82,16 @@ impl Challenge {
 pub fn covers(name: &str, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     name == host || (parent.is_some() && name.strip_prefix("*.") == parent)
+}
+
+/// The names of a certificate that may serve `host`: the host, and the wildcard one level up.
+#[must_use]
+pub fn names_for(host: &str) -> Vec<String> {
+    let wildcard = host
+        .split_once('.')
+        .map(|(_, parent)| format!("*.{parent}"));
+    let wildcard = wildcard.filter(|wildcard| wildcard != host);
+    std::iter::once(host.to_owned()).chain(wildcard).collect()
 }
 
 /// Whether a host is `domain` or lies below it.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use catalog::certificate::names_for;
+
 use crate::bundle::Bundle;
 
 /// Bundles by the names that they have, so that a choice does not depend on their number.
@@ -25,11 +27,12 @@ impl<'a> Index<'a> {
     /// after all others. If none is valid, the one that ends last: a client's clock may be right where ours is wrong.
     #[must_use]
     pub fn choose(&self, host: &str, now: i64) -> Vec<&'a Bundle> {
-        let wildcard = host
-            .split_once('.')
-            .map(|(_, parent)| format!("*.{parent}"));
-        let names = wildcard.as_deref().into_iter().chain([host]);
-        let covering = names.filter_map(|name| self.by_name.get(name)).flatten();
+        let names = names_for(host);
+        let covering = names
+            .iter()
+            .rev()
+            .filter_map(|name| self.by_name.get(name.as_str()))
+            .flatten();
         let class = |one: &Bundle| (one.leaf.is_valid_at(now), !one.leaf.is_from_staging());
         let mut ranked: Vec<&Bundle> = covering.copied().collect();
         ranked.sort_by_key(|one| (class(one), one.leaf.not_after));

@@ -148,6 +148,27 @@ impl Leaf {
             .any(|mark| self.issuer.starts_with(mark))
     }
 
+    /// The domains that a CA is limited to. `None` if it may also sign for other names or for addresses.
+    #[must_use]
+    pub fn permitted_domains(&self) -> Option<Vec<String>> {
+        let (_, parsed) = X509Certificate::from_der(&self.der).ok()?;
+        let constraints = parsed.name_constraints().ok()??.value;
+        let excludes_all = |bytes| {
+            let mut excluded = constraints.excluded_subtrees.iter().flatten();
+            excluded.any(|tree| tree.base == GeneralName::IPAddress(&[0; 32][..bytes]))
+        };
+        let domains = constraints
+            .permitted_subtrees
+            .as_ref()?
+            .iter()
+            .map(|tree| match tree.base {
+                GeneralName::DNSName(domain) => Some(domain.to_owned()),
+                _ => None,
+            });
+        let domains: Vec<String> = domains.collect::<Option<_>>()?;
+        (excludes_all(8) && excludes_all(32) && !domains.is_empty()).then_some(domains)
+    }
+
     /// Whether it names `other` as its issuer.
     pub(crate) fn is_issued_by(&self, other: &Self) -> bool {
         let ids = self

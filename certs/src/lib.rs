@@ -7,6 +7,8 @@ pub mod authority;
 pub mod bundle;
 pub mod choice;
 pub mod folder;
+#[cfg(test)]
+mod folder_tests;
 mod key;
 pub mod leaf;
 mod pem;

@@ -9,6 +9,7 @@ mod clock;
 mod disk;
 mod engine;
 pub(crate) mod finding;
+mod https;
 pub(crate) mod members;
 pub(crate) mod page;
 mod prefixes;
@@ -169,6 +170,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     for url in urls.filter(|url| url.starts_with("https:") || url.starts_with("unixs:")) {
         found.push(certificates::check_url(url, globals).await);
     }
+    found.extend(https::check(globals).await);
     found.extend(largest(args).await);
     found
 }

@@ -2,6 +2,7 @@
 //! They use only the store's public protocol, so they also work with etcd.
 
 mod agents;
+mod certificates;
 pub mod ctl;
 mod doctor;
 mod overview;
@@ -19,12 +20,16 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use clap::error::ErrorKind;
 
+pub use self::certificates::default_data_dir;
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List services and their instances, with health and age
     Services(Box<services::Args>),
     /// List the host names and paths that are routed to services
     Routes(Box<routes::Args>),
+    /// List, import and renew the certificates for HTTPS, or trust the local CA
+    Certs(Box<certificates::Args>),
     /// List running registrators and confds, with their progress and failing files
     Agents(Box<agents::Args>),
     /// Summarise the store: members, leader, space, history, alarms, expiring leases
@@ -43,6 +48,7 @@ impl Command {
         let result = match self {
             Self::Services(args) => services::run(*args).await,
             Self::Routes(args) => routes::run(*args).await,
+            Self::Certs(args) => Box::pin(certificates::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => status::run(*args).await,
             Self::Doctor(args) => Ok(doctor::run(*args).await),
@@ -68,7 +74,17 @@ pub fn normalize(
     let commands = Command::augment_subcommands(clap::Command::new("muster"));
     let command = commands.find_subcommand(name).cloned().unwrap_or(other);
     let mut command = command.bin_name(format!("muster {name}"));
-    let flags = syntax::flags::normalize(args.split_off(2), &command, &[]);
+    let (is_certs, words) = (name == "certs", args.split_off(2));
+    let mut flags = syntax::flags::normalize(words.clone(), &command, &[]);
+    // Without an action, other commands show their help, and `certs` its list.
+    let is_help = |word: &OsString| ["help", "--help", "-h"].iter().any(|help| word == help);
+    if is_certs
+        && !words.iter().any(is_help)
+        && flags.as_ref().is_ok_and(|flags| *flags == ["--help"])
+    {
+        flags =
+            syntax::flags::normalize(std::iter::once("list".into()).chain(words), &command, &[]);
+    }
     args.extend(flags.map_err(|bad| command.error(ErrorKind::UnknownArgument, bad))?);
     Ok(args)
 }

@@ -8,7 +8,7 @@ pub(crate) mod screen;
 pub(crate) mod services;
 pub(crate) mod status;
 pub(crate) mod survey;
-mod table;
+pub(crate) mod table;
 mod view;
 
 use std::process::ExitCode;

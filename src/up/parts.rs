@@ -39,6 +39,7 @@ pub(crate) struct Parts {
     )>,
     confd: Option<(confd::Agent, watch::Receiver<confd::Status>, String)>,
     dns: Option<(dns::Agent, watch::Receiver<dns::Status>)>,
+    orderer: Option<acme::Orderer>,
     notes: Vec<String>,
     /// An example command that starts a first service.
     example: &'static str,
@@ -56,6 +57,7 @@ impl Parts {
             registrator: None,
             confd: None,
             dns: None,
+            orderer: None,
             notes: settings.notes.clone(),
             example: settings.example(),
             front: settings.front_port(),
@@ -113,6 +115,7 @@ impl Parts {
             let status = agent.status();
             self.confd = Some((agent, status, location));
         }
+        self.orderer = settings.acme.clone().map(acme::Orderer::start);
         if let Some(config) = &settings.dns {
             let mut config = config.clone();
             config.registered = node;
@@ -132,6 +135,9 @@ impl Parts {
         // No component depends on the DNS server, and it needs none to shut down.
         if let Some((agent, _)) = self.dns.take() {
             agent.stop().await;
+        }
+        if let Some(orderer) = self.orderer.take() {
+            orderer.stop().await;
         }
         for kind in STOP_ORDER {
             match kind {

@@ -26,6 +26,7 @@ Examples:
   muster up                                  everything, data in the default folder
   muster up --internal                       containers are reached at their own addresses, not at published ports
   muster up --proxy                          containers with a label muster.route=NAME are reached at http://NAME/
+  muster up --proxy --acme you@example.com   and public names at https://NAME/, with certificates from Let's Encrypt
   muster up --without confd                  store and registrator only
   muster up --endpoints http://10.0.0.5:2379 registrator and confd for an external store
   muster up --dns                            also serve DNS names such as shop.muster.internal
@@ -117,6 +118,9 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) certificates: confd::CertificateArgs,
 
+    #[command(flatten)]
+    pub(crate) acme: acme::Args,
+
     /// Leave the proxy running when muster stops; the next start adopts it
     #[arg(long, requires = "proxy")]
     pub(crate) proxy_keep: bool,
@@ -145,7 +149,14 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) fn data_dir(&self) -> Result<PathBuf, Failure> {
-        self.data_dir.clone().map_or_else(default_data_dir, Ok)
+        let missing = || {
+            Failure::usage("no default data folder: HOME is not set")
+                .hint("set one with --data-dir")
+        };
+        self.data_dir
+            .clone()
+            .or_else(cli::default_data_dir)
+            .ok_or_else(missing)
     }
 
     /// The connection to an external store; `None` for the embedded one. `MUSTER_ENDPOINTS` alone does not replace the
@@ -191,6 +202,7 @@ pub(crate) struct Settings {
     pub(crate) confd: Option<confd::Config>,
     /// The proxy that confd runs.
     pub(crate) front: Option<Arc<front::Service>>,
+    pub(crate) acme: Option<Arc<acme::Config>>,
     pub(crate) dns: Option<dns::Config>,
     /// Informational messages for the status block.
     pub(crate) notes: Vec<String>,
@@ -253,9 +265,10 @@ impl Settings {
         } else {
             None
         };
+        let acme = args.acme.options()?;
         let front = confd
             .as_ref()
-            .map(|config| front(args, config))
+            .map(|config| front(args, config, acme.is_some()))
             .transpose()?
             .flatten();
         notes.extend(front.as_ref().map(|front| front.front().summary()));
@@ -274,7 +287,20 @@ impl Settings {
                 config.sealing_key = key;
             }
         }
+        let acme = acme.map(|options| {
+            let lacking = || {
+                Failure::usage("--acme needs a proxy that answers the CA")
+                    .hint("add --proxy, or a --confdir with your proxy's template")
+            };
+            crate::orderer::config(
+                options,
+                confd.as_ref().ok_or_else(lacking)?,
+                args.proxy_certs.clone(),
+                store.is_none(),
+            )
+        });
         Ok(Self {
+            acme: acme.transpose()?,
             data_dir,
             store,
             registrator,
@@ -329,7 +355,11 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
 }
 
 /// Resolves the proxy for confd with this configuration, if one is requested.
-fn front(args: &Args, config: &confd::Config) -> Result<Option<Arc<front::Service>>, Failure> {
+fn front(
+    args: &Args,
+    config: &confd::Config,
+    wants_https: bool,
+) -> Result<Option<Arc<front::Service>>, Failure> {
     let flags = front::FrontArgs {
         proxy: args.proxy.clone(),
         proxy_listen: args.proxy_listen.clone(),
@@ -339,9 +369,12 @@ fn front(args: &Args, config: &confd::Config) -> Result<Option<Arc<front::Servic
         trusted_proxies: args.trusted_proxies.clone(),
         requests: args.requests.clone(),
     };
-    let options = flags
+    let mut options = flags
         .proxy_options(config.onetime)
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    if let Some(options) = &mut options {
+        options.wants_https = wants_https;
+    }
     let front = options.map(|options| front::resolve(&options, config).map(Arc::new));
     front
         .transpose()
@@ -405,25 +438,6 @@ fn dns(
     flags.docker_host.clone_from(&args.docker_host);
     dns::Config::resolve(&flags)
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
-}
-
-/// `/var/lib/muster` for root, the XDG data folder for other users.
-fn default_data_dir() -> Result<PathBuf, Failure> {
-    if rustix::process::geteuid().is_root() {
-        return Ok(PathBuf::from("/var/lib/muster"));
-    }
-    let from = |name: &str| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    from("XDG_DATA_HOME")
-        .or_else(|| from("HOME").map(|home| home.join(".local/share")))
-        .map(|data| data.join("muster"))
-        .ok_or_else(|| {
-            Failure::usage("no default data folder: HOME is not set")
-                .hint("set one with --data-dir")
-        })
 }
 
 /// The fallback hint, for errors that already state the expected value.

@@ -4,6 +4,7 @@
 mod first_read;
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use agent::root_cause;
@@ -130,4 +131,16 @@ pub(crate) fn tls_config(options: &Options) -> Result<Arc<ClientConfig>, Error> 
     material
         .client
         .ok_or_else(|| Error::failed("no TLS client configuration is available"))
+}
+
+/// The address at which a host's announced service is reached. An unspecified one stands for the store's host.
+pub async fn reachable(store: &[crate::endpoint::Endpoint], announced: SocketAddr) -> SocketAddr {
+    if announced.ip().is_unspecified()
+        && let Some(store) = store.first()
+        && let Ok(mut found) = tokio::net::lookup_host(store.authority()).await
+        && let Some(store) = found.find(|store| store.is_ipv4() || announced.is_ipv6())
+    {
+        return SocketAddr::new(store.ip(), announced.port());
+    }
+    announced
 }

@@ -22,6 +22,7 @@ pub mod load;
 pub mod neighbours;
 pub mod net;
 pub mod own_engine;
+pub mod pebble;
 pub mod podman;
 pub mod processor;
 pub mod redis;

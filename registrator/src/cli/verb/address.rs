@@ -1,15 +1,17 @@
 //! `muster explain` for an address or a container: asks the engine, the store and every front end, and follows one request along
 //! the whole way (`routes/trace.rs`).
 
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use catalog::agent::{FrontEnd, Proxy};
+use catalog::certificate::order::{ORDER_PREFIX, Order};
+use catalog::certificate::{CHALLENGE_KEY, covers, names_for};
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
-use etcd_client::GetOptions;
+use etcd_client::{GetOptions, KvClient};
+use store_client::dial::reachable;
 use store_client::failure::describe;
 use tokio::time::timeout;
 use transport::tls::certificate::Certificate;
@@ -129,12 +131,35 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
         front_ends,
     )
     .await;
+    trace_order(&mut trace, &mut kv, &requested.host).await;
     print!("{requested}\n{}", trace.text);
     Ok(if trace.has_failed {
         FAILED
     } else {
         EXIT_SUCCESS
     })
+}
+
+/// Reports a failing order for the host, also while its earlier certificate still works.
+async fn trace_order(trace: &mut Trace, kv: &mut KvClient, host: &str) -> Option<()> {
+    // Without this key, ACME is no longer in use.
+    kv.get(CHALLENGE_KEY, None).await.ok()?.kvs().first()?;
+    for name in names_for(host) {
+        let found = kv.get(format!("{ORDER_PREFIX}{name}"), None).await.ok()?;
+        let order = found
+            .kvs()
+            .first()
+            .and_then(|pair| serde_json::from_slice::<Order>(pair.value()).ok());
+        if let Some(error) = order.and_then(|order| order.error) {
+            let hint = format!("mend that; `muster certs renew '{name}'` then tries at once");
+            return trace.fail(
+                "certificate",
+                format!("the order for {name} failed: {error}"),
+                &hint,
+            );
+        }
+    }
+    Some(())
 }
 
 async fn trace_route(
@@ -257,7 +282,7 @@ async fn response(
     let host = requested.host.replace('*', "any");
     let mut secure = None;
     if let Some(https) = proxy.https {
-        let at = reachable(config, https).await;
+        let at = reachable(&config.store.endpoints, https).await;
         // The proxy listens for HTTPS only once it has a certificate.
         if let Ok(stream) = probe::connect_tls(at, Some(&host)).await
             && let Some([first, ..]) = stream.get_ref().1.peer_certificates()
@@ -277,7 +302,7 @@ async fn response(
             return trace.fail(
                 "certificate",
                 "the route requires TLS, and its host has no certificate",
-                "put one into the folder of --proxy-certs",
+                "order one with --acme EMAIL, or add one with `muster certs import`",
             );
         }
         None => {
@@ -285,7 +310,7 @@ async fn response(
                 "certificate",
                 "none for this host, so it is served over HTTP",
             );
-            let at = reachable(config, http).await;
+            let at = reachable(&config.store.endpoints, http).await;
             let head = async {
                 probe::get_response_head(probe::connect(at).await?, &host, &requested.path).await
             };
@@ -306,12 +331,11 @@ async fn response(
 }
 
 fn covers_host(certificate: &Certificate, host: &str) -> bool {
-    let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
     let mut names = certificate
         .dns_names
         .iter()
         .chain([&certificate.common_name]);
-    names.any(|name| name.eq_ignore_ascii_case(host) || Some(name) == pattern.as_ref())
+    names.any(|name| covers(&name.to_ascii_lowercase(), host))
 }
 
 fn check_validity(trace: &mut Trace, certificate: &Certificate) -> Option<()> {
@@ -327,20 +351,8 @@ fn check_validity(trace: &mut Trace, certificate: &Certificate) -> Option<()> {
         false => trace.fail(
             "certificate",
             text,
-            "put a current one into the folder of --proxy-certs",
+            "`muster certs` shows where it comes from, and why it was not renewed",
         )?,
     }
     Some(())
-}
-
-/// An unspecified address stands for the store's host.
-async fn reachable(config: &Config, announced: SocketAddr) -> SocketAddr {
-    if announced.ip().is_unspecified()
-        && let Some(store) = config.store.endpoints.first()
-        && let Ok(mut found) = tokio::net::lookup_host(store.authority()).await
-        && let Some(store) = found.find(|store| store.is_ipv4() || announced.is_ipv6())
-    {
-        return SocketAddr::new(store.ip(), announced.port());
-    }
-    announced
 }

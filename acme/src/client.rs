@@ -1,0 +1,188 @@
+//! Connects `instant-acme` to our HTTP client, opens the account, and turns errors into faults. The library drops
+//! `Retry-After`, so it is read here.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use certs::SealingKey;
+use http::Request;
+use http_body_util::{BodyExt as _, Full};
+use instant_acme::{Account, BodyWrapper, BytesResponse, Error, HttpClient, NewAccount, Problem};
+
+use crate::fault::{Fault, Scope};
+use crate::flags::Options;
+use crate::https::Https;
+
+tokio::task_local! {
+    /// The `Retry-After` of the last response that this task got.
+    pub(crate) static RETRY_AFTER: Cell<Option<Duration>>;
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Outage {
+    #[error("{0}")]
+    Unreachable(String),
+    /// A 429 or 5xx, whose body need not be a problem document.
+    #[error("status {}", .0.status)]
+    Status(http_client::Response),
+}
+
+struct Transport(Arc<Https>);
+
+impl HttpClient for Transport {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        let https = self.0.clone();
+        Box::pin(async move {
+            let outage = |outage: Outage| Error::Other(Box::new(outage));
+            let (head, body) = request.into_parts();
+            let Ok(body) = body.collect().await;
+            if head.uri.scheme_str() != Some("https") {
+                return Err(outage(Outage::Unreachable(format!(
+                    "{} is not an https URL",
+                    head.uri
+                ))));
+            }
+            let response = https.send(Request::from_parts(head, body.to_bytes())).await;
+            let response = response.map_err(|error| outage(Outage::Unreachable(error)))?;
+            // Opening the account polls nothing, and has no such variable.
+            let _ =
+                RETRY_AFTER.try_with(|last| last.set(http_client::retry_after(&response.headers)));
+            if response.status == 429 || response.status >= 500 {
+                return Err(outage(Outage::Status(response)));
+            }
+            let mut answer = http::Response::builder()
+                .status(response.status)
+                .body(Full::new(response.body))?;
+            *answer.headers_mut() = response.headers;
+            Ok(BytesResponse::from(answer))
+        })
+    }
+}
+
+/// Opens the stored account, or registers one. Returns it with its sealed credentials.
+pub(crate) async fn open(
+    options: &Options,
+    key: &SealingKey,
+    stored: Option<&str>,
+) -> Result<(Account, String), Fault> {
+    let builder = Account::builder_with_http(Box::new(Transport(Arc::new(Https::new(
+        options.ca_file.clone(),
+    )))));
+    let of_all = |error: Error| Fault {
+        scope: Scope::Authority,
+        ..fault("", &error)
+    };
+    if let Some(sealed) = stored {
+        match key.open(sealed).map(|text| serde_json::from_str(&text)) {
+            Ok(Ok(credentials)) => {
+                return Ok((
+                    builder
+                        .from_credentials(credentials)
+                        .await
+                        .map_err(of_all)?,
+                    sealed.to_owned(),
+                ));
+            }
+            Ok(Err(_)) => {
+                tracing::warn!("registering a new ACME account, because the stored one is damaged");
+            }
+            Err(error) => tracing::warn!(
+                "registering a new ACME account, because the stored one is unusable: {error}"
+            ),
+        }
+    }
+    let contact = format!("mailto:{}", options.email);
+    let account = NewAccount {
+        contact: &[&contact],
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
+    let created = builder.create(
+        &account,
+        options.directory.clone(),
+        options.binding.as_ref(),
+    );
+    let (account, credentials) = created.await.map_err(|error| match &error {
+        Error::Api(problem)
+            if !problem
+                .r#type
+                .as_ref()
+                .is_some_and(|kind| kind.ends_with("externalAccountRequired")) =>
+        {
+            Fault::new(
+                Scope::Authority,
+                "the CA refused to register the account",
+                problem.detail.as_deref().unwrap_or_default(),
+            )
+        }
+        _ => of_all(error),
+    })?;
+    let sealed = key.seal(&serde_json::to_string(&credentials).unwrap_or_default());
+    let sealed = sealed.map_err(|error| {
+        Fault::new(
+            Scope::Authority,
+            "the account cannot be stored",
+            &error.to_string(),
+        )
+    })?;
+    Ok((account, sealed))
+}
+
+pub(crate) fn fault(name: &str, error: &Error) -> Fault {
+    let outage = match error {
+        Error::Api(problem) => return from_problem(name, problem, problem.status.unwrap_or(400)),
+        Error::Other(cause) => cause.downcast_ref::<Outage>(),
+        _ => None,
+    };
+    match outage {
+        Some(Outage::Unreachable(detail)) => {
+            let summary = match store_client::connect::clock_hint(detail) {
+                Some(_) => {
+                    "the CA's own certificate is not valid at this time; check this host's clock"
+                }
+                None if detail.contains("UnknownIssuer") => {
+                    "the CA's own certificate is not trusted; name its root with --acme-ca"
+                }
+                None => "the CA cannot be reached",
+            };
+            Fault::new(Scope::Authority, summary, detail)
+        }
+        Some(Outage::Status(response)) => {
+            let mut fault = match serde_json::from_slice::<Problem>(&response.body) {
+                Ok(problem) => from_problem(name, &problem, response.status),
+                Err(_) => Fault::from_problem(
+                    name,
+                    "",
+                    &format!("status {}, {}", response.status, response.excerpt()),
+                    response.status,
+                ),
+            };
+            fault.retry_after = http_client::retry_after(&response.headers).or(fault.retry_after);
+            fault
+        }
+        None => Fault::new(
+            Scope::Order,
+            "the CA's answer is not understood",
+            &error.to_string(),
+        ),
+    }
+}
+
+pub(crate) fn from_problem(name: &str, problem: &Problem, status: u16) -> Fault {
+    let (kind, detail) = match &problem.subproblems[..] {
+        [only] => (&only.r#type, &only.detail),
+        _ => (&problem.r#type, &problem.detail),
+    };
+    Fault::from_problem(
+        name,
+        kind.as_deref().unwrap_or_default(),
+        detail.as_deref().unwrap_or_default(),
+        status,
+    )
+}

@@ -1,0 +1,252 @@
+//! Pure: The state machine of one name. [`next`] says what is due and when, and the `record_` functions apply a result to
+//! the stored history. The step of an order in progress is not repeated here: the CA knows it.
+
+use catalog::certificate::order::{Account, Order, Pending};
+use catalog::hash::fnv_1a;
+
+use crate::fault::{Fault, Scope};
+
+pub(crate) const MINUTE: i64 = 60;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
+pub(crate) const WEEK: i64 = 7 * DAY;
+
+/// Waits after consecutive failures: four attempts in the first hour, where Let's Encrypt allows five. Later it is one a
+/// day, which never pauses the account.
+const ORDER_RETRIES: [i64; 8] = [
+    2 * MINUTE,
+    10 * MINUTE,
+    30 * MINUTE,
+    HOUR,
+    2 * HOUR,
+    4 * HOUR,
+    8 * HOUR,
+    DAY,
+];
+/// Waits after a failure that costs none of the CA's limits.
+const STEP_RETRIES: [i64; 7] = [2, 10, 30, 2 * MINUTE, 5 * MINUTE, 15 * MINUTE, HOUR];
+/// The least time from a certificate to the next, by the number in the last week. It ends the loop that a wrong clock or
+/// a wrong renewal window would cause.
+const RENEWAL_GAPS: [i64; 4] = [0, HOUR, 16 * HOUR, WEEK];
+/// Let's Encrypt allows this many failed validations of a name in an hour, and this many certificates in a week.
+const HISTORY_MAX: usize = 5;
+/// The longest wait that is believed. A stored time beyond it was written under a wrong clock.
+const WAIT_MAX: i64 = WEEK;
+/// A certificate that lasts less is renewed at half of its lifetime instead of two thirds.
+const SHORT_LIFETIME: i64 = 10 * DAY;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Validity {
+    pub(crate) not_before: i64,
+    pub(crate) not_after: i64,
+}
+
+impl Validity {
+    fn lifetime(self) -> i64 {
+        (self.not_after - self.not_before).max(1)
+    }
+
+    /// The renewal time without a window from the CA. Names that were ordered together spread over 2 % of the lifetime.
+    pub(crate) fn renewal(self, name: &str) -> i64 {
+        let lifetime = self.lifetime();
+        let left = lifetime / if lifetime < SHORT_LIFETIME { 2 } else { 3 };
+        self.not_after - left - spread(name, lifetime / 50)
+    }
+}
+
+/// What is known about a name besides its history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Facts<'a> {
+    pub(crate) name: &'a str,
+    /// Its usable certificate from this CA.
+    pub(crate) own: Option<Validity>,
+    /// Until when a certificate from elsewhere makes an order needless.
+    pub(crate) covered_until: i64,
+    pub(crate) is_requested: bool,
+    pub(crate) is_lets_encrypt: bool,
+}
+
+/// In order of urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    /// Continue the order in progress.
+    Continue,
+    Create,
+    /// Ask the CA for the renewal window.
+    Ask,
+}
+
+/// The next step, and the time from which it is due.
+pub(crate) fn next(order: &Order, facts: Facts<'_>, now: i64) -> (Step, i64) {
+    let forced = limit(order, facts.is_lets_encrypt, now);
+    let step = match &order.pending {
+        // Orders expire after some days.
+        Some(pending) if (now - pending.since).abs() < DAY => Step::Continue,
+        _ => Step::Create,
+    };
+    if facts.is_requested {
+        return (step, forced);
+    }
+    let allowed = forced.max(believed(order.retry_at, now));
+    if step == Step::Continue {
+        return (step, allowed);
+    }
+    let recent = within(&order.issued_at, WEEK, now);
+    let lifetime = facts.own.map_or(WEEK, Validity::lifetime);
+    let rested = recent.last().map_or(0, |last| {
+        last + nth(&RENEWAL_GAPS, recent.len()).min(lifetime / 3)
+    });
+    let renewal = facts.own.map_or(0, |own| {
+        order.renew_at.unwrap_or_else(|| own.renewal(facts.name))
+    });
+    let due = renewal.max(facts.covered_until).max(rested).max(allowed);
+    let ask_at = believed(order.ask_at, now);
+    match facts.own {
+        Some(own) if due > now.max(ask_at) && ask_at.max(now) < own.not_after => {
+            (Step::Ask, ask_at)
+        }
+        _ => (Step::Create, due),
+    }
+}
+
+/// The time before which an attempt would exceed a limit of the CA.
+pub(crate) fn limit(order: &Order, is_lets_encrypt: bool, now: i64) -> i64 {
+    let full_until = |times: &[i64], span| {
+        let recent = within(times, span, now);
+        let is_full = is_lets_encrypt && recent.len() >= HISTORY_MAX;
+        recent
+            .first()
+            .filter(|_| is_full)
+            .map_or(0, |first| first + span)
+    };
+    believed(order.limited_until, now)
+        .max(full_until(&order.failed_at, HOUR))
+        .max(full_until(&order.issued_at, WEEK))
+}
+
+/// The time before which the CA gets no request. A user's request ends only a wait of our own.
+pub(crate) fn pause(account: &Account, is_requested: bool, now: i64) -> i64 {
+    match is_requested && !account.is_limited {
+        true => 0,
+        false => believed(account.retry_at, now),
+    }
+}
+
+/// Whether an unclaimed name's history has no effect any more.
+pub(crate) fn is_obsolete(order: &Order, now: i64) -> bool {
+    let since = order.pending.iter().map(|pending| &pending.since);
+    let times = order.failed_at.iter().chain(&order.issued_at).chain(since);
+    times.max().is_none_or(|last| now > last + WEEK)
+}
+
+/// Stored before the CA is asked, so that a process that cannot write, or has lost the election, orders nothing.
+pub(crate) fn record_start(order: &mut Order, sealed_key: String, now: i64) {
+    order.pending = Some(Pending {
+        since: now,
+        key: sealed_key,
+        ..Pending::default()
+    });
+}
+
+pub(crate) fn record_certificate(order: &mut Order, validity: Validity, now: i64) {
+    // A CA's clock may be a little ahead.
+    let is_plausible = (validity.not_before - HOUR..=validity.not_after).contains(&now);
+    push(&mut order.issued_at, now);
+    *order = Order {
+        version: order.version,
+        directory: std::mem::take(&mut order.directory),
+        issued_at: std::mem::take(&mut order.issued_at),
+        error: (!is_plausible).then(|| {
+            "the clock of the ordering host is wrong: by it, the new certificate is not valid"
+                .to_owned()
+        }),
+        ..Order::default()
+    };
+}
+
+pub(crate) fn record_failure(order: &mut Order, fault: &Fault, own: Option<Validity>, now: i64) {
+    order.failures = order.failures.saturating_add(1);
+    order.error = Some(fault.text.clone());
+    order.limited_until = retry_after(fault, now).unwrap_or(0);
+    let count = order.failures as usize;
+    let wait = if fault.scope == Scope::Step {
+        nth(&STEP_RETRIES, count)
+    } else {
+        order.pending = None;
+        push(&mut order.failed_at, now);
+        // A certificate that is about to end gets more attempts.
+        let left = own.map(|own| own.not_after - now).filter(|left| *left > 0);
+        nth(&ORDER_RETRIES, count).min(left.map_or(DAY, |left| (left / 8).max(30 * MINUTE)))
+    };
+    order.retry_at = now + wait;
+}
+
+/// `window` is `None` if the CA gave none. A window in which the certificate would end is ignored.
+pub(crate) fn record_window(
+    order: &mut Order,
+    (name, own): (&str, Validity),
+    window: Option<(i64, i64)>,
+    (wait, now): (i64, i64),
+) {
+    let chosen = window.filter(|(start, end)| start < end);
+    let chosen = chosen.map(|(start, end)| start + spread(name, end - start));
+    let latest = own.not_after - own.lifetime() / 10;
+    order.renew_at = chosen.filter(|time| *time <= latest).or(order.renew_at);
+    order.ask_at = now + wait.clamp(MINUTE, DAY);
+}
+
+/// Orders that run together fail together, which counts once.
+pub(crate) fn record_outage(account: &mut Account, fault: &Fault, now: i64) {
+    let is_paused = believed(account.retry_at, now) > now;
+    if !is_paused {
+        account.failures = account.failures.saturating_add(1);
+        account.retry_at = now + nth(&STEP_RETRIES, account.failures as usize);
+        account.is_limited = false;
+    }
+    if let Some(until) = retry_after(fault, now) {
+        account.retry_at = account.retry_at.max(until);
+        account.is_limited = true;
+    }
+    if fault.scope == Scope::Account {
+        account.credentials = None;
+    }
+    account.error = Some(fault.text.clone());
+}
+
+/// The CA has answered. That ends no pause that another order has caused meanwhile.
+pub(crate) fn record_answer(account: &mut Account, now: i64) {
+    if pause(account, true, now) <= now {
+        (account.error, account.failures) = (None, 0);
+        (account.retry_at, account.is_limited) = (0, false);
+    }
+}
+
+pub(crate) fn within(times: &[i64], span: i64, now: i64) -> Vec<i64> {
+    let is_recent = |time: &i64| (now - span + 1..=now + HOUR).contains(time);
+    times.iter().copied().filter(is_recent).collect()
+}
+
+fn retry_after(fault: &Fault, now: i64) -> Option<i64> {
+    let seconds = i64::try_from(fault.retry_after?.as_secs()).unwrap_or(WAIT_MAX);
+    // `now` is rounded down.
+    Some(now + seconds.min(WAIT_MAX - 1) + 1)
+}
+
+fn believed(time: i64, now: i64) -> i64 {
+    if time > now + WAIT_MAX { 0 } else { time }
+}
+
+/// The wait after `count` events; the last one repeats.
+fn nth(waits: &[i64], count: usize) -> i64 {
+    waits[count.clamp(1, waits.len()) - 1]
+}
+
+fn push(times: &mut Vec<i64>, now: i64) {
+    times.push(now);
+    times.drain(..times.len().saturating_sub(HISTORY_MAX));
+}
+
+/// A number below `span` that depends only on the name, so that every orderer chooses the same.
+fn spread(name: &str, span: i64) -> i64 {
+    (fnv_1a(name.bytes()) % span.unsigned_abs().max(1)).cast_signed()
+}

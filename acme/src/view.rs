@@ -1,0 +1,169 @@
+//! Turns the store's keys into the [`State`] that plans are made from. Each value is parsed once, when it changes.
+
+use std::collections::BTreeMap;
+
+use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::certificate::order::{ORDER_PREFIX, Order, REQUEST_PREFIX};
+use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, Stored};
+use catalog::record::Record;
+use catalog::route::{Claim, Table};
+use certs::{Leaf, SealingKey};
+use store_client::mirror::KeyState;
+
+use crate::names;
+use crate::plan::State;
+use crate::schedule::Validity;
+
+pub(crate) struct Scope<'a> {
+    /// The prefix of the records, with a slash at its end.
+    pub(crate) registry: &'a str,
+    pub(crate) directory: &'a str,
+    pub(crate) private_domains: &'a [String],
+    pub(crate) key: &'a SealingKey,
+}
+
+pub(crate) struct View<'a> {
+    scope: Scope<'a>,
+    state: State,
+    /// By key, each with its create revision.
+    records: BTreeMap<String, (i64, Record)>,
+    /// Imported certificates and those of another CA, by key.
+    stored: BTreeMap<String, Leaf>,
+    files: Vec<Leaf>,
+    front_ends: BTreeMap<String, Vec<FrontEnd>>,
+    /// The certificates from this CA, by name.
+    own: BTreeMap<String, Leaf>,
+    are_names_stale: bool,
+    are_others_stale: bool,
+}
+
+impl<'a> View<'a> {
+    /// `state` has only the settings.
+    pub(crate) fn new(scope: Scope<'a>, state: State) -> Self {
+        Self {
+            scope,
+            state,
+            records: BTreeMap::new(),
+            stored: BTreeMap::new(),
+            files: Vec::new(),
+            front_ends: BTreeMap::new(),
+            own: BTreeMap::new(),
+            are_names_stale: false,
+            are_others_stale: false,
+        }
+    }
+
+    /// `after` is `None` for a deleted key.
+    pub(crate) fn apply(&mut self, key: &str, after: Option<&KeyState>) {
+        let value = after.map(|after| &after.value[..]).unwrap_or_default();
+        if let Some(name) = key.strip_prefix(ORDER_PREFIX) {
+            let order = serde_json::from_slice(value).ok();
+            set(
+                &mut self.state.orders,
+                name,
+                order.filter(|order: &Order| order.directory == self.scope.directory),
+            );
+        } else if let Some(name) = key.strip_prefix(REQUEST_PREFIX) {
+            self.state.requests.remove(name);
+            self.state.requests.extend(after.map(|_| name.to_owned()));
+        } else if key.starts_with(ORDERED_PREFIX) || key.starts_with(IMPORTED_PREFIX) {
+            self.apply_certificate(key, serde_json::from_slice(value).ok().as_ref());
+        } else if key.starts_with(CONFD_PREFIX) {
+            set(
+                &mut self.front_ends,
+                key,
+                after.map(|_| FrontEnd::from_status(value, self.scope.registry)),
+            );
+        } else if key.starts_with(self.scope.registry) {
+            let record = after
+                .and_then(|after| Some((after.create_revision, Record::from_json(value).ok()?)));
+            set(
+                &mut self.records,
+                key,
+                record.filter(|(_, record)| !record.routes.is_empty()),
+            );
+            self.are_names_stale = true;
+        }
+    }
+
+    fn apply_certificate(&mut self, key: &str, stored: Option<&Stored>) {
+        let usable = stored.and_then(|stored| match self.scope.key.open(&stored.key) {
+            Ok(_) => Leaf::from_pem(&stored.chain),
+            Err(error) => {
+                tracing::warn!("{key} is unusable, so its names are ordered again: {error}");
+                None
+            }
+        });
+        let is_own =
+            stored.is_some_and(|stored| stored.directory.as_deref() == Some(self.scope.directory));
+        let (own, other) = if is_own {
+            (usable, None)
+        } else {
+            (None, usable)
+        };
+        self.are_others_stale |= other.is_some() || self.stored.contains_key(key);
+        set(&mut self.stored, key, other);
+        if let Some(name) = key.strip_prefix(ORDERED_PREFIX) {
+            set(&mut self.state.own, name, own.as_ref().map(validity));
+            set(&mut self.own, name, own);
+        }
+    }
+
+    /// Sets the certificates of `--proxy-certs`.
+    pub(crate) fn set_files(&mut self, files: Vec<Leaf>) {
+        (self.files, self.are_others_stale) = (files, true);
+    }
+
+    pub(crate) fn state(&mut self, now: i64) -> &State {
+        if std::mem::take(&mut self.are_names_stale) {
+            let claims = self.records.values().map(|(since, record)| Claim {
+                since: *since,
+                record,
+            });
+            self.state.wanted = names::wanted(
+                &Table::new(claims),
+                self.scope.private_domains,
+                self.state.has_dns,
+            );
+        }
+        if std::mem::take(&mut self.are_others_stale) {
+            self.state.others.clear();
+            let all = self.stored.values().chain(&self.files);
+            for leaf in all.filter(|leaf| leaf.not_before <= now && !leaf.is_from_staging()) {
+                for name in &leaf.names {
+                    let until = self.state.others.entry(name.clone()).or_default();
+                    *until = validity(leaf).renewal(name).max(*until);
+                }
+            }
+        }
+        &self.state
+    }
+
+    /// The history and the certificate of a name.
+    pub(crate) fn of(&self, name: &str) -> (Option<&Order>, Option<&Leaf>) {
+        (self.state.orders.get(name), self.own.get(name))
+    }
+
+    /// Whether the name's certificate came from another CA.
+    pub(crate) fn is_foreign(&self, name: &str) -> bool {
+        self.stored.contains_key(&format!("{ORDERED_PREFIX}{name}"))
+    }
+
+    pub(crate) fn front_ends(&self) -> Vec<FrontEnd> {
+        self.front_ends.values().flatten().cloned().collect()
+    }
+}
+
+pub(crate) fn validity(leaf: &Leaf) -> Validity {
+    Validity {
+        not_before: leaf.not_before,
+        not_after: leaf.not_after,
+    }
+}
+
+fn set<T>(map: &mut BTreeMap<String, T>, key: &str, value: Option<T>) {
+    match value {
+        Some(value) => map.insert(key.to_owned(), value),
+        None => map.remove(key),
+    };
+}

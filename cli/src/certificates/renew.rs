@@ -1,0 +1,83 @@
+//! `muster certs renew`: leaves a request for the orderer, and follows the order to its result.
+
+use std::time::Duration;
+
+use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order, REQUEST_PREFIX};
+use catalog::certificate::{ORDERED_PREFIX, PREFIX, Stored};
+use certs::Leaf;
+use store_client::link::{Link, Retry};
+use store_client::mirror::{Follow, KeyRange, Snapshot};
+use store_client::ops;
+use store_ctl::failure::Failure;
+
+use super::rows::date;
+use super::survey::{account_key, list};
+use crate::overview::screen::write;
+
+/// Longer than a DNS command, its wait and a slow CA together.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+pub(super) async fn run(link: &Link, name: &str) -> Result<(), Failure> {
+    let candidates = list(link, ELECTION).await?;
+    let no_orderer = || {
+        Failure::error("no process orders certificates")
+            .hint("add --acme EMAIL to `muster up` or `muster confd`")
+    };
+    let account = account_key(&candidates).ok_or_else(no_orderer)?;
+    let request = ops::put(format!("{REQUEST_PREFIX}{name}"), "", 0);
+    let asked = ops::revision_of(&link.txn(Retry::Short, ops::txn([], [request], [])).await?);
+    let mut follow = Follow::new(link, KeyRange::prefix(PREFIX.as_bytes()));
+    let result = async {
+        loop {
+            if let Some(result) = outcome(follow.next().await?.snapshot(), name, account, asked) {
+                return result.map_err(|reason| {
+                    Failure::error(format!("{name}: {}", reason.replace(char::is_control, "?")))
+                });
+            }
+        }
+    };
+    let late = |_| {
+        Failure::error(format!("{name}: the order has not ended"))
+            .hint("it goes on; `muster certs` shows the result")
+    };
+    let leaf = tokio::time::timeout(WAIT_MAX, result)
+        .await
+        .map_err(late)??;
+    write(&format!(
+        "{name}: new certificate from {}, ends {}\n",
+        leaf.issuer,
+        date(leaf.not_after)
+    ))
+}
+
+/// `None` until the orderer has taken the request of revision `asked` and has a result.
+fn outcome(
+    snapshot: &Snapshot,
+    name: &str,
+    account: &[u8],
+    asked: i64,
+) -> Option<Result<Leaf, String>> {
+    let get = |prefix: &str| snapshot.get(format!("{prefix}{name}").as_bytes());
+    if snapshot.revision() < asked || get(REQUEST_PREFIX).is_some() {
+        return None;
+    }
+    let order: Order = serde_json::from_slice(&get(ORDER_PREFIX)?.value).ok()?;
+    if let Some(refusal) = order.refusal {
+        return Some(Err(refusal));
+    }
+    if order.pending.is_none() && order.failures == 0 {
+        let stored: Stored = serde_json::from_slice(&get(ORDERED_PREFIX)?.value).ok()?;
+        return Leaf::from_pem(&stored.chain).map(Ok);
+    }
+    // An attempt begins by clearing `retry_at`.
+    if order.retry_at != 0 {
+        return order.error.map(Err);
+    }
+    let account = snapshot
+        .get(account)
+        .filter(|account| account.mod_revision > asked)?;
+    serde_json::from_slice::<Account>(&account.value)
+        .ok()?
+        .error
+        .map(Err)
+}

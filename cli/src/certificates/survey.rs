@@ -1,0 +1,211 @@
+//! Reads the store's certificates, orders and routes, and asks each front end which certificate it presents for each host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
+use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed};
+use catalog::record::Record;
+use catalog::route::{ANY_HOST, Claim, Table};
+use certs::Leaf;
+use futures::StreamExt as _;
+use store_client::dial::reachable;
+use store_client::link::{Link, Retry};
+use store_client::mirror::KeyRange;
+use store_client::ops;
+use store_ctl::failure::Failure;
+use store_proto::mvccpb::KeyValue;
+use transport::Stream;
+use transport::dial::{self, Destination};
+use transport::tls::rustls::ClientConfig;
+use transport::tls::{Material, Settings};
+
+use super::rows::{Facts, Row};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Handshakes at once with one front end.
+const HANDSHAKES_MAX: usize = 16;
+
+pub(crate) struct Survey {
+    pub(super) facts: Facts,
+    pub(super) front_ends: Vec<FrontEnd>,
+}
+
+pub(crate) async fn rows(link: &Link, prefix: &str) -> Result<Vec<Row>, Failure> {
+    let mut survey = Survey::read(link, prefix).await?;
+    survey.look(link).await;
+    Ok(survey.facts.rows(now()))
+}
+
+/// Unix seconds.
+pub(super) fn now() -> i64 {
+    crate::overview::screen::now() / 1_000_000_000
+}
+
+pub(super) async fn list(link: &Link, prefix: &str) -> Result<Vec<KeyValue>, Failure> {
+    let request = ops::read(&KeyRange::prefix(prefix.as_bytes()));
+    Ok(link.range(Retry::Short, request).await?.kvs)
+}
+
+/// The key of the elected orderer's account; `None` if no orderer runs.
+pub(super) fn account_key(pairs: &[KeyValue]) -> Option<&[u8]> {
+    let candidates = pairs
+        .iter()
+        .filter(|pair| pair.key.starts_with(ELECTION.as_bytes()));
+    Some(&candidates.min_by_key(|pair| pair.create_revision)?.value)
+}
+
+impl Survey {
+    pub(super) async fn read(link: &Link, prefix: &str) -> Result<Self, Failure> {
+        let registry = format!("{}/", prefix.trim_end_matches('/'));
+        let statuses = list(link, CONFD_PREFIX).await?;
+        let mut survey = Self {
+            front_ends: statuses
+                .iter()
+                .flat_map(|pair| FrontEnd::from_status(&pair.value, &registry))
+                .collect(),
+            facts: stored_facts(&list(link, PREFIX).await?),
+        };
+        let private = Vec::from_iter(
+            survey
+                .authorities()
+                .keys()
+                .filter_map(|pem| Leaf::from_pem(pem)?.permitted_domains())
+                .flatten(),
+        );
+        let records = list(link, &registry).await?;
+        let records = records
+            .iter()
+            .filter_map(|pair| Some((pair.create_revision, Record::from_json(&pair.value).ok()?)));
+        let records: Vec<_> = records.collect();
+        let table = Table::new(records.iter().map(|(since, record)| Claim {
+            since: *since,
+            record,
+        }));
+        for served in table
+            .routes
+            .iter()
+            .filter(|served| served.route.host != ANY_HOST)
+        {
+            let service = survey
+                .facts
+                .hosts
+                .entry(served.route.host.clone())
+                .or_default();
+            if service.is_none() && is_managed(served.route, &private) {
+                *service = Some(served.service.to_owned());
+            }
+        }
+        Ok(survey)
+    }
+
+    /// The certificates of the local CAs, each with the front ends that announce it.
+    pub(super) fn authorities(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let mut all: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for one in &self.front_ends {
+            if let Some(pem) = &one.proxy.authority {
+                all.entry(pem).or_default().insert(&one.name);
+            }
+        }
+        all
+    }
+
+    async fn look(&mut self, link: &Link) {
+        let settings = Settings {
+            trust_all: true,
+            outbound: true,
+            ..Settings::default()
+        };
+        let Some(config) = Material::load(&settings)
+            .ok()
+            .and_then(|material| material.client)
+        else {
+            return;
+        };
+        let (hosts, config) = (&self.facts.hosts, &config);
+        let looks = self.front_ends.iter().map(|one| async move {
+            let address = reachable(&link.options().endpoints, one.proxy.https?).await;
+            let handshakes = hosts
+                .keys()
+                .map(|host| async move { (host, presented(address, host, config.clone()).await) });
+            // A front end that does not answer would cost the timeout for every host.
+            let answers = futures::stream::iter(handshakes).buffer_unordered(HANDSHAKES_MAX);
+            let answers = answers.take_while(|(_, answer)| std::future::ready(answer.is_ok()));
+            Some((&one.name, answers.collect::<Vec<_>>().await))
+        });
+        for (front_end, answers) in futures::future::join_all(looks).await.into_iter().flatten() {
+            self.facts.front_ends.insert(front_end.clone());
+            for (host, answer) in answers {
+                if let Ok(Some(leaf)) = answer {
+                    self.facts
+                        .seen
+                        .entry(host.clone())
+                        .or_default()
+                        .insert(front_end.clone(), leaf);
+                }
+            }
+        }
+    }
+}
+
+fn stored_facts(pairs: &[KeyValue]) -> Facts {
+    let mut facts = Facts::default();
+    if let Some(key) = account_key(pairs) {
+        let stored = pairs.iter().find(|pair| pair.key == key);
+        facts.account = Some(
+            stored
+                .and_then(|pair| serde_json::from_slice::<Account>(&pair.value).ok())
+                .unwrap_or_default(),
+        );
+    }
+    let directory = facts
+        .account
+        .as_ref()
+        .map(|account| account.directory.clone());
+    for pair in pairs {
+        let key = String::from_utf8_lossy(&pair.key);
+        if let Some(name) = key.strip_prefix(ORDER_PREFIX) {
+            let order = serde_json::from_slice::<Order>(&pair.value).ok();
+            let order = order.filter(|order| Some(&order.directory) == directory.as_ref());
+            facts
+                .orders
+                .extend(order.map(|order| (name.to_owned(), order)));
+        } else if key.starts_with(ORDERED_PREFIX) || key.starts_with(IMPORTED_PREFIX) {
+            let stored = serde_json::from_slice::<Stored>(&pair.value).ok();
+            let leaf = stored.and_then(|stored| Leaf::from_pem(&stored.chain));
+            facts
+                .stored
+                .extend(leaf.map(|leaf| (key.into_owned(), leaf)));
+        }
+    }
+    facts
+}
+
+/// The certificate that a front end has for a host. Fails if the front end does not answer in time.
+async fn presented(
+    address: SocketAddr,
+    host: &str,
+    config: Arc<ClientConfig>,
+) -> Result<Option<Leaf>, tokio::time::error::Elapsed> {
+    let (destination, name) = (
+        Destination::Host(address.ip().to_string(), address.port()),
+        host.replace('*', "any"),
+    );
+    let handshake = dial::secure(&destination, Some(&name), config, None);
+    let Ok(Stream::Tls(stream)) =
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await?
+    else {
+        return Ok(None);
+    };
+    let first = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first);
+    Ok(first
+        .and_then(|der| Leaf::parse(der))
+        .filter(|leaf| leaf.covers(&name)))
+}

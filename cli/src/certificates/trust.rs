@@ -1,0 +1,119 @@
+//! `muster certs trust` and `untrust`. The CA's certificate comes from the store, so it is installed only if its own
+//! constraints limit it to private names.
+
+use std::process::ExitCode;
+
+use catalog::certificate::is_private;
+use certs::Leaf;
+use certs::authority::LOCAL_ISSUER;
+use store_ctl::failure::Failure;
+
+use super::survey::Survey;
+use super::trust_stores::{self, Outcome};
+use crate::overview::screen::write;
+
+const ELSEWHERE: &str = "
+Restart running browsers. For other programs and machines, save the CA with `muster certs trust --print > muster.crt`, then:
+  Java     keytool -importcert -cacerts -alias muster -file muster.crt
+  Node     export NODE_EXTRA_CA_CERTS=$PWD/muster.crt
+  macOS    sudo security add-trusted-cert -d -k /Library/Keychains/System.keychain muster.crt
+  Windows  certutil -addstore -user Root muster.crt
+";
+
+pub(super) fn add(
+    survey: &Survey,
+    further: &[String],
+    is_print_only: bool,
+) -> Result<ExitCode, Failure> {
+    let (authority, domains) = authority(survey)?;
+    if is_print_only {
+        write(&authority.to_pem())?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let further = Vec::from_iter(
+        further
+            .iter()
+            .map(|domain| domain.trim().trim_start_matches(['*', '.']).to_lowercase()),
+    );
+    let others = Vec::from_iter(
+        domains
+            .iter()
+            .filter(|domain| !is_private(domain, &further))
+            .map(String::as_str),
+    );
+    if !others.is_empty() {
+        let others = others.join(",").replace(char::is_control, "?");
+        return Err(
+            Failure::error(format!("the CA may also sign for {others:?}")).hint(format!(
+                "if these are yours, add --private-domains {others:?}"
+            )),
+        );
+    }
+    write(&format!(
+        "{} signs only for {}\n",
+        authority.issuer,
+        domains.join(", ")
+    ))?;
+    let status = report(&trust_stores::add(&authority), "trusted")?;
+    write(ELSEWHERE)?;
+    Ok(status)
+}
+
+pub(super) fn remove() -> Result<ExitCode, Failure> {
+    let outcomes = trust_stores::remove();
+    if outcomes.is_empty() {
+        write("this machine trusts no local CA of muster\n")?;
+    }
+    report(&outcomes, "removed")
+}
+
+/// The one CA of the front ends, with its domains.
+fn authority(survey: &Survey) -> Result<(Leaf, Vec<String>), Failure> {
+    let all = survey.authorities();
+    let pem = match Vec::from_iter(all.keys())[..] {
+        [pem] => pem,
+        [] => {
+            return Err(Failure::error("no front end announces a local CA")
+                .hint("start `muster up --proxy`, or name its store with --endpoints"));
+        }
+        _ => {
+            let groups = Vec::from_iter(
+                all.values()
+                    .map(|names| Vec::from_iter(names.iter().copied()).join(", ")),
+            );
+            let text = format!(
+                "the front ends have different local CAs: {}",
+                groups.join(" | ")
+            );
+            return Err(Failure::error(text.replace(char::is_control, "?"))
+                .hint("give all the same --sealing-key and --private-domains"));
+        }
+    };
+    // The name becomes a file name and an argument.
+    let is_own = |leaf: &Leaf| {
+        let id = leaf
+            .issuer
+            .strip_prefix(LOCAL_ISSUER)
+            .and_then(|rest| rest.strip_prefix(' '));
+        id.is_some_and(|id| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    };
+    let found = Leaf::from_pem(pem)
+        .filter(is_own)
+        .and_then(|leaf| Some((leaf.permitted_domains()?, leaf)));
+    let (domains, leaf) = found.ok_or_else(|| {
+        Failure::error("the announced certificate is not that of a CA for private names only")
+    })?;
+    Ok((leaf, domains))
+}
+
+fn report(outcomes: &[Outcome], done: &str) -> Result<ExitCode, Failure> {
+    for (place, result) in outcomes {
+        match result {
+            Ok(()) => write(&format!("{done}: {place}\n"))?,
+            Err(reason) => eprintln!("error: {place}: {reason}"),
+        }
+    }
+    Ok(ExitCode::from(u8::from(
+        outcomes.iter().any(|(_, result)| result.is_err()),
+    )))
+}

@@ -1,0 +1,48 @@
+//! Reports the routes' certificates that `muster certs` shows with a problem.
+
+use store_ctl::connect::link;
+use store_ctl::flags::Globals;
+
+use super::finding::Finding;
+use crate::certificates::{PREFIX_DEFAULT, survey};
+
+const CHECK: &str = "https";
+/// `muster certs` has the rest.
+const SHOWN_MAX: usize = 10;
+
+/// Reports nothing where there is no certificate, or no permission to look.
+pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
+    let Ok(link) = link(globals).await else {
+        return Vec::new();
+    };
+    let mut rows = survey::rows(&link, PREFIX_DEFAULT)
+        .await
+        .unwrap_or_default();
+    rows.retain(|row| row.is_routed);
+    rows.sort_by_key(|row| !row.has_expired);
+    let problems = rows.iter().filter_map(|row| {
+        let detail =
+            format!("{}: {}", row.name, row.problem.as_ref()?).replace(char::is_control, "?");
+        let finding = if row.has_expired {
+            Finding::error
+        } else {
+            Finding::warning
+        };
+        Some(finding(
+            CHECK,
+            detail,
+            "`muster certs` lists all, and `muster certs renew NAME` orders one now",
+        ))
+    });
+    let mut found: Vec<Finding> = problems.take(SHOWN_MAX).collect();
+    if found.is_empty() && !rows.is_empty() {
+        found.push(Finding::ok(
+            CHECK,
+            format!(
+                "no problem with the {} certificate(s) of routes",
+                rows.len()
+            ),
+        ));
+    }
+    found
+}

@@ -1,0 +1,133 @@
+//! A server in front of Pebble that can answer a request itself, or lose its response.
+
+use std::io::{BufRead as _, BufReader, Read, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+
+use end_to_end::pebble::Pebble;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
+};
+
+pub(super) enum Fault {
+    /// The status line's end with any headers, and the body.
+    Answer(&'static str, &'static str),
+    /// Pebble gets the request, and this runs instead of a response.
+    After(Box<dyn FnOnce() + Send>),
+}
+
+#[derive(Default)]
+struct State {
+    /// For the next request whose path starts so.
+    fault: Option<(&'static str, Fault)>,
+    paths: Vec<String>,
+}
+
+pub(super) struct Gate {
+    pub(super) directory: String,
+    state: Arc<Mutex<State>>,
+}
+
+impl Gate {
+    pub(super) fn start(pebble: &Pebble) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let gate = Self {
+            directory: format!("https://{}/dir", listener.local_addr().unwrap()),
+            state: Arc::default(),
+        };
+        let chain = vec![CertificateDer::from_pem_file(&pebble.identity.certificate).unwrap()];
+        let key = PrivateKeyDer::from_pem_file(&pebble.identity.key).unwrap();
+        let server = Arc::new(
+            ServerConfig::builder()
+                .with_no_client_auth()
+                .with_single_cert(chain, key)
+                .unwrap(),
+        );
+        let mut roots = RootCertStore::empty();
+        roots
+            .add(CertificateDer::from_pem_file(pebble.api_ca()).unwrap())
+            .unwrap();
+        let client = Arc::new(
+            ClientConfig::builder()
+                .with_root_certificates(roots)
+                .with_no_client_auth(),
+        );
+        let (state, address) = (gate.state.clone(), pebble.address);
+        let forward = move |request: &str| {
+            let connection = ClientConnection::new(client.clone(), address.ip().into()).unwrap();
+            let mut stream = StreamOwned::new(connection, TcpStream::connect(address).ok()?);
+            stream.write_all(request.as_bytes()).ok()?;
+            let mut response = Vec::new();
+            let _ = stream.read_to_end(&mut response);
+            Some(response)
+        };
+        let serve = move |socket| {
+            let mut stream =
+                StreamOwned::new(ServerConnection::new(server.clone()).unwrap(), socket);
+            let (head, body) = read_request(&mut stream)?;
+            let path = head.split(' ').nth(1)?;
+            let mut state = state.lock().unwrap();
+            state.paths.push(path.to_owned());
+            let fault = state.fault.take_if(|(start, _)| path.starts_with(*start));
+            let request = format!("{head}Connection: close\r\n\r\n{body}");
+            let response = match fault {
+                None => forward(&request)?,
+                Some((_, Fault::Answer(status, body))) => response(status, body).into_bytes(),
+                Some((_, Fault::After(action))) => return forward(&request).map(|_| action()),
+            };
+            stream
+                .write_all(&response)
+                .and_then(|()| stream.flush())
+                .ok()
+        };
+        std::thread::spawn(move || {
+            for socket in listener.incoming().flatten() {
+                // A client may be killed at any time.
+                let _ = serve(socket);
+            }
+        });
+        gate
+    }
+
+    pub(super) fn set(&self, path: &'static str, fault: Fault) {
+        self.state.lock().unwrap().fault = Some((path, fault));
+    }
+
+    pub(super) fn has_struck(&self) -> bool {
+        self.state.lock().unwrap().fault.is_none()
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.state.lock().unwrap().paths.len()
+    }
+}
+
+/// The head without its empty line, and the body.
+pub(super) fn read_request(stream: impl Read) -> Option<(String, String)> {
+    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        reader
+            .read_line(&mut head)
+            .ok()
+            .filter(|count| *count > 0)?;
+    }
+    head.truncate(head.len() - 2);
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = String::new();
+    reader
+        .take(length.unwrap_or(0))
+        .read_to_string(&mut body)
+        .ok()?;
+    Some((head, body))
+}
+
+pub(super) fn response(status: &str, body: &str) -> String {
+    format!(
+        "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
+}
