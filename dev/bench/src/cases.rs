@@ -1,6 +1,7 @@
 //! The list of measurements. A case starts its own servers, runs once against one store or proxy and returns its figures.
 
 mod agents;
+mod certificates;
 mod chain;
 mod failover;
 mod floor;
@@ -207,6 +208,20 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         headline: &[Metric::MedianMs],
         by_default: false,
         run: |args, proxy| Box::pin(proxies::change(args, proxy)),
+    },
+    ProxyCase {
+        name: "proxy-certificate",
+        about: "new route to a valid certificate by ACME",
+        headline: &[Metric::MedianMs],
+        by_default: false,
+        run: |args, proxy| Box::pin(certificates::single(args, proxy)),
+    },
+    ProxyCase {
+        name: "proxy-names",
+        about: "1,000 new names until all have a certificate; orders; new configurations",
+        headline: &[Metric::StartMs, Metric::Orders, Metric::Configurations],
+        by_default: false,
+        run: |args, proxy| Box::pin(certificates::thousand(args, proxy)),
     },
     ProxyCase {
         name: "proxy-sockets-9k",

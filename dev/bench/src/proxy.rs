@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use end_to_end::authority::{Authority, Holder, Pair};
 use end_to_end::nginx::Nginx;
+use end_to_end::pebble::{Pebble, Release};
 use end_to_end::process::{Process, Signal};
 use end_to_end::{http, port, programs, wait};
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,7 @@ use crate::grpc::{Client, TXN};
 
 /// The host of the last route: last in the alphabet, and the shortest rule, which Traefik tries last.
 pub(crate) const HOST: &str = "z.test";
+pub(crate) const PUBLIC_DOMAIN: &str = "example.com";
 pub(crate) const BODY: &str = "ok\n";
 
 /// `/socket` accepts the WebSocket handshake of RFC 6455, 1.3. The connection then goes on with HTTP, which a proxy
@@ -83,6 +85,8 @@ impl Proxy {
 pub(crate) enum Scheme {
     Http,
     Https,
+    /// HTTPS with certificates from a test CA, for hosts below [`PUBLIC_DOMAIN`].
+    Acme,
 }
 
 /// A running proxy; stopped when dropped.
@@ -122,12 +126,14 @@ impl Front {
         }
         // After a reload, a worker with the earlier routes still accepts connections for a moment.
         wait::try_until("the last route", wait::LONG, || {
-            (0..20).try_for_each(|_| match http::get_from(front.http(), HOST, "/")? {
-                response if response.body == BODY => Ok(()),
-                response if scheme == Scheme::Https && response.header("location").is_some() => {
-                    Ok(())
+            (0..20).try_for_each(|_| {
+                match http::get_from(front.http(), &front.setup.host("z"), "/")? {
+                    response if response.body == BODY => Ok(()),
+                    response if scheme != Scheme::Http && response.header("location").is_some() => {
+                        Ok(())
+                    }
+                    response => Err(format!("{}\n{}", response.status, front.process.tail())),
                 }
-                response => Err(format!("{}\n{}", response.status, front.process.tail())),
             })
         })?;
         Ok(front)
@@ -139,6 +145,21 @@ impl Front {
 
     pub(crate) fn https(&self) -> SocketAddr {
         self.setup.https
+    }
+
+    /// The CA of [`Scheme::Acme`].
+    pub(crate) fn pebble(&self) -> Result<&Pebble> {
+        Ok(self.setup.pebble.as_ref().ok_or("there is no CA")?)
+    }
+
+    /// The folder in which muster keeps its proxy's files.
+    pub(crate) fn data(&self) -> PathBuf {
+        self.setup.path("data")
+    }
+
+    /// Hands many routes to muster.
+    pub(crate) async fn register(&self, names: &[String]) -> Result<()> {
+        self.setup.register(names).await
     }
 
     /// Hands a new route to the proxy.
@@ -172,6 +193,7 @@ struct Setup {
     control: SocketAddr,
     /// For [`HOST`]. With it, the routes are served over HTTPS.
     certificate: Option<Pair>,
+    pebble: Option<Pebble>,
     backend: Nginx,
     folder: TempDir,
 }
@@ -199,6 +221,8 @@ impl Setup {
             https,
             control,
             certificate,
+            pebble: (scheme == Scheme::Acme)
+                .then(|| Pebble::start(Release::Newest, http.port(), &json!({}))),
             backend: Nginx::start(&folder.path().join("backend"), BACKEND, port::free()),
             folder,
         })
@@ -206,6 +230,13 @@ impl Setup {
 
     fn path(&self, name: impl AsRef<Path>) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    fn host(&self, name: &str) -> String {
+        match &self.pebble {
+            Some(_) => format!("{name}.{PUBLIC_DOMAIN}"),
+            None => format!("{name}.test"),
+        }
     }
 
     fn muster(&self, command: &mut Command, proxy: &str) {
@@ -216,6 +247,14 @@ impl Setup {
         if self.certificate.is_some() {
             command.arg("--proxy-certs").arg(self.path("certs"));
         }
+        if let Some(pebble) = &self.pebble {
+            command.args([
+                "--acme=ann@example.com",
+                "--acme-directory",
+                &pebble.directory(),
+            ]);
+            command.arg("--acme-ca").arg(pebble.api_ca());
+        }
     }
 
     async fn register(&self, names: &[String]) -> Result<()> {
@@ -224,6 +263,7 @@ impl Setup {
             let put = |name: &String| RequestOp {
                 request: Some(Request::RequestPut(registration(
                     name,
+                    &self.host(name),
                     self.backend.address(),
                 ))),
             };
@@ -296,6 +336,15 @@ impl Setup {
             apps["tls"] =
                 json!({"certificates": {"load_files": files}, "disable_ocsp_stapling": true});
         }
+        if let Some(pebble) = &self.pebble {
+            let challenges = json!({"tls-alpn": {"disabled": true}, "bind_host": "127.0.0.1"});
+            let issuer = json!({"module": "acme", "ca": pebble.directory(), "test_ca": pebble.directory(), "email": "ann@example.com",
+                "trusted_roots_pem_files": [pebble.api_ca()], "challenges": challenges});
+            apps = json!({
+                "http": {"http_port": self.http.port(), "https_port": self.https.port(), "servers": {"web": {"listen": [self.https], "routes": routes}}},
+                "tls": {"automation": {"policies": [{"issuers": [issuer]}]}, "disable_ocsp_stapling": true},
+            });
+        }
         let config = json!({"admin": {"listen": self.control}, "apps": apps});
         std::fs::write(self.path("caddy.json"), config.to_string())?;
         command
@@ -307,7 +356,7 @@ impl Setup {
 
     fn caddy_route(&self, name: &str) -> Value {
         json!({
-            "match": [{"host": [format!("{name}.test")]}],
+            "match": [{"host": [self.host(name)]}],
             "handle": [{"handler": "reverse_proxy", "upstreams": [{"dial": self.backend.address()}]}],
             "terminal": true,
         })
@@ -327,14 +376,14 @@ impl Setup {
     }
 }
 
-/// The put that registers a service with one instance and the route `NAME.test`.
-pub(crate) fn registration(name: &str, instance: SocketAddr) -> PutRequest {
+/// The put that registers a service with one instance and a route for `host`.
+pub(crate) fn registration(name: &str, host: &str, instance: SocketAddr) -> PutRequest {
     let address = instance.ip();
     let record = json!({
         "version": 1, "id": name, "instance": name, "name": name, "node": "n", "state": "up",
         "address": address, "addresses": [{"address": address, "family": "ipv4"}],
         "port": instance.port(), "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "tags": [], "meta": {},
-        "routes": [{"host": format!("{name}.test"), "path": "/"}], "updated_at": "2026-01-01T00:00:00.000Z",
+        "routes": [{"host": host, "path": "/"}], "updated_at": "2026-01-01T00:00:00.000Z",
     });
     PutRequest {
         key: format!("/services/{name}/{name}").into(),

@@ -62,6 +62,10 @@ pub(crate) enum Metric {
     Held,
     /// New requests that succeed meanwhile.
     Answered,
+    /// Orders that the CA accepted.
+    Orders,
+    /// How often the proxy's configuration was replaced.
+    Configurations,
 }
 
 impl Metric {
@@ -70,7 +74,9 @@ impl Metric {
             Self::PerSecond => "/s",
             Self::MedianMs | Self::P99Ms | Self::StartMs => " ms",
             Self::OverFloor | Self::OverSeparateFloor | Self::OverOneRoute => " ×",
-            Self::Held | Self::Answered => return format!("{value:.0}"),
+            Self::Held | Self::Answered | Self::Orders | Self::Configurations => {
+                return format!("{value:.0}");
+            }
             Self::CpuUs => " µs",
             Self::ResidentMib => " MiB",
             Self::GeneratorCores => " cores",

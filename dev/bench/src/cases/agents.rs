@@ -122,7 +122,7 @@ impl Services {
         self.changes += 1;
         let name = format!("s{:05}", self.changes % self.count);
         let address = Ipv4Addr::from((10 << 24) + self.changes as u32);
-        let request = registration(&name, (address, 80).into());
+        let request = registration(&name, &format!("{name}.test"), (address, 80).into());
         self.writer.call::<()>(PUT, &request).await?;
         Ok((name, address))
     }

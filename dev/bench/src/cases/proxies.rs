@@ -54,7 +54,7 @@ fn measure(args: &Args, front: &Front, scheme: Scheme) -> Result<Figures> {
 fn h2load(front: &Front, scheme: Scheme, duration_ms: u64) -> Result<f64> {
     let (scheme, address) = match scheme {
         Scheme::Http => ("http", front.http()),
-        Scheme::Https => ("https", front.https()),
+        Scheme::Https | Scheme::Acme => ("https", front.https()),
     };
     let mut command = Command::new("h2load");
     command.args(["--h1", "--clients=32"]).args([
