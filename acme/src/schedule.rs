@@ -13,10 +13,11 @@ pub(crate) const WEEK: i64 = 7 * DAY;
 
 /// Waits after consecutive failures: four attempts in the first hour, where Let's Encrypt allows five. Later it is one a
 /// day, which never pauses the account.
-const ORDER_RETRIES: [i64; 8] = [
+const ORDER_RETRIES: [i64; 9] = [
+    15,
     2 * MINUTE,
-    10 * MINUTE,
-    30 * MINUTE,
+    15 * MINUTE,
+    45 * MINUTE,
     HOUR,
     2 * HOUR,
     4 * HOUR,

@@ -19,6 +19,8 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 /// For a user's own proxy, whose address we do not know.
 const BLIND_WAIT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Good answers in a row. After a reload, a worker with the earlier routes still accepts connections for a moment.
+const ANSWERS_MIN: usize = 5;
 const POLL_FIRST: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(500);
 
@@ -68,9 +70,16 @@ async fn answers(address: SocketAddr, name: &str, answer: &str) -> bool {
         "{CHALLENGE_PATH}{}",
         answer.split('.').next().unwrap_or_default()
     );
-    let (client, headers) = (Client::with_tls(target, None), HeaderMap::new());
-    let response = client.send_timeout(Method::GET, &path, &headers, Bytes::new(), REQUEST_TIMEOUT);
-    response
-        .await
-        .is_ok_and(|response| response.body.trim_ascii() == answer.as_bytes())
+    for _ in 0..ANSWERS_MIN {
+        // A new connection each time, which any worker may accept.
+        let (client, headers) = (Client::with_tls(target.clone(), None), HeaderMap::new());
+        let response = client
+            .send_timeout(Method::GET, &path, &headers, Bytes::new(), REQUEST_TIMEOUT)
+            .await;
+        if !response.is_ok_and(|response| response.body.trim_ascii() == answer.as_bytes()) {
+            return false;
+        }
+        sleep(POLL_FIRST).await;
+    }
+    true
 }

@@ -354,7 +354,7 @@ fn peer_a_certificate_of_160_hours_is_renewed_in_the_window_that_the_ca_sets() {
     let window = json!({"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}});
     let body =
         json!({"Certificate": first.to_pem(), "ARIResponse": window.to_string()}).to_string();
-    let url = format!("https://{}/set-renewal-info/", host.pebble.address);
+    let url = format!("https://{}/set-renewal-info/", host.pebble.management);
     host.pebble.curl(&url, &["--data", &body]).unwrap();
     // Instead of waiting six hours for the next question.
     order["ask_at"] = 0.into();

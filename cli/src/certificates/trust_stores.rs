@@ -106,8 +106,8 @@ pub(super) fn remove() -> Vec<Outcome> {
         // Otherwise Debian leaves its links to the removed file.
         let flags = (update == SYSTEMS[0].1).then_some("--fresh");
         for file in entries(folder).filter(is_own) {
-            let removed =
-                run(as_root("rm").arg(&file), "").and_then(|_| run(&mut as_root(update), ""));
+            let removed = run(as_root("rm").arg(&file), "")
+                .and_then(|_| run(as_root(update).args(flags), ""));
             outcomes.push((file.display().to_string(), removed.map(drop)));
         }
     }

@@ -152,11 +152,6 @@ impl Front {
         Ok(self.setup.pebble.as_ref().ok_or("there is no CA")?)
     }
 
-    /// The folder in which muster keeps its proxy's files.
-    pub(crate) fn data(&self) -> PathBuf {
-        self.setup.path("data")
-    }
-
     /// Hands many routes to muster.
     pub(crate) async fn register(&self, names: &[String]) -> Result<()> {
         self.setup.register(names).await

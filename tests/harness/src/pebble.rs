@@ -26,7 +26,7 @@ pub struct Pebble {
     pub identity: Pair,
     /// Where the DNS server takes records.
     pub dns: SocketAddr,
-    management: SocketAddr,
+    pub management: SocketAddr,
     process: Process,
     _dns_server: Process,
     folder: TempDir,

@@ -51,13 +51,19 @@ fn an_imported_certificate_is_served_instead_of_an_order_until_it_is_deleted() {
 const TRUST: &str = r#"set -e
 mkdir certs; mount --bind certs /etc/ssl/certs
 for folder in /usr/local/share/ca-certificates /usr/share/ca-certificates /etc/ca-certificates/update.d; do mount -t tmpfs none $folder; done
+cp "$OTHER_CA" /usr/local/share/ca-certificates/other.crt
 mkdir -p .mozilla/firefox/a.default; certutil -N --empty-password -d sql:.mozilla/firefox/a.default
 visit() {
     curl -s --noproxy '*' "$URL" | grep -q greeter && echo "$1: curl accepts" || echo "$1: curl refuses"
-    chromium --headless --no-sandbox --disable-gpu --disable-quic --no-first-run --disable-background-networking --no-proxy-server \
-        --disable-component-update --disable-sync --user-data-dir="$PWD/$1" --dump-dom "$URL" >page 2>errors || true
+    # Chromium aborts a load when an interface or its own verifier changes.
+    for _ in 1 2 3 4 5; do
+        chromium --headless --no-sandbox --disable-gpu --disable-quic --no-first-run --disable-background-networking --no-proxy-server \
+            --disable-component-update --disable-sync --user-data-dir="$PWD/$1" --dump-dom "$URL" >page 2>errors || true
+        grep -q 'failed: net::ERR_.*_CHANGED' errors || break
+    done
+    tail -n 3 errors >&2
     grep -q greeter page && echo "$1: Chromium accepts"
-    grep -q ERR_CERT_AUTHORITY_INVALID page && echo "$1: Chromium warns"
+    grep -q ERR_CERT_AUTHORITY_INVALID errors && echo "$1: Chromium warns"
     echo "$1: Firefox has $(certutil -L -d sql:.mozilla/firefox/a.default | grep -c muster)"
 }
 "$0" certs trust >said; "$0" certs trust >said; visit trusted
@@ -83,7 +89,10 @@ fn curl_and_chromium_accept_a_local_name_only_while_the_ca_is_trusted() {
         "URL",
         format!("https://hello.localhost:{}/", host.https.port()),
     );
-    let output = command.output().unwrap();
+    let output = command
+        .env("OTHER_CA", host.pebble.root())
+        .output()
+        .unwrap();
     let expected = "trusted: curl accepts\ntrusted: Chromium accepts\ntrusted: Firefox has 1\n\
                     untrusted: curl refuses\nuntrusted: Chromium warns\nuntrusted: Firefox has 0\n";
     assert_eq!(

@@ -131,7 +131,8 @@ fn a_name_that_points_elsewhere_is_explained_once_and_renewed_on_request() {
     claim(&host.store, "shop", &[SHOP, "good.example.com"]);
     host.serves("good.example.com");
     let reason = "the CA cannot reach port 80 of this name";
-    assert!(host.problem(SHOP, reason)["next_attempt"].is_string());
+    host.problem(SHOP, reason);
+    host.row(SHOP, |row| row["next_attempt"].is_string());
     assert_eq!(http::get_from(host.http, SHOP, "/").unwrap().status, 200);
     prints(&host.store, &["explain", SHOP], 1, &[reason]);
     let doctor = std::process::Command::new(super::MUSTER)
@@ -146,10 +147,8 @@ fn a_name_that_points_elsewhere_is_explained_once_and_renewed_on_request() {
     );
     let (status, text) = host.certs(&["renew", SHOP]);
     assert!(status == 1 && text.contains(reason), "{text}");
-    assert_eq!(
-        (host.running().lines_with(reason), host.pebble.counts()),
-        (1, (3, 1))
-    );
+    assert_eq!(host.running().lines_with(reason), 1);
+    let (orders, _) = host.pebble.counts();
     host.pebble.point(SHOP, "127.0.0.1");
     for _ in 0..2 {
         let (status, text) = host.certs(&["renew", "Shop.Example.com"]);
@@ -158,7 +157,7 @@ fn a_name_that_points_elsewhere_is_explained_once_and_renewed_on_request() {
             "{text}"
         );
     }
-    assert_eq!(host.pebble.counts(), (5, 3));
+    assert_eq!(host.pebble.counts(), (orders + 2, 3));
     let (status, text) = host.certs(&["renew", "other.example.com"]);
     assert!(status == 1 && text.contains("no route needs"), "{text}");
 }

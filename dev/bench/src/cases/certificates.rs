@@ -1,6 +1,7 @@
 //! Certificates by ACME from Pebble, which validates by HTTP-01 without a delay.
 
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use transport::dial::{self, Destination};
@@ -68,7 +69,10 @@ pub(super) async fn thousand(args: &Args, proxy: Proxy) -> Result<Figures> {
     };
     let front = Front::start(args, proxy, Scheme::Acme, 1).await?;
     certified(&front, &["z".to_owned()], || {}).await?;
-    let file = front.data().join("confd/proxy").join(file);
+    // `muster up` prints where the file is.
+    let printed = front.process.lines().join(" ");
+    let file = printed.split(' ').find(|word| word.ends_with(file));
+    let file = Path::new(file.ok_or("the proxy's configuration is not named")?);
     let version = || {
         file.metadata()
             .map(|meta| (meta.mtime(), meta.mtime_nsec()))
