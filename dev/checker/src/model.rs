@@ -271,16 +271,15 @@ impl Model {
 
     /// Whether all compares of a transaction hold at a revision.
     fn holds(&self, txn: &TxnRequest, revision: i64) -> bool {
-        let holds = |compare: &Compare| {
-            let found = self.pairs(&compare.keys, revision);
+        let holds_for = |compare: &Compare, found: Option<&KeyValue>| {
             let missing = KeyValue::default();
-            let stored = found.first().unwrap_or(&missing);
+            let stored = found.unwrap_or(&missing);
             let order = match &compare.target {
                 CompareTarget::Version(given) => stored.version.cmp(given),
                 CompareTarget::Create(given) => stored.create_revision.0.cmp(given),
                 CompareTarget::Mod(given) => stored.mod_revision.0.cmp(given),
                 CompareTarget::Lease(given) => stored.lease.0.cmp(given),
-                CompareTarget::Value(_) if found.is_empty() => return false,
+                CompareTarget::Value(_) if found.is_none() => return false,
                 CompareTarget::Value(given) => stored.value.cmp(given),
             };
             match compare.relation {
@@ -290,7 +289,10 @@ impl Model {
                 Relation::NotEqual => order.is_ne(),
             }
         };
-        txn.compare.iter().all(holds)
+        txn.compare.iter().all(|compare| {
+            let found = self.pairs(&compare.keys, revision);
+            holds_for(compare, found.first()) && found.iter().all(|kv| holds_for(compare, Some(kv)))
+        })
     }
 
     fn txn(&mut self, txn: &TxnRequest, events: &mut Vec<Event>) -> Result<TxnReply, Refusal> {

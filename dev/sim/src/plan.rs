@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) segment_bytes: u64,
     /// Bytes of a part of a snapshot that goes to another member.
     pub(crate) snapshot_part_bytes: usize,
+    /// Keys that a long read or command visits per turn.
+    pub(crate) step_keys: usize,
     /// Mean time between two membership requests of the operator; 0 = no operator.
     pub(crate) change_every: Time,
     /// Disks may be lost permanently, and their members are removed.
@@ -148,6 +150,7 @@ impl Plan {
                 0
             },
             snapshot_part_bytes: [100, 1_000, 256 << 10][rng.place(3)],
+            step_keys: [1, 5, 40, 16_384][rng.place(4)],
             losses: rng.once_in(2),
             wipes: rng.once_in(2),
             majority_loss: rng.once_in(8),

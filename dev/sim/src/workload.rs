@@ -115,10 +115,13 @@ fn put(
     }
 }
 
-/// Deletes one key by a range that no other delete has: its end names the operation and sorts before
-/// every other key.
+/// Deletes one key, or sometimes all from it on, by a range that no other delete has: its end names the operation.
 fn delete(key: Bytes, number: usize, prev_kv: bool) -> DeleteRequest {
-    let mut end = key.to_vec();
+    let mut end = if number.is_multiple_of(8) {
+        b"l".to_vec()
+    } else {
+        key.to_vec()
+    };
     end.push(0);
     end.extend_from_slice(number.to_string().as_bytes());
     DeleteRequest {
@@ -144,7 +147,11 @@ fn compare(rng: &mut Rng, key: Bytes, revision: i64) -> Compare {
         Relation::Less,
     ];
     Compare {
-        keys: KeyRange::single(key),
+        keys: if rng.once_in(4) {
+            all()
+        } else {
+            KeyRange::single(key)
+        },
         relation: relations[rng.place(4)],
         target,
     }

@@ -61,6 +61,8 @@ pub(crate) struct World {
     streams: BTreeMap<StreamId, usize>,
     streams_made: u64,
     workload: Workload,
+    /// For each unanswered read of several keys: its member's applied index and last answered revision when it arrived.
+    arrivals: BTreeMap<usize, (u64, i64)>,
     pub(crate) history: History,
     pub(crate) reference: Reference,
     pub(crate) memberships: Memberships,
@@ -126,6 +128,7 @@ impl World {
             logs: Logs::default(),
             states: States::default(),
             leases: lease::Renewals::default(),
+            arrivals: BTreeMap::new(),
             quiet: false,
             faults: 0,
             transfers: 0,
@@ -155,6 +158,7 @@ impl World {
             catch_up_entries: self.plan.catch_up_entries,
             progress_ms: 3_000,
             snapshot_part_bytes: self.plan.snapshot_part_bytes,
+            step_keys: self.plan.step_keys,
             // More membership changes overlap with faults if they need not wait for stable connections.
             stable_elections: 0,
             admission_check: self.bug != Some(Bug::WipedComesBack),

@@ -1,9 +1,11 @@
 //! Applies commands to the keyspace, leases, alarms and members.
 //!
 //! Each command is validated, executed, committed as a revision if it changed keys, and answered here. Storage is in
-//! `mvcc`; transaction semantics are in `txn`.
+//! `mvcc`; transaction semantics are in `txn`. Commands that may touch many keys are in `steps`.
 
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use crate::Machine;
 use crate::alarm::{Alarm, AlarmKind};
@@ -14,8 +16,9 @@ use crate::lease::Leases;
 use crate::mvcc::Keyspace;
 use crate::quota;
 use crate::reply::{Applied, DeleteReply, Event, PutReply, Reply};
-use crate::request::{DeleteRequest, KeyRange, PutRequest, TxnRequest};
+use crate::request::{DeleteRequest, PutRequest, TxnRequest};
 use crate::revision::{Index, LeaseId, Revision};
+use crate::steps::LongWrite;
 use crate::txn;
 
 /// The state that a write modifies, and the events it produces.
@@ -51,22 +54,24 @@ impl Writes<'_> {
         PutReply { prev }
     }
 
+    /// Executes the delete of a single key.
     pub(crate) fn delete(&mut self, delete: &DeleteRequest) -> DeleteReply {
-        let events = self.keyspace.delete(&delete.keys);
-        for prev in events.iter().filter_map(|event| event.prev.as_ref()) {
-            self.leases.attach(&prev.key, prev.lease, LeaseId::NONE);
+        let mut reply = DeleteReply::default();
+        if self.keyspace.exists(&delete.keys.start) {
+            self.delete_key(delete.keys.start.clone(), delete.prev_kv, &mut reply);
         }
-        let deleted = events.len() as u64;
-        let prev = if delete.prev_kv {
-            events
-                .iter()
-                .filter_map(|event| event.prev.clone())
-                .collect()
-        } else {
-            Vec::new()
-        };
-        self.events.extend(events);
-        DeleteReply { deleted, prev }
+        reply
+    }
+
+    /// Deletes an existing key and adds it to `reply`.
+    pub(crate) fn delete_key(&mut self, key: Bytes, prev_kv: bool, reply: &mut DeleteReply) {
+        let event = self.keyspace.delete(key);
+        reply.deleted += 1;
+        if let Some(prev) = &event.prev {
+            self.leases.attach(&prev.key, prev.lease, LeaseId::NONE);
+            reply.prev.extend(prev_kv.then(|| prev.clone()));
+        }
+        self.events.push(event);
     }
 }
 
@@ -76,9 +81,15 @@ impl Machine {
     /// # Panics
     /// If `index` is not above [`Machine::applied`]. Applying an entry twice would corrupt the state.
     pub fn apply(&mut self, index: Index, command: Command) -> Applied {
+        if LongWrite::is_needed(&command) {
+            return LongWrite::begin(self, index, command).finish(self);
+        }
         self.skip_entry(index);
         let mut events = Vec::new();
-        let reply = self.authorize_and_run(command, &mut events);
+        let reply = match self.authorized(command) {
+            Ok(command) => self.run(command, &mut events),
+            Err(refusal) => Err(refusal),
+        };
         let revision = self.keyspace.revision();
         if !events.is_empty() {
             self.running_checksum.update(revision, &events);
@@ -90,30 +101,27 @@ impl Machine {
         }
     }
 
-    /// Authorizes the command's actor, then runs the command.
-    fn authorize_and_run(
-        &mut self,
-        command: Command,
-        events: &mut Vec<Event>,
-    ) -> Result<Reply, Refusal> {
+    /// Authorizes the command's actor, and returns the command without it.
+    #[inline]
+    pub(crate) fn authorized(&self, command: Command) -> Result<Command, Refusal> {
         let (actor, command) = match command {
             Command::As { actor, command } => (Some(actor), *command),
             command => (None, command),
         };
         self.authorize(actor.as_ref(), Access::Command(&command))?;
-        self.run(command, events)
+        Ok(command)
     }
 
     fn run(&mut self, command: Command, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
         match command {
             // A log never contains a nested `As`.
-            Command::As { command, .. } => self.run(*command, events),
+            Command::As { .. } => Err(Refusal::PermissionDenied),
             Command::Put(put) => self.put(&put, events),
             Command::Delete(delete) => self.delete(&delete, events),
             Command::Txn(txn) => self.txn(&txn, events),
             Command::Compact { revision } => self.compact(revision),
             Command::LeaseGrant { id, ttl_seconds } => self.lease_grant(id, ttl_seconds),
-            Command::LeaseRevoke { id, term } => self.lease_revoke(id, term, events),
+            Command::LeaseRevoke { .. } => unreachable!("a revoke is applied in steps"),
             Command::LeaseCheckpoint { remaining, term } => {
                 self.leases.check_term(term)?;
                 self.leases.checkpoint(&remaining);
@@ -189,10 +197,7 @@ impl Machine {
 
     fn txn(&mut self, txn: &TxnRequest, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
         self.check_not_corrupt()?;
-        if quota::has_put(&txn.success) || quota::has_put(&txn.failure) {
-            let cost = quota::ops_cost(&txn.success).max(quota::ops_cost(&txn.failure));
-            self.check_space(cost)?;
-        }
+        self.check_txn_space(txn)?;
         let chosen = txn::choose(txn, &self.keyspace);
         txn::check(&chosen, &self.keyspace, &self.leases)?;
         let mut reply = txn::run(&chosen, &mut self.writes(events))?;
@@ -214,31 +219,7 @@ impl Machine {
         Ok(Reply::LeaseGrant { id, ttl_seconds })
     }
 
-    fn lease_revoke(
-        &mut self,
-        id: LeaseId,
-        term: u64,
-        events: &mut Vec<Event>,
-    ) -> Result<Reply, Refusal> {
-        self.check_not_corrupt()?;
-        if self.leases.get(id).is_none() {
-            return Err(Refusal::LeaseNotFound);
-        }
-        self.leases.check_term(term)?;
-        let keys = self.leases.keys(id);
-        let mut writes = self.writes(events);
-        for key in keys {
-            writes.delete(&DeleteRequest {
-                keys: KeyRange::single(key),
-                prev_kv: false,
-            });
-        }
-        self.keyspace.commit();
-        self.leases.remove(id);
-        Ok(Reply::LeaseRevoke)
-    }
-
-    fn writes<'a>(&'a mut self, events: &'a mut Vec<Event>) -> Writes<'a> {
+    pub(crate) fn writes<'a>(&'a mut self, events: &'a mut Vec<Event>) -> Writes<'a> {
         Writes {
             keyspace: &mut self.keyspace,
             leases: &mut self.leases,
@@ -253,6 +234,15 @@ impl Machine {
         } else {
             Ok(())
         }
+    }
+
+    /// Fails if the puts of the larger branch do not fit.
+    pub(crate) fn check_txn_space(&self, txn: &TxnRequest) -> Result<(), Refusal> {
+        if quota::has_put(&txn.success) || quota::has_put(&txn.failure) {
+            let cost = quota::ops_cost(&txn.success).max(quota::ops_cost(&txn.failure));
+            self.check_space(cost)?;
+        }
+        Ok(())
     }
 
     /// Fails if a NOSPACE alarm is raised or `cost` more bytes would reach the quota.

@@ -92,9 +92,12 @@ impl RunningChecksum {
 
     /// Adds the events of the next revision to the checksum.
     pub(crate) fn update(&mut self, revision: Revision, events: &[Event]) {
-        let digest = events.iter().fold(self.point.digest, fold);
-        let digest = mix(digest ^ revision.0.cast_unsigned());
-        self.push(revision, digest);
+        self.commit(revision, events.iter().fold(self.point.digest, fold));
+    }
+
+    /// Ends the next revision. `digest` is the current one with the revision's events added by [`fold`].
+    pub(crate) fn commit(&mut self, revision: Revision, digest: u64) {
+        self.push(revision, mix(digest ^ revision.0.cast_unsigned()));
     }
 
     fn push(&mut self, revision: Revision, digest: u64) {
@@ -232,7 +235,7 @@ impl Checksum {
 }
 
 /// Adds an event to the digest. Its metadata is included because it reflects this member's earlier state of the key.
-fn fold(digest: u64, event: &Event) -> u64 {
+pub(crate) fn fold(digest: u64, event: &Event) -> u64 {
     let kv = &event.kv;
     let mut head = [0; 33];
     let numbers = [

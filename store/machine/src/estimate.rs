@@ -5,34 +5,13 @@
 
 use std::ops::ControlFlow;
 
-use crate::Machine;
-use crate::mvcc::Keyspace;
+use crate::mvcc::{Keyspace, Readable, Walk};
 use crate::reply::KeyValue;
-use crate::request::{RangeRequest, TxnOp, TxnRequest};
+use crate::request::{KeyRange, RangeRequest, TxnOp, TxnRequest};
+use crate::steps::OPERATION_COST;
 
 /// Overhead per pair: its slot in the response and in the list that the response is built from.
 pub const PAIR_BYTES: u64 = 256;
-
-/// Sums the sizes of pairs until the total reaches `limit`.
-pub(crate) struct SizeCounter {
-    bytes: u64,
-    limit: u64,
-}
-
-impl SizeCounter {
-    pub(crate) fn add(&mut self, kv: &KeyValue) -> ControlFlow<()> {
-        self.bytes = self.bytes.saturating_add(kv.weight());
-        if self.bytes < self.limit {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    }
-
-    const fn reached_limit(&self) -> bool {
-        self.bytes >= self.limit
-    }
-}
 
 impl KeyValue {
     /// Returns the bytes that this pair occupies in a response.
@@ -42,47 +21,106 @@ impl KeyValue {
     }
 }
 
-impl Machine {
-    /// Estimates the bytes of the pairs in the response to `txn`, for the larger branch and the current state. Stops
-    /// counting at `limit`. Includes pairs that a sort or filter later removes, because they are loaded first. Ignores
-    /// the transaction's own writes.
-    #[must_use]
-    pub fn estimate_txn_size(&self, txn: &TxnRequest, limit: u64) -> u64 {
-        estimate(&self.keyspace, txn, limit)
+/// Sums the pairs in the response to a transaction, for its larger branch. Includes pairs that a sort or filter later
+/// removes, because they are loaded first. Ignores the transaction's own writes.
+#[derive(Debug)]
+pub(crate) struct Estimate {
+    began: Readable,
+    /// Counting stops at this many bytes.
+    limit: u64,
+    /// The sum along the current path through the branches.
+    bytes: u64,
+    /// Last first.
+    tasks: Vec<Task>,
+    /// The range in progress, and how many of its pairs may still be loaded.
+    running: Option<(Walk, usize)>,
+}
+
+#[derive(Debug)]
+enum Task {
+    Operation(TxnOp),
+    /// The failure branch, which starts from the same sum as the success branch.
+    Failure {
+        ops: Vec<TxnOp>,
+        bytes: u64,
+    },
+    /// Both branches are summed; holds the sum after the success branch.
+    Larger(u64),
+}
+
+impl Estimate {
+    pub(crate) fn new(txn: TxnRequest, limit: u64, began: Readable) -> Self {
+        Self {
+            began,
+            limit,
+            bytes: 0,
+            tasks: vec![Task::Operation(TxnOp::Txn(txn))],
+            running: None,
+        }
     }
-}
 
-fn estimate(keyspace: &Keyspace, txn: &TxnRequest, limit: u64) -> u64 {
-    let branch = |ops: &[TxnOp]| {
-        let mut counter = SizeCounter { bytes: 0, limit };
-        for op in ops {
-            if counter.reached_limit() {
-                break;
+    /// Continues while `budget` lasts, and returns the sum once it is complete or has reached the limit.
+    pub(crate) fn step(&mut self, keyspace: &Keyspace, budget: &mut usize) -> Option<u64> {
+        loop {
+            if let Some((walk, left)) = &mut self.running {
+                let ended = walk.step(keyspace, budget, |kv| {
+                    *left -= 1;
+                    self.bytes = self.bytes.saturating_add(kv.weight());
+                    if *left == 0 || self.bytes >= self.limit {
+                        ControlFlow::Break(())
+                    } else {
+                        ControlFlow::Continue(())
+                    }
+                });
+                if !ended {
+                    return None;
+                }
+                self.running = None;
             }
-            estimate_op(keyspace, op, &mut counter);
+            if self.bytes >= self.limit || self.tasks.is_empty() {
+                return Some(self.bytes);
+            }
+            if *budget == 0 {
+                return None;
+            }
+            *budget = budget.saturating_sub(OPERATION_COST);
+            match self.tasks.pop()? {
+                Task::Operation(op) => self.begin(op),
+                Task::Failure { ops, bytes } => {
+                    self.tasks.push(Task::Larger(self.bytes));
+                    self.bytes = bytes;
+                    self.queue(ops);
+                }
+                Task::Larger(bytes) => self.bytes = self.bytes.max(bytes),
+            }
         }
-        counter.bytes
-    };
-    branch(&txn.success).max(branch(&txn.failure))
-}
+    }
 
-fn estimate_op(keyspace: &Keyspace, op: &TxnOp, counter: &mut SizeCounter) {
-    match op {
-        TxnOp::Range(range) => keyspace.estimate_size(range, counter),
-        TxnOp::Put(put) if put.prev_kv => {
-            if let Some(kv) = keyspace.get(&put.key) {
-                let _ = counter.add(&kv);
+    fn begin(&mut self, op: TxnOp) {
+        let range = match op {
+            TxnOp::Range(range) => range,
+            TxnOp::Put(put) if put.prev_kv => RangeRequest::latest(KeyRange::single(put.key)),
+            TxnOp::Delete(delete) if delete.prev_kv => RangeRequest::latest(delete.keys),
+            TxnOp::Put(_) | TxnOp::Delete(_) => return,
+            TxnOp::Txn(nested) => {
+                self.tasks.push(Task::Failure {
+                    ops: nested.failure,
+                    bytes: self.bytes,
+                });
+                return self.queue(nested.success);
             }
+        };
+        let pairs = range.walk_limit(false);
+        // A range that would be refused adds nothing.
+        if pairs > 0 && self.began.check(range.revision).is_ok() {
+            let mut walk = Walk::new(range.keys.clone(), range.revision_or(self.began.revision));
+            walk.descends = range.descends();
+            self.running = Some((walk, pairs));
         }
-        TxnOp::Delete(delete) if delete.prev_kv => {
-            keyspace.estimate_size(&RangeRequest::latest(delete.keys.clone()), counter);
-        }
-        TxnOp::Put(_) | TxnOp::Delete(_) => {}
-        TxnOp::Txn(nested) => {
-            let left = counter.limit.saturating_sub(counter.bytes);
-            counter.bytes = counter
-                .bytes
-                .saturating_add(estimate(keyspace, nested, left));
-        }
+    }
+
+    fn queue(&mut self, ops: Vec<TxnOp>) {
+        self.tasks
+            .extend(ops.into_iter().rev().map(Task::Operation));
     }
 }

@@ -5,12 +5,14 @@
 //! map as its key index and `lease` for attached keys; it knows nothing about revisions.
 
 mod packed;
+mod tally;
 #[cfg(test)]
 mod tests;
 
 use std::ops::ControlFlow;
 
 use packed::PackedKeys;
+pub(crate) use tally::Tally;
 
 /// Maximum entries per leaf and children per inner node. A leaf of 64 short keys is a few KiB, so shifting it on insert
 /// costs no more than the lookup's cache misses. A million keys need four levels.
@@ -23,7 +25,7 @@ const FANOUT_LOW: usize = FANOUT_MAX / 4;
 /// Capacity increment for a leaf's values; see `packed`.
 const VALUES_STEP: usize = 16;
 
-/// An entry's contribution to [`KeyMap::weight_below`].
+/// An entry's contribution to [`KeyMap::weight`].
 pub(crate) trait Weighted {
     /// Returns 0 or 1.
     fn weight(&self) -> u64;
@@ -40,6 +42,8 @@ impl Weighted for () {
 pub(crate) struct KeyMap<V> {
     root: Node<V>,
     weight: u64,
+    /// The latest time of any update.
+    changed: i64,
 }
 
 #[derive(Clone)]
@@ -66,9 +70,11 @@ struct Child<V> {
     node: Node<V>,
     /// Total weight of the subtree.
     weight: u64,
+    /// No entry of the subtree has changed its weight after this time.
+    changed: i64,
 }
 
-/// The result of splitting a full node: the new right sibling and its lower bound.
+/// The result of splitting a full node: the new right sibling and its lower bound. The parent sets its `changed`.
 struct Split<V> {
     bound: Vec<u8>,
     right: Child<V>,
@@ -79,6 +85,7 @@ impl<V: Weighted + Default> KeyMap<V> {
         Self {
             root: Node::Leaf(Box::new(Leaf::empty())),
             weight: 0,
+            changed: 0,
         }
     }
 
@@ -106,12 +113,26 @@ impl<V: Weighted + Default> KeyMap<V> {
     /// Inserts, updates or removes the entry for `key`. `change` receives the current value and modifies it in place;
     /// `None` means absent.
     pub(crate) fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut Option<V>) -> R) -> R {
-        let (result, split) = self.root.update(key, true, &mut self.weight, change);
-        if let Some(split) = split {
+        self.update_at(key, self.changed, change)
+    }
+
+    /// Like [`KeyMap::update`], and records a change of weight under `time` for [`KeyMap::tally`].
+    pub(crate) fn update_at<R>(
+        &mut self,
+        key: &[u8],
+        time: i64,
+        change: impl FnOnce(&mut Option<V>) -> R,
+    ) -> R {
+        self.changed = self.changed.max(time);
+        let weight = &mut self.weight;
+        let (result, split) = self.root.update(key, self.changed, true, weight, change);
+        if let Some(mut split) = split {
+            split.right.changed = self.changed;
             let left = std::mem::replace(&mut self.root, Node::Leaf(Box::new(Leaf::empty())));
             let left = Child {
                 node: left,
                 weight: self.weight - split.right.weight,
+                changed: self.changed,
             };
             let mut bounds = PackedKeys::default();
             bounds.insert(0, &split.bound);
@@ -158,28 +179,6 @@ impl<V: Weighted + Default> KeyMap<V> {
     ) {
         let _ = self.root.walk_mut(from, &mut Vec::new(), &mut visit);
     }
-
-    /// Sum of the weights of all keys that sort before `key`.
-    pub(crate) fn weight_below(&self, key: &[u8]) -> u64 {
-        let mut below = 0;
-        let mut node = &self.root;
-        loop {
-            match node {
-                Node::Leaf(leaf) => {
-                    let position = leaf.keys.search(key).unwrap_or_else(|position| position);
-                    return below + leaf.values[..position].iter().map(V::weight).sum::<u64>();
-                }
-                Node::Inner(inner) => {
-                    let position = inner.child_of(key);
-                    below += inner.children[..position]
-                        .iter()
-                        .map(|c| c.weight)
-                        .sum::<u64>();
-                    node = &inner.children[position].node;
-                }
-            }
-        }
-    }
 }
 
 impl<V: Weighted + Default> Node<V> {
@@ -195,13 +194,14 @@ impl<V: Weighted + Default> Node<V> {
     fn update<R>(
         &mut self,
         key: &[u8],
+        time: i64,
         rightmost: bool,
         weight: &mut u64,
         change: impl FnOnce(&mut Option<V>) -> R,
     ) -> (R, Option<Split<V>>) {
         match self {
             Self::Leaf(leaf) => leaf.update(key, rightmost, weight, change),
-            Self::Inner(inner) => inner.update(key, rightmost, weight, change),
+            Self::Inner(inner) => inner.update(key, time, rightmost, weight, change),
         }
     }
 
@@ -376,6 +376,7 @@ impl<V: Weighted + Default> Leaf<V> {
             right: Child {
                 node: Node::Leaf(Box::new(right)),
                 weight,
+                changed: 0,
             },
         }
     }
@@ -393,6 +394,7 @@ impl<V: Weighted + Default> Inner<V> {
     fn update<R>(
         &mut self,
         key: &[u8],
+        time: i64,
         rightmost: bool,
         weight: &mut u64,
         change: impl FnOnce(&mut Option<V>) -> R,
@@ -402,9 +404,15 @@ impl<V: Weighted + Default> Inner<V> {
         let child = &mut self.children[position];
         let before = child.weight;
         let len_before = child.node.len();
-        let (result, split) = child.node.update(key, rightmost, &mut child.weight, change);
+        let (result, split) = child
+            .node
+            .update(key, time, rightmost, &mut child.weight, change);
         *weight = *weight - before + child.weight;
-        if let Some(split) = split {
+        if child.weight != before {
+            child.changed = time;
+        }
+        if let Some(mut split) = split {
+            split.right.changed = child.changed;
             child.weight -= split.right.weight;
             self.bounds.insert(position, &split.bound);
             self.children.insert(position + 1, split.right);
@@ -435,6 +443,7 @@ impl<V: Weighted + Default> Inner<V> {
         let right = Child {
             node: Node::Inner(Box::new(Self { bounds, children })),
             weight,
+            changed: 0,
         };
         Split { bound, right }
     }
@@ -468,6 +477,7 @@ impl<V: Weighted + Default> Inner<V> {
         self.bounds.remove(left);
         let child = &mut self.children[left];
         child.weight += right.weight;
+        child.changed = child.changed.max(right.changed);
         child.node.join(&bound, right.node);
     }
 }

@@ -151,15 +151,20 @@ impl Leases {
 
     /// Keys on the lease, in key order.
     pub(crate) fn keys(&self, id: LeaseId) -> Vec<Bytes> {
+        self.first_keys(id, usize::MAX)
+    }
+
+    /// The first `keys_max` keys on the lease.
+    pub(crate) fn first_keys(&self, id: LeaseId, keys_max: usize) -> Vec<Bytes> {
         let prefix = attachment(id, &[]);
         let mut keys = Vec::new();
         self.attached.walk(&prefix, |attachment, ()| {
             match attachment.strip_prefix(&prefix[..]) {
-                Some(key) => {
+                Some(key) if keys.len() < keys_max => {
                     keys.push(Bytes::copy_from_slice(key));
                     ControlFlow::Continue(())
                 }
-                None => ControlFlow::Break(()),
+                _ => ControlFlow::Break(()),
             }
         });
         keys

@@ -19,6 +19,7 @@ pub mod reply;
 pub mod request;
 pub mod revision;
 pub mod snapshot;
+pub mod steps;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -39,9 +40,10 @@ pub use crate::members::MemberRecord;
 use crate::members::Members;
 use crate::mvcc::Keyspace;
 pub use crate::mvcc::{AUDIT_SUMS, Audit, AuditStep, sum_bounds};
-use crate::reply::{Event, RangeReply, TxnReply};
-use crate::request::{RangeRequest, TxnRequest};
+use crate::reply::{Event, EventCursor, RangeReply, TxnReply};
+use crate::request::{RangeEnd, RangeRequest, TxnRequest};
 use crate::revision::{Index, LeaseId, Revision};
+use crate::steps::{LongRead, ReadReply};
 
 /// A state machine's initial limits. They must be equal on all members, or members would refuse different commands.
 /// Limits stored in a snapshot take precedence.
@@ -94,12 +96,17 @@ impl Machine {
     /// # Panics
     /// If `index` is not above [`Machine::applied`].
     pub fn skip_entry(&mut self, index: Index) {
+        self.assert_applicable(index);
+        self.applied = index;
+    }
+
+    #[inline]
+    fn assert_applicable(&self, index: Index) {
         assert!(
             index > self.applied,
             "cannot apply entry {index} after entry {}",
             self.applied
         );
-        self.applied = index;
     }
 
     /// Returns the index of the last applied or skipped entry; initially 0.
@@ -125,8 +132,14 @@ impl Machine {
     /// `Compacted` or `FutureRevision` for a revision that cannot be read, `Corrupt` while that
     /// alarm is raised.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeReply, Refusal> {
-        self.check_not_corrupt()?;
-        self.keyspace.range(request)
+        if matches!(request.keys.end, RangeEnd::Single) && !self.keyspace.is_dirty() {
+            self.check_not_corrupt()?;
+            return self.keyspace.read_key(request);
+        }
+        match LongRead::range(self, request.clone())?.finish(self)? {
+            ReadReply::Range(reply) => Ok(reply),
+            other => unreachable!("a range was answered with {other:?}"),
+        }
     }
 
     /// Runs a transaction that holds no write: [`TxnRequest::writes`] is false.
@@ -134,6 +147,12 @@ impl Machine {
     /// # Errors
     /// As [`Machine::range`].
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnReply, Refusal> {
+        if request.has_ranges() || self.keyspace.is_dirty() {
+            return match LongRead::txn(self, request.clone())?.finish(self)? {
+                ReadReply::Txn(reply) => Ok(reply),
+                other => unreachable!("a transaction was answered with {other:?}"),
+            };
+        }
         self.check_not_corrupt()?;
         let chosen = txn::choose(request, &self.keyspace);
         txn::check(&chosen, &self.keyspace, &self.leases)?;
@@ -142,22 +161,24 @@ impl Machine {
         Ok(reply)
     }
 
-    /// Calls `visit` with all events of each revision in `from..=to`, oldest first, until it returns false. `from` may
-    /// equal the compacted revision: its events are kept, but without previous values (etcd issues 18089, 19179).
+    /// Calls `visit` with the events from `from` to the end of revision `to`, oldest first. If it refuses one by returning
+    /// false, returns the cursor of that event. `from` may be at the compacted revision: its events are kept, but
+    /// without previous values (etcd issues 18089, 19179).
     ///
     /// # Errors
     /// `Compacted` when `from` lies below the last compaction.
     pub fn events(
         &self,
-        from: Revision,
+        from: EventCursor,
         to: Revision,
-        visit: &mut dyn FnMut(Revision, &[Event]) -> bool,
-    ) -> Result<(), Refusal> {
+        visit: &mut dyn FnMut(Event) -> bool,
+    ) -> Result<Option<EventCursor>, Refusal> {
         self.keyspace.events(from, to, visit)
     }
 
     /// Frees about `records_max` keys and versions (a microsecond each) that compaction made unreachable. Returns true
-    /// when done. Work may also be pending after a restore. Does not affect any response.
+    /// when done. Work may also be pending after a restore. Does not affect any response, unless a read
+    /// [`LongRead::blocks_scrub`].
     pub fn scrub(&mut self, records_max: usize) -> bool {
         self.keyspace.scrub(records_max)
     }
@@ -290,13 +311,10 @@ impl Machine {
     /// # Errors
     /// `Compacted` or `FutureRevision`.
     pub fn hash_kv(&self, revision: Revision) -> Result<(u32, Revision, Revision), Refusal> {
-        self.keyspace.check(revision)?;
-        let at = if revision.0 <= 0 {
-            self.revision()
-        } else {
-            revision
-        };
-        Ok((self.keyspace.hash(at), self.compacted(), at))
+        match LongRead::hash(self, revision)?.finish(self)? {
+            ReadReply::Hash(hash, compacted, hashed) => Ok((hash, compacted, hashed)),
+            other => unreachable!("a hash was answered with {other:?}"),
+        }
     }
 
     /// The running checksum of all changes.

@@ -12,24 +12,26 @@ mod history;
 mod index;
 mod range;
 mod record;
+mod scan;
 mod segment;
 mod select;
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::keymap::KeyMap;
 use crate::reply::{Event, EventKind, KeyValue};
-use crate::request::{KeyRange, RangeEnd};
 use crate::revision::{LeaseId, Revision};
 use account::SizeAccount;
 pub use audit::{AUDIT_SUMS, Audit, AuditStep, sum_bounds};
 use compact::Scrub;
+pub(crate) use hash::Hash;
 use history::History;
 use index::{Version, Versions};
+pub(crate) use range::{Readable, UNCOMMITTED, Walk};
 pub(crate) use record::Record;
+pub(crate) use scan::Scan;
 pub(crate) use segment::Segment;
 
 #[derive(Clone)]
@@ -89,7 +91,7 @@ impl Keyspace {
         let mut count = 0;
         self.index.walk(&[], |_, versions| {
             count += versions.iter().count();
-            ControlFlow::Continue(())
+            std::ops::ControlFlow::Continue(())
         });
         count
     }
@@ -115,7 +117,7 @@ impl Keyspace {
             value,
             lease,
         };
-        let prev = self.write(key, |prev| {
+        let prev = self.write(key, revision.0, |prev| {
             if let Some(prev) = prev {
                 kv.create_revision = prev.create_revision;
                 kv.version = prev.version + 1;
@@ -136,41 +138,28 @@ impl Keyspace {
         }
     }
 
-    /// Deletes every key of the range at the next revision.
-    pub(crate) fn delete(&mut self, keys: &KeyRange) -> Vec<Event> {
+    /// Deletes an existing key at the next revision.
+    pub(crate) fn delete(&mut self, key: Bytes) -> Event {
         let revision = self.revision.next().0;
-        let mut found = Vec::new();
-        if let RangeEnd::Single = keys.end {
-            found.extend(self.exists(&keys.start).then(|| keys.start.clone()));
-        } else {
-            self.walk(keys, |kv| {
-                found.push(kv.key);
-                ControlFlow::Continue(())
-            });
-        }
-        let mut events = Vec::with_capacity(found.len());
-        for key in found {
-            let prev = self.write(&key, |_| Record::deleted(key.clone(), revision));
-            events.push(events::deleted(key, revision, prev));
-        }
-        events
+        let prev = self.write(&key, revision, |_| Record::deleted(key.clone(), revision));
+        events::deleted(key, revision, prev)
     }
 
     /// Adds the record that `make` derives from the current pair, and returns that pair.
     fn write(
         &mut self,
         key: &[u8],
+        modified: i64,
         make: impl FnOnce(Option<&KeyValue>) -> Record,
     ) -> Option<KeyValue> {
         self.dirty = true;
         let (history, account) = (&mut self.history, &mut self.account);
-        self.index.update(key, |versions| {
+        self.index.update_at(key, modified, |versions| {
             let last = versions.as_ref().map(Versions::last);
             let prev = last
                 .filter(|last| !last.address.is_delete())
                 .map(|last| history.read(last.address).into_pair());
             let record = make(prev.as_ref());
-            let modified = record.modified;
             if let Some(prev) = &prev {
                 let bytes = account::cost(prev.key.len(), prev.value.len());
                 account.supersede(bytes, prev.mod_revision.0, modified);
@@ -217,7 +206,7 @@ impl Keyspace {
             record.value = Bytes::copy_from_slice(&record.value);
         }
         let key = record.key.clone();
-        let prev = self.write(&key, |_| record);
+        let prev = self.write(&key, record.modified, |_| record);
         prev.map_or(LeaseId::NONE, |prev| prev.lease)
     }
 
@@ -226,6 +215,11 @@ impl Keyspace {
         self.revision = revision;
         self.dirty = false;
         self.account.compact(self.compacted);
+    }
+
+    /// Whether there are uncommitted writes.
+    pub(crate) const fn is_dirty(&self) -> bool {
+        self.dirty
     }
 
     /// Advances the revision if there are uncommitted writes.

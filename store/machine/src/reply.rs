@@ -42,6 +42,24 @@ pub struct Event {
     pub prev: Option<KeyValue>,
 }
 
+/// A place in the history of events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EventCursor {
+    pub revision: Revision,
+    /// An event of that revision, as numbered by the state that returned the cursor; `None` for the first.
+    pub event: Option<u64>,
+}
+
+impl EventCursor {
+    #[must_use]
+    pub const fn start(revision: Revision) -> Self {
+        Self {
+            revision,
+            event: None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeReply {
     /// In the requested order; empty with `count_only`.

@@ -91,8 +91,7 @@ pub struct RangeRequest {
     pub create_revision_min: i64,
     /// Drop pairs created after this revision.
     pub create_revision_max: i64,
-    /// The caller does not need an exact count. Set for later pages of a read at a past revision, where counting scans
-    /// the whole range. Never encoded in a command.
+    /// The caller ignores the count, as in the later pages of one read. Never encoded in a command.
     pub uncounted: bool,
 }
 
@@ -166,6 +165,19 @@ impl TxnRequest {
             TxnOp::Put(_) | TxnOp::Delete(_) => true,
             TxnOp::Txn(nested) => nested.writes(),
         })
+    }
+
+    /// Whether any comparison or operation, at any depth, covers more than a single key.
+    #[must_use]
+    pub fn has_ranges(&self) -> bool {
+        let is_range = |keys: &KeyRange| !matches!(keys.end, RangeEnd::Single);
+        self.compare.iter().any(|compare| is_range(&compare.keys))
+            || self.ops().any(|op| match op {
+                TxnOp::Range(range) => is_range(&range.keys),
+                TxnOp::Delete(delete) => is_range(&delete.keys),
+                TxnOp::Put(_) => false,
+                TxnOp::Txn(nested) => nested.has_ranges(),
+            })
     }
 
     /// Levels of nesting, itself included; the proposer refuses more than [`TXN_DEPTH_MAX`].

@@ -4,4 +4,5 @@ pub(crate) mod dump;
 mod model;
 mod model_comparison;
 pub(crate) mod rules;
+mod steps;
 pub(crate) mod strategies;

@@ -1,16 +1,14 @@
-//! Evaluates and executes transactions.
+//! Evaluates and executes transactions that name only single keys. The others run in `steps/transaction.rs`.
 //!
 //! There are three passes, so that a refused transaction needs no rollback: choose all branches against the initial
 //! state, validate every operation, then execute.
 
-use std::ops::ControlFlow;
-
 use crate::apply::Writes;
 use crate::error::Refusal;
 use crate::lease::Leases;
-use crate::mvcc::Keyspace;
+use crate::mvcc::{Keyspace, Readable};
 use crate::reply::{KeyValue, TxnOpReply, TxnReply};
-use crate::request::{Compare, CompareTarget, PutRequest, RangeEnd, Relation, TxnOp, TxnRequest};
+use crate::request::{Compare, CompareTarget, PutRequest, Relation, TxnOp, TxnRequest};
 use crate::revision::Revision;
 
 /// The selected branch of a transaction and of each transaction nested in it.
@@ -26,7 +24,7 @@ pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> ChosenBran
     let succeeded = txn
         .compare
         .iter()
-        .all(|compare| evaluate(compare, keyspace));
+        .all(|compare| evaluate(compare, keyspace.get(&compare.keys.start).as_ref()));
     let ops = if succeeded {
         &txn.success
     } else {
@@ -46,31 +44,8 @@ pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> ChosenBran
     }
 }
 
-/// Whether the condition holds for every key of its range.
-fn evaluate(compare: &Compare, keyspace: &Keyspace) -> bool {
-    if compare.keys.end == RangeEnd::Single {
-        return evaluate_key(compare, keyspace.get(&compare.keys.start).as_ref());
-    }
-    let mut found = false;
-    let mut all = true;
-    keyspace.walk(&compare.keys, |kv| {
-        found = true;
-        all = evaluate_key(compare, Some(&kv));
-        if all {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    });
-    if found {
-        all
-    } else {
-        evaluate_key(compare, None)
-    }
-}
-
 /// For a missing key, every value compare is false and the numeric fields are 0.
-fn evaluate_key(compare: &Compare, kv: Option<&KeyValue>) -> bool {
+pub(crate) fn evaluate(compare: &Compare, kv: Option<&KeyValue>) -> bool {
     let number = |of: fn(&KeyValue) -> i64| kv.map_or(0, of);
     let ordering = match &compare.target {
         CompareTarget::Value(operand) => match kv {
@@ -103,18 +78,45 @@ pub(crate) fn check(
         written: Vec::new(),
     }
     .puts(chosen)?;
-    ranges(chosen, keyspace)
+    ranges(chosen, keyspace.readable())
+}
+
+/// The first half of [`check`], for operations without nested transactions.
+pub(crate) fn check_puts(
+    ops: &[TxnOp],
+    keyspace: &Keyspace,
+    leases: &Leases,
+) -> Result<(), Refusal> {
+    Check {
+        keyspace,
+        leases,
+        written: Vec::new(),
+    }
+    .puts(&flat(ops))
+}
+
+/// The second half of [`check`], for operations without nested transactions.
+pub(crate) fn check_ranges(ops: &[TxnOp], readable: Readable) -> Result<(), Refusal> {
+    ranges(&flat(ops), readable)
+}
+
+const fn flat(ops: &[TxnOp]) -> ChosenBranch<'_> {
+    ChosenBranch {
+        succeeded: true,
+        ops,
+        nested: Vec::new(),
+    }
 }
 
 /// Validates the reads. Runs after the writes are validated, because etcd reports the write's error if both fail.
-fn ranges(chosen: &ChosenBranch<'_>, keyspace: &Keyspace) -> Result<(), Refusal> {
+fn ranges(chosen: &ChosenBranch<'_>, readable: Readable) -> Result<(), Refusal> {
     let mut nested = chosen.nested.iter();
     for op in chosen.ops {
         match op {
-            TxnOp::Range(range) => keyspace.check_within(range.revision)?,
+            TxnOp::Range(range) => readable.check_within(range.revision)?,
             TxnOp::Txn(_) => nested
                 .next()
-                .map_or(Ok(()), |chosen| ranges(chosen, keyspace))?,
+                .map_or(Ok(()), |chosen| ranges(chosen, readable))?,
             TxnOp::Put(_) | TxnOp::Delete(_) => {}
         }
     }
@@ -177,7 +179,7 @@ pub(crate) fn run(chosen: &ChosenBranch<'_>, writes: &mut Writes<'_>) -> Result<
     let mut replies = Vec::with_capacity(chosen.ops.len());
     for op in chosen.ops {
         replies.push(match op {
-            TxnOp::Range(range) => TxnOpReply::Range(writes.keyspace.range(range)?),
+            TxnOp::Range(range) => TxnOpReply::Range(writes.keyspace.read_key(range)?),
             TxnOp::Put(put) => TxnOpReply::Put(writes.put(put)),
             TxnOp::Delete(delete) => TxnOpReply::Delete(writes.delete(delete)),
             TxnOp::Txn(_) => match nested.next() {
@@ -199,7 +201,7 @@ pub(crate) fn read(chosen: &ChosenBranch<'_>, keyspace: &Keyspace) -> Result<Txn
     let mut replies = Vec::with_capacity(chosen.ops.len());
     for op in chosen.ops {
         match op {
-            TxnOp::Range(range) => replies.push(TxnOpReply::Range(keyspace.range(range)?)),
+            TxnOp::Range(range) => replies.push(TxnOpReply::Range(keyspace.read_key(range)?)),
             TxnOp::Txn(_) => {
                 if let Some(chosen) = nested.next() {
                     replies.push(TxnOpReply::Txn(read(chosen, keyspace)?));

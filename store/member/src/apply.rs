@@ -4,17 +4,20 @@
 use raft::eraftpb::{Entry as RaftEntry, EntryType};
 use store_machine::command::Command;
 use store_machine::error::Refusal;
-use store_machine::reply::Reply;
+use store_machine::reply::{Event, Reply};
 use store_machine::revision::{Index, LeaseId};
+use store_machine::steps::LongWrite;
 
 use crate::effects::{Effects, Fatal};
+use crate::input::Token;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::proposals::{self, LocalProposal};
 use crate::response::{Body, Failure};
 
 /// The parts of a command that are still needed after the state machine has consumed it.
-enum FollowUp {
+#[derive(Debug)]
+pub(crate) enum FollowUp {
     None,
     Revoked {
         id: LeaseId,
@@ -27,10 +30,13 @@ enum FollowUp {
 
 impl Member {
     pub(crate) fn apply(&mut self, now: Moment, committed: Vec<RaftEntry>, out: &mut Effects) {
-        let Some(last) = committed.last().map(|entry| entry.index) else {
+        if committed.is_empty() {
             return;
-        };
-        for entry in committed {
+        }
+        let mut entries = committed.into_iter();
+        while self.backlog.is_empty()
+            && let Some(entry) = entries.next()
+        {
             if out.fatal.is_some() {
                 return;
             }
@@ -39,10 +45,14 @@ impl Member {
                 self.capture(out);
             }
         }
-        self.node.advance_apply_to(last);
+        if !entries.as_slice().is_empty() {
+            self.backlog.entries.extend(entries);
+        }
+        self.node.advance_apply_to(self.machine.applied().0);
     }
 
-    fn apply_entry(&mut self, now: Moment, entry: RaftEntry, out: &mut Effects) {
+    /// Applies an entry, or begins to; see `backlog.rs`.
+    pub(crate) fn apply_entry(&mut self, now: Moment, entry: RaftEntry, out: &mut Effects) {
         let index = Index(entry.index);
         if entry.term > self.applied_term {
             self.applied_term = entry.term;
@@ -85,15 +95,41 @@ impl Member {
             return;
         }
         let follow_up = follow_up(&command);
+        if LongWrite::is_needed(&command) {
+            let write = LongWrite::begin(&mut self.machine, index, command);
+            return self.begin_long_write(now, write, token, follow_up, out);
+        }
         let applied = self.machine.apply(index, command);
-        self.counts.work.record_applied(&applied);
-        if !applied.events.is_empty() {
-            self.hub.publish(applied.revision, applied.events);
+        self.counts.work.record_events(&applied.events);
+        self.publish(applied.events);
+        self.complete(now, token, follow_up, applied.reply, out);
+    }
+
+    /// Publishes all events of the command that was just applied.
+    #[inline]
+    pub(crate) fn publish(&mut self, events: Vec<Event>) {
+        if !events.is_empty() {
+            self.hub.publish(self.machine.revision(), events);
             self.watch_dirty = true;
         }
-        self.after_apply(now, follow_up, &applied.reply, out);
+    }
+
+    /// Acts on the result of the command that was just applied, and replies to its client.
+    #[inline]
+    pub(crate) fn complete(
+        &mut self,
+        now: Moment,
+        token: Option<Token>,
+        follow_up: FollowUp,
+        reply: Result<Reply, Refusal>,
+        out: &mut Effects,
+    ) {
+        if let Ok(reply) = &reply {
+            self.counts.work.record_reply(reply);
+        }
+        self.after_apply(now, follow_up, &reply, out);
         if let Some(token) = token {
-            let outcome = applied.reply.map(Body::Applied).map_err(Failure::Refused);
+            let outcome = reply.map(Body::Applied).map_err(Failure::Refused);
             self.reply(token, outcome, out);
         }
     }

@@ -306,6 +306,9 @@ impl Member {
 
     /// Captures the state for the pending check request once its entry has been applied.
     pub(crate) fn capture(&mut self, out: &mut Effects) {
+        if self.is_applying() {
+            return;
+        }
         let applied = self.machine.applied().0;
         let reached = |(_, request): &mut (u64, CheckRequest)| request.index <= applied;
         let Some((requester, request)) = self.checks.request.take_if(reached) else {

@@ -49,6 +49,9 @@ pub struct Config {
     pub stable_elections: u64,
     /// Chunk size for sending a snapshot to a peer. 256 KiB is a millisecond of work at either end.
     pub snapshot_part_bytes: usize,
+    /// Work per turn, in visited keys, for each of: new reads, unfinished reads, commands and lagging watchers. At
+    /// least 1. The default takes about a millisecond.
+    pub step_keys: usize,
     /// The limits that this member replicates when it leads. The state machine passed to `Member::open` must have been
     /// created with these limits or with none.
     pub limits: Limits,
@@ -88,6 +91,7 @@ impl Config {
             strict_reconfig: true,
             stable_elections: 5,
             snapshot_part_bytes: 256 << 10,
+            step_keys: 16_384,
             limits: Limits {
                 quota_bytes: 2 << 30,
             },

@@ -1,7 +1,7 @@
 //! A member's counters and gauges.
 //! They are local, reset on restart, and exported as metrics by the server.
 
-use store_machine::reply::{Applied, EventKind, Reply, TxnOpReply, TxnReply};
+use store_machine::reply::{Event, EventKind, Reply, TxnOpReply, TxnReply};
 
 /// Counters start at 0 when the member is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,19 +47,22 @@ pub struct Work {
 }
 
 impl Work {
-    pub(crate) fn record_applied(&mut self, applied: &Applied) {
-        self.events += applied.events.len() as u64;
-        for event in &applied.events {
+    pub(crate) fn record_events(&mut self, events: &[Event]) {
+        self.events += events.len() as u64;
+        for event in events {
             if event.kind == EventKind::Put {
                 self.puts += 1;
                 self.put_bytes += (event.kv.key.len() + event.kv.value.len()) as u64;
             }
         }
-        match &applied.reply {
-            Ok(Reply::Delete(_)) => self.deletes += 1,
-            Ok(Reply::Txn(reply)) => self.txn(reply),
-            Ok(Reply::LeaseGrant { .. }) => self.leases_granted += 1,
-            Ok(Reply::LeaseRevoke) => self.leases_revoked += 1,
+    }
+
+    pub(crate) fn record_reply(&mut self, reply: &Reply) {
+        match reply {
+            Reply::Delete(_) => self.deletes += 1,
+            Reply::Txn(reply) => self.txn(reply),
+            Reply::LeaseGrant { .. } => self.leases_granted += 1,
+            Reply::LeaseRevoke => self.leases_revoked += 1,
             _ => {}
         }
     }
@@ -81,7 +84,6 @@ impl Work {
 #[cfg(test)]
 mod tests {
     use store_machine::reply::{DeleteReply, PutReply, RangeReply};
-    use store_machine::revision::Revision;
 
     use super::*;
 
@@ -103,11 +105,7 @@ mod tests {
             ..TxnReply::default()
         };
         let mut work = Work::default();
-        work.record_applied(&Applied {
-            revision: Revision(2),
-            reply: Ok(Reply::Txn(txn)),
-            events: Vec::new(),
-        });
+        work.record_reply(&Reply::Txn(txn));
         let wanted = Work {
             txns: 2,
             ranges: 2,

@@ -1,6 +1,7 @@
 //! Lease expiry. Only the leader tracks deadlines; the state machine stores TTLs and has no clock.
 //!
-//! A renewal updates one map entry. The schedule is corrected lazily, when the old deadline is reached.
+//! A renewal updates one map entry. The schedule is corrected lazily, when the old deadline is reached. Deadlines are in
+//! the time of `standstill.rs`; arguments and results are in real time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,11 +11,12 @@ use store_machine::revision::LeaseId;
 
 use crate::forwarding::Requester;
 use crate::limits::{
-    CHECKPOINT_AGE_MS, CHECKPOINT_LEASES_MAX, CHECKPOINT_PERIOD_MS, REVOKE_RETRY_MS,
-    REVOKES_IN_FLIGHT_MAX,
+    CHECKPOINT_AGE_MS, CHECKPOINT_FIRST_MS, CHECKPOINT_GRID_MS, CHECKPOINT_LEASES_MAX,
+    CHECKPOINT_STEP_MS_MIN, REVOKE_RETRY_MS, REVOKES_IN_FLIGHT_MAX,
 };
 use crate::member::Member;
 use crate::moment::Moment;
+use crate::standstill::LeaseClock;
 
 /// The leader's timing state for one lease.
 #[derive(Debug)]
@@ -22,7 +24,12 @@ struct LeaseTimer {
     ttl_seconds: i64,
     /// When the lease expires. Only a renewal moves it.
     expires_at: Moment,
-    /// The lease's key in the schedule, at or before `expires_at`. `None` while its revoke is in flight.
+    /// The part of the time until `expires_at` that a new leader has added. Checkpoints leave it out, or it would
+    /// accumulate.
+    grace_ms: u64,
+    /// When the remaining time is next recorded in the log, unless the lease is renewed first.
+    checkpoint_at: Moment,
+    /// The lease's key in the schedule, at or before its next event. `None` while its revoke is in flight.
     scheduled: Option<Moment>,
     /// Remaining milliseconds according to an applied or proposed checkpoint. A renewal must reset the checkpoint
     /// first, or a future leader would expire the lease too early.
@@ -31,6 +38,38 @@ struct LeaseTimer {
     resetting: bool,
     /// Keep-alives waiting for the revoke or the checkpoint reset.
     waiting: Vec<Requester>,
+}
+
+impl LeaseTimer {
+    /// Starts the full TTL. The first checkpoint is at half of it, because clients renew at a third.
+    fn restart(&mut self, now: Moment) {
+        let ttl_ms = seconds_to_ms(self.ttl_seconds);
+        self.expires_at = now.plus_ms(ttl_ms);
+        self.grace_ms = 0;
+        self.checkpoint_at = now.plus_ms((ttl_ms / 2).min(CHECKPOINT_AGE_MS));
+    }
+
+    /// Returns when to checkpoint or revoke the lease.
+    fn next_event(&self) -> Moment {
+        let on_grid = self
+            .checkpoint_at
+            .0
+            .checked_next_multiple_of(CHECKPOINT_GRID_MS);
+        on_grid.map_or(Moment::NEVER, Moment).min(self.expires_at)
+    }
+
+    /// Returns the seconds to record, and plans the next checkpoint: after an eighth of the TTL, or after `led_ms` if
+    /// that is less. A leader that ends early has thus recorded at least half of its time.
+    fn checkpoint(&mut self, now: Moment, led_ms: u64) -> i64 {
+        let ttl_ms = seconds_to_ms(self.ttl_seconds);
+        // 0 would reset the checkpoint.
+        let left_ms = self.expires_at.ms_since(now.plus_ms(self.grace_ms)).max(1);
+        // Set when proposed, not when applied: a renewal in between must reset the checkpoint too.
+        self.checkpointed = Some(left_ms);
+        let step_ms = (ttl_ms / 8).min(led_ms);
+        self.checkpoint_at = now.plus_ms(step_ms.clamp(CHECKPOINT_STEP_MS_MIN, CHECKPOINT_AGE_MS));
+        ms_to_seconds(left_ms)
+    }
 }
 
 /// The result of a keep-alive.
@@ -53,7 +92,11 @@ pub(crate) struct Expiry {
     leases: BTreeMap<LeaseId, LeaseTimer>,
     schedule: BTreeSet<(Moment, LeaseId)>,
     revokes_in_flight: usize,
-    next_checkpoint: Moment,
+    clock: LeaseClock,
+    /// When tracking began.
+    started_at: Moment,
+    /// Remaining seconds that are not proposed yet.
+    checkpoints: Vec<(LeaseId, i64)>,
     /// Deadlines of deferred keep-alives, ascending. May include some that were already answered.
     timeouts: VecDeque<(Moment, LeaseId, Requester)>,
 }
@@ -69,7 +112,8 @@ impl Expiry {
     pub(crate) fn start(&mut self, now: Moment, leases: Vec<LeaseRecord>, election_ms: u64) {
         *self = Self {
             active: true,
-            next_checkpoint: now.plus_ms(CHECKPOINT_PERIOD_MS),
+            clock: LeaseClock::new(now, election_ms),
+            started_at: now,
             ..Self::default()
         };
         for lease in leases {
@@ -78,9 +122,20 @@ impl Expiry {
             } else {
                 lease.ttl_seconds
             };
-            let expires_at = now.plus_ms(seconds_to_ms(left)).plus_ms(election_ms);
-            let checkpointed = recorded_ms(lease.remaining_seconds);
-            self.insert(lease.id, lease.ttl_seconds, expires_at, checkpointed);
+            self.insert(lease.id, lease.ttl_seconds, |timer| {
+                timer.expires_at = now.plus_ms(seconds_to_ms(left)).plus_ms(election_ms);
+                timer.grace_ms = election_ms;
+                // Its last renewal is unknown. Waiting for half of its TTL again would let frequent elections keep it.
+                timer.checkpoint_at = now.plus_ms(CHECKPOINT_FIRST_MS);
+                timer.checkpointed = recorded_ms(lease.remaining_seconds);
+            });
+        }
+    }
+
+    /// See [`LeaseClock::on_turn`].
+    pub(crate) fn on_turn(&mut self, now: Moment, served: u64, committed: u64) {
+        if self.active {
+            self.clock.on_turn(now, served, committed);
         }
     }
 
@@ -94,36 +149,32 @@ impl Expiry {
 
     pub(crate) fn on_granted(&mut self, now: Moment, id: LeaseId, ttl_seconds: i64) {
         if self.active {
-            self.insert(
-                id,
-                ttl_seconds,
-                now.plus_ms(seconds_to_ms(ttl_seconds)),
-                None,
-            );
+            let now = self.clock.read(now);
+            self.insert(id, ttl_seconds, |timer| timer.restart(now));
         }
     }
 
-    fn insert(
-        &mut self,
-        id: LeaseId,
-        ttl_seconds: i64,
-        expires_at: Moment,
-        checkpointed: Option<u64>,
-    ) {
-        let timer = LeaseTimer {
+    /// Adds a timer; `plan` sets its times.
+    fn insert(&mut self, id: LeaseId, ttl_seconds: i64, plan: impl FnOnce(&mut LeaseTimer)) {
+        let mut timer = LeaseTimer {
             ttl_seconds,
-            expires_at,
-            scheduled: Some(expires_at),
-            checkpointed,
+            expires_at: Moment::NEVER,
+            grace_ms: 0,
+            checkpoint_at: Moment::NEVER,
+            scheduled: None,
+            checkpointed: None,
             resetting: false,
             waiting: Vec::new(),
         };
+        plan(&mut timer);
+        let next = timer.next_event();
+        timer.scheduled = Some(next);
         if let Some(old) = self.leases.insert(id, timer)
             && let Some(at) = old.scheduled
         {
             self.schedule.remove(&(at, id));
         }
-        self.schedule.insert((expires_at, id));
+        self.schedule.insert((next, id));
     }
 
     /// Removes a revoked or expired lease and returns the keep-alives that were waiting on it.
@@ -145,7 +196,7 @@ impl Expiry {
         if let Some(timer) = self.leases.get_mut(&id)
             && timer.scheduled.is_none()
         {
-            let retry_at = timer.expires_at.max(now.plus_ms(REVOKE_RETRY_MS));
+            let retry_at = self.clock.read(now).plus_ms(REVOKE_RETRY_MS);
             timer.scheduled = Some(retry_at);
             self.schedule.insert((retry_at, id));
             self.revokes_in_flight = self.revokes_in_flight.saturating_sub(1);
@@ -168,11 +219,7 @@ impl Expiry {
             return (Vec::new(), 0);
         }
         timer.resetting = false;
-        if timer.scheduled.is_none() {
-            // The lease expired first. The revoke will answer the waiting keep-alives.
-            return (Vec::new(), 0);
-        }
-        timer.expires_at = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
+        timer.restart(self.clock.read(now));
         (std::mem::take(&mut timer.waiting), timer.ttl_seconds)
     }
 
@@ -187,7 +234,8 @@ impl Expiry {
         let Some(timer) = self.leases.get_mut(&id) else {
             return Renewal::Unknown;
         };
-        if timer.scheduled.is_none() || timer.expires_at <= now {
+        let now = self.clock.read(now);
+        if timer.scheduled.is_none() || (timer.expires_at <= now && !timer.resetting) {
             // The lease has expired and its revoke is in flight or imminent, so it cannot be renewed.
             timer.waiting.push(requester);
             self.timeouts.push_back((deadline, id, requester));
@@ -202,7 +250,7 @@ impl Expiry {
             timer.resetting = true;
             return Renewal::DeferredUntilReset;
         }
-        timer.expires_at = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
+        timer.restart(now);
         Renewal::Renewed(timer.ttl_seconds)
     }
 
@@ -227,11 +275,13 @@ impl Expiry {
     pub(crate) fn remaining_ms(&self, now: Moment, id: LeaseId) -> Option<u64> {
         self.leases
             .get(&id)
-            .map(|timer| timer.expires_at.ms_since(now))
+            .map(|timer| timer.expires_at.ms_since(self.clock.read(now)))
     }
 
     /// Calls `revoke` for each expired lease that is not yet being revoked, up to [`REVOKES_IN_FLIGHT_MAX`] in flight.
+    /// Collects the due checkpoints for [`Expiry::take_checkpoints`].
     pub(crate) fn due(&mut self, now: Moment, mut revoke: impl FnMut(LeaseId)) {
+        let now = self.clock.read(now);
         while self.revokes_in_flight < REVOKES_IN_FLIGHT_MAX {
             let Some(&(at, id)) = self.schedule.first() else {
                 return;
@@ -243,78 +293,48 @@ impl Expiry {
             let Some(timer) = self.leases.get_mut(&id) else {
                 continue;
             };
-            if timer.expires_at > now {
-                timer.scheduled = Some(timer.expires_at);
-                self.schedule.insert((timer.expires_at, id));
+            let next = if timer.resetting {
+                // A renewal came in time and waits for the log.
+                now.plus_ms(REVOKE_RETRY_MS)
+            } else if timer.expires_at <= now {
+                timer.scheduled = None;
+                self.revokes_in_flight += 1;
+                revoke(id);
                 continue;
-            }
-            timer.scheduled = None;
-            self.revokes_in_flight += 1;
-            revoke(id);
-        }
-    }
-
-    /// Once per period, calls `record` with bounded batches of the remaining seconds of leases that have gone unrenewed
-    /// for much of their TTL. Regularly renewed leases cost nothing.
-    ///
-    /// A leader change then delays an expiry by at most min(TTL / 2, 5 minutes) + one period + one election timeout.
-    pub(crate) fn due_checkpoint(
-        &mut self,
-        now: Moment,
-        mut record: impl FnMut(Vec<(LeaseId, i64)>),
-    ) {
-        if !self.active || now < self.next_checkpoint {
-            return;
-        }
-        self.next_checkpoint = now.plus_ms(CHECKPOINT_PERIOD_MS);
-        let mut remaining = Vec::new();
-        for (&id, timer) in &mut self.leases {
-            let ttl_ms = seconds_to_ms(timer.ttl_seconds);
-            let left_ms = timer.expires_at.ms_since(now);
-            // The first checkpoint is at half the TTL, because clients renew at a third. Later ones follow each eighth,
-            // so a lease gets at most five checkpoints, or one every five minutes.
-            let due = match timer.checkpointed {
-                None => ttl_ms.saturating_sub(left_ms) >= (ttl_ms / 2).min(CHECKPOINT_AGE_MS),
-                Some(recorded_ms) => {
-                    let step_ms = (ttl_ms / 8).clamp(CHECKPOINT_PERIOD_MS, CHECKPOINT_AGE_MS);
-                    recorded_ms.saturating_sub(left_ms) >= step_ms
+            } else {
+                if timer.checkpoint_at <= now {
+                    let seconds = timer.checkpoint(now, now.ms_since(self.started_at));
+                    self.checkpoints.push((id, seconds));
                 }
+                timer.next_event()
             };
-            if !due || timer.scheduled.is_none() || timer.resetting || left_ms == 0 {
-                continue;
-            }
-            // Set when proposed, not when applied: a renewal in between must reset the checkpoint too.
-            timer.checkpointed = Some(left_ms);
-            remaining.push((id, ms_to_seconds(left_ms)));
-            if remaining.len() == CHECKPOINT_LEASES_MAX {
-                record(std::mem::take(&mut remaining));
-            }
-        }
-        if !remaining.is_empty() {
-            record(remaining);
+            timer.scheduled = Some(next);
+            self.schedule.insert((next, id));
         }
     }
 
-    /// Returns when the next deferred keep-alive times out.
+    /// Calls `record` with bounded batches of the remaining seconds of leases that have gone unrenewed for long.
+    pub(crate) fn take_checkpoints(&mut self, mut record: impl FnMut(Vec<(LeaseId, i64)>)) {
+        for batch in std::mem::take(&mut self.checkpoints).chunks(CHECKPOINT_LEASES_MAX) {
+            record(batch.to_vec());
+        }
+    }
+
+    /// Returns when the next deferred keep-alive times out, or the clock needs a turn.
     pub(crate) fn next_timeout(&self) -> Moment {
-        self.timeouts.front().map_or(Moment::NEVER, |entry| entry.0)
+        let timeout = self.timeouts.front().map_or(Moment::NEVER, |entry| entry.0);
+        if self.leases.is_empty() {
+            return timeout;
+        }
+        timeout.min(self.clock.next_tick())
     }
 
     /// Returns the time of the next possible expiry, checkpoint or keep-alive timeout.
     pub(crate) fn next_deadline(&self) -> Moment {
-        if !self.active {
-            return Moment::NEVER;
-        }
-        let expires_at = if self.revokes_in_flight < REVOKES_IN_FLIGHT_MAX {
-            self.schedule.first().map_or(Moment::NEVER, |entry| entry.0)
-        } else {
-            Moment::NEVER
-        };
-        let timeouts = self.next_timeout();
-        if self.leases.is_empty() {
-            return expires_at.min(timeouts);
-        }
-        expires_at.min(timeouts).min(self.next_checkpoint)
+        let next = self.schedule.first();
+        let next = next.filter(|_| self.revokes_in_flight < REVOKES_IN_FLIGHT_MAX);
+        next.map_or(Moment::NEVER, |entry| self.clock.real(entry.0))
+            .min(self.next_timeout())
     }
 }
 

@@ -36,6 +36,8 @@ pub enum Input {
         read: Read,
         consistency: Consistency,
     },
+    /// The client of a read has left. If the read runs in steps, it ends with `TimedOut`.
+    Abandoned { token: Token },
     /// A client or the shutdown sequence requested a leadership transfer. The reply is `Transferred`, once another
     /// member leads.
     TransferLeadership {
@@ -111,6 +113,11 @@ impl Read {
             self.without_actor(),
             Self::KeepAlive(_) | Self::LeaseTtl { .. } | Self::Leases
         )
+    }
+
+    /// Whether the read shows state without versions, and so must wait for the end of a partly applied command.
+    pub(crate) fn needs_whole_state(&self) -> bool {
+        self.needs_leader() || matches!(self.without_actor(), Self::Snapshot)
     }
 
     /// Wraps the read in [`Read::As`] if there is an actor.

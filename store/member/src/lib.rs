@@ -6,6 +6,7 @@
 
 mod admission;
 mod apply;
+mod backlog;
 mod bootstrap;
 mod changes;
 mod checks;
@@ -21,12 +22,14 @@ pub mod input;
 mod leader_transfer;
 pub mod limits;
 mod log;
+mod long_reads;
 pub mod member;
 mod membership;
 pub mod moment;
 pub mod peer;
 mod persist;
 mod proposals;
+mod proposing;
 mod random;
 mod reading;
 mod reads;
@@ -39,6 +42,7 @@ mod role;
 mod snapshot_transfer;
 mod snapshots;
 mod space;
+mod standstill;
 mod watch;
 
 pub use changes::change_in;

@@ -69,8 +69,15 @@ pub const REVOKE_RETRY_MS: u64 = 1_000;
 /// Leases per checkpoint command: 16 KiB.
 pub const CHECKPOINT_LEASES_MAX: usize = 1_000;
 
-/// Interval of the scan for leases that need a checkpoint. A scan of 100,000 leases takes a few milliseconds.
-pub const CHECKPOINT_PERIOD_MS: u64 = 10_000;
+/// Checkpoints are due at multiples of this time, so that those of many leases share a log entry.
+pub const CHECKPOINT_GRID_MS: u64 = 500;
+
+/// Shortest time between the checkpoints of a lease. They record whole seconds.
+pub const CHECKPOINT_STEP_MS_MIN: u64 = 1_000;
+
+/// Time after which a new leader checkpoints the leases that were not renewed with it. Clients of short leases have
+/// reconnected by then.
+pub const CHECKPOINT_FIRST_MS: u64 = 2_000;
 
 /// Longest time before an unrenewed lease is checkpointed, and between its checkpoints (etcd's 5 minutes). A short
 /// lease is checkpointed at half its TTL.

@@ -6,15 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use raft::eraftpb::{Entry as RaftEntry, Message, MessageType};
 use raft::{RawNode, StateRole};
 use store_machine::Machine;
-use store_machine::command::Command;
-use store_machine::error::Refusal;
 use store_machine::revision::Index;
+use store_watch::batch::StreamId;
 use store_watch::hub::Hub;
 
 use crate::admission::{Admission, DiskContents};
+use crate::backlog::Backlog;
 use crate::bootstrap::BootstrapEntry;
 use crate::checks::Checks;
 use crate::config::Config;
@@ -23,15 +22,16 @@ use crate::effects::{Effects, Envelope, Reply};
 use crate::election::Election;
 use crate::expiry::Expiry;
 use crate::forwarding::{Forwarding, Requester};
-use crate::input::{Input, Token};
+use crate::input::{Input, StreamEvent, Token};
 use crate::leader_transfer::{AutoTransfer, LeaderTransfer};
 use crate::limits;
 use crate::log::{self, Log};
+use crate::long_reads::LongReads;
 use crate::moment::Moment;
 use crate::peer::admission::Promise;
 use crate::peer::{LeaseResponse, PeerMessage};
 use crate::persist::Persist;
-use crate::proposals::{Proposals, command_bytes};
+use crate::proposals::Proposals;
 use crate::random::Random;
 use crate::reads::Reads;
 use crate::record::{Mark, Recovered, Voters};
@@ -51,7 +51,13 @@ pub struct Member {
     pub(crate) proposals: Proposals,
     /// Highest term of an entry applied since startup.
     pub(crate) applied_term: u64,
+    pub(crate) backlog: Backlog,
     pub(crate) reads: Reads,
+    /// The applied index when confirmed reads were last served.
+    pub(crate) served: u64,
+    pub(crate) long_reads: LongReads,
+    /// Stream events that wait for the end of a partly applied command.
+    pub(crate) deferred_watch: Vec<(StreamId, StreamEvent)>,
     pub(crate) forwarding: Forwarding,
     pub(crate) expiry: Expiry,
     pub(crate) space: Space,
@@ -195,13 +201,17 @@ impl Member {
             transfers: Transfers::default(),
             next_progress: now.plus_ms(config.progress_ms),
             checks,
+            hub: Hub::new().with_step(config.step_keys),
             config,
             node,
             removed: RemovedMembers::new(machine.removed().collect()),
             machine,
-            hub: Hub::new(),
             proposals: Proposals::default(),
             applied_term: 0,
+            backlog: Backlog::default(),
+            served: 0,
+            long_reads: LongReads::default(),
+            deferred_watch: Vec::new(),
             expiry: Expiry::default(),
             space,
             election,
@@ -243,6 +253,7 @@ impl Member {
                 read,
                 consistency,
             } => self.read(now, token, read, consistency, out),
+            Input::Abandoned { token } => self.abandon_long_read(token, out),
             Input::TransferLeadership { token, to } => {
                 self.transfer_leadership(now, token, to, out);
             }
@@ -268,6 +279,8 @@ impl Member {
     /// Ends a turn: does the batched work for all inputs since the previous call.
     pub fn settle(&mut self, now: Moment, out: &mut Effects) {
         self.more = false;
+        let committed = self.node.raft.raft_log.committed;
+        self.expiry.on_turn(now, self.served, committed);
         self.request_admission(now, out);
         if self.participates() {
             self.election.advance(now, &mut self.node);
@@ -291,6 +304,7 @@ impl Member {
             }
             applied_bytes += self.take_ready(now, out);
         }
+        self.advance_backlog(now, out);
         self.record_log_position();
         self.more |= self.node.has_ready();
         self.update_role(out);
@@ -436,24 +450,6 @@ impl Member {
         (self.node.raft.r.term, self.node.raft.r.leader_id)
     }
 
-    fn propose(&mut self, now: Moment, token: Token, command: Command, out: &mut Effects) {
-        if let Some(failure) = self.refuses()
-            && !Self::is_repair_command(&command)
-        {
-            return self.reply(token, Err(failure), out);
-        }
-        if !self.has_space_for(&command) {
-            self.reply(token, Err(Failure::Refused(Refusal::NoSpace)), out);
-            return;
-        }
-        if !self.proposals.has_capacity() {
-            self.reply(token, Err(Failure::TooManyRequests), out);
-            return;
-        }
-        let deadline = now.plus_ms(self.config.request_timeout_ms());
-        self.proposals.queue(Some(token), deadline, command);
-    }
-
     fn time_out_requests(&mut self, now: Moment, out: &mut Effects) {
         let mut given_up = Vec::new();
         if self.proposals.next_deadline() <= now {
@@ -481,63 +477,6 @@ impl Member {
             .check(now, self.term_and_leader(), self.config.election_ms);
     }
 
-    /// Whether a proposal would enter the log now.
-    pub(crate) fn may_propose(&self) -> bool {
-        self.is_leader() && self.node.raft.lead_transferee.is_none()
-    }
-
-    /// Whether the leader may propose its own commands. Its view of the leases is reliable only after all entries of
-    /// earlier terms are applied.
-    fn may_propose_own(&self) -> bool {
-        self.may_propose() && self.expiry.is_active() && self.space.has_space()
-    }
-
-    /// Queues the leader's own commands: lease expiries, lease checkpoints and quota changes or alarms.
-    fn propose_due(&mut self, now: Moment) {
-        if !self.may_propose_own() {
-            return;
-        }
-        let term = self.node.raft.term;
-        let proposals = &mut self.proposals;
-        let mut bytes = 0;
-        let mut queue = |command| {
-            bytes += command_bytes(&command);
-            proposals.queue(None, Moment::NEVER, command);
-        };
-        self.expiry
-            .due(now, |id| queue(Command::LeaseRevoke { id, term }));
-        self.expiry.due_checkpoint(now, |remaining| {
-            queue(Command::LeaseCheckpoint { remaining, term });
-        });
-        let (id, quota_bytes) = (self.config.id, self.config.limits.quota_bytes);
-        if let Some(command) = self.space.next_command(now, id, &self.machine, quota_bytes) {
-            queue(command);
-        }
-        self.space.charge_reserve(bytes);
-    }
-
-    /// Passes queued proposals to raft. Returns false if raft cannot accept them now.
-    fn propose_queued(&mut self) -> bool {
-        if !self.may_propose() {
-            return false;
-        }
-        self.proposals.sort_changes();
-        if !self.proposals.has_queued() {
-            return true;
-        }
-        let node = &mut self.node;
-        let first_index = node.raft.raft_log.last_index() + 1;
-        let term = node.raft.term;
-        let propose = |entries: Vec<RaftEntry>| {
-            let mut message = Message::default();
-            message.set_msg_type(MessageType::MsgPropose);
-            message.from = node.raft.id;
-            message.set_entries(entries.into());
-            node.raft.step(message).is_ok()
-        };
-        self.proposals.propose(first_index, term, propose)
-    }
-
     fn begin_read_round(&mut self, now: Moment) {
         if self.may_read()
             && let Some(context) = self.reads.begin(now, self.term_and_leader())
@@ -548,7 +487,8 @@ impl Member {
 
     /// Does a bounded amount of each background task, so that the turn stays short.
     fn work_in_slices(&mut self, now: Moment, out: &mut Effects) {
-        if self.scrubbing {
+        self.advance_long_reads(out);
+        if self.scrubbing && !self.long_reads.block_scrub(&self.machine) {
             self.scrubbing = !self.machine.scrub(limits::SCRUB_RECORDS_PER_TURN);
             self.more |= self.scrubbing;
         }

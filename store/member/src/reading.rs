@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use store_machine::command::Command;
 use store_machine::error::Refusal;
+use store_machine::request::RangeEnd;
+use store_machine::steps::LongRead;
 
 use crate::effects::Effects;
 use crate::expiry::{Renewal, ms_to_seconds};
@@ -31,12 +33,14 @@ impl Member {
         {
             return self.reply(token, Err(failure), out);
         }
-        if consistency == Consistency::Serializable
-            && !matches!(read.without_actor(), Read::KeepAlive(_))
-        {
+        let local = consistency == Consistency::Serializable
+            && !matches!(read.without_actor(), Read::KeepAlive(_));
+        if local && !(self.is_applying() && read.needs_whole_state()) {
             self.serve_read(now, requester, read, out);
         } else if !self.reads.has_capacity() || !self.forwarding.has_capacity() {
             self.reply(token, Err(Failure::TooManyRequests), out);
+        } else if local {
+            self.reads.add_confirmed(requester, read, deadline);
         } else if read.needs_leader() && !self.is_leader() {
             self.forwarding.add(token, read, deadline);
         } else {
@@ -46,7 +50,11 @@ impl Member {
 
     /// Serves the reads whose read index has been applied.
     pub(crate) fn serve_confirmed_reads(&mut self, now: Moment, out: &mut Effects) {
-        while let Some(reads) = self.reads.pop_readable(self.machine.applied().0) {
+        if self.is_applying() {
+            return;
+        }
+        self.served = self.machine.applied().0;
+        while let Some(reads) = self.reads.pop_readable(self.served) {
             for waiting in reads {
                 let (requester, read) = (waiting.requester, waiting.read);
                 if !read.needs_leader() || self.is_leader() {
@@ -78,8 +86,16 @@ impl Member {
         let outcome = match read {
             Read::Range(request) => {
                 self.counts.work.ranges += 1;
+                if !matches!(request.keys.end, RangeEnd::Single) {
+                    let read = LongRead::range(&self.machine, request);
+                    return self.begin_long_read(requester, read, out);
+                }
                 let reply = self.machine.range(&request);
                 reply.map(Body::Range).map_err(Failure::Refused)
+            }
+            Read::Txn(request) if request.has_ranges() => {
+                let read = LongRead::txn(&self.machine, request);
+                return self.begin_long_read(requester, read, out);
             }
             Read::Txn(request) => {
                 let reply = self.machine.read_txn(&request);
@@ -87,9 +103,10 @@ impl Member {
                 let counted = reply.inspect(|reply| work.txn(reply));
                 counted.map(Body::Txn).map_err(Failure::Refused)
             }
-            Read::EstimateSize { txn, limit } => Ok(Body::SizeEstimate(
-                self.machine.estimate_txn_size(&txn, limit),
-            )),
+            Read::EstimateSize { txn, limit } => {
+                let read = LongRead::size(&self.machine, txn, limit);
+                return self.begin_long_read(requester, Ok(read), out);
+            }
             Read::KeepAlive(id) => {
                 let deadline = now.plus_ms(self.config.request_timeout_ms());
                 match self.expiry.renew(now, id, requester, deadline) {
@@ -141,11 +158,10 @@ impl Member {
             Read::As { .. } => Err(Failure::Refused(Refusal::PermissionDenied)),
             Read::Members => Ok(Body::Members(self.members())),
             Read::Status => Ok(Body::Status(Box::new(self.status()))),
-            Read::HashKv(revision) => self
-                .machine
-                .hash_kv(revision)
-                .map(|(hash, compacted, hashed)| Body::HashKv(hash, compacted, hashed))
-                .map_err(Failure::Refused),
+            Read::HashKv(revision) => {
+                let read = LongRead::hash(&self.machine, revision);
+                return self.begin_long_read(requester, read, out);
+            }
             Read::Snapshot => Ok(Body::Snapshot(Box::new(self.machine.snapshot_begin()))),
         };
         self.respond(requester, outcome, out);
@@ -164,6 +180,7 @@ impl Member {
             learner: self.is_learner(),
             alarms: self.machine.alarms(),
             corrupt: self.machine.is_cluster_corrupt() || self.machine.is_corrupt(self.config.id),
+            disk_full: self.space.disk_full(),
         }
     }
 }

@@ -89,6 +89,18 @@ impl Reads {
         });
     }
 
+    /// Queues a read that needs no round, but cannot be served in this turn.
+    pub(crate) fn add_confirmed(&mut self, requester: Requester, read: Read, deadline: Moment) {
+        self.pending += 1;
+        self.earliest = self.earliest.min(deadline);
+        let read = PendingRead {
+            requester,
+            read,
+            deadline,
+        };
+        self.confirmed.push_front((0, vec![read]));
+    }
+
     /// Queues a follower's ReadIndex request for the next round.
     pub(crate) fn add_remote(&mut self, from: u64, context: Bytes) {
         if self.remote_waiting.len() < READS_MAX {

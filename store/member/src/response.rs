@@ -119,6 +119,8 @@ pub struct StatusReport {
     pub alarms: Vec<Alarm>,
     /// A CORRUPT alarm stops this member from serving: the alarm names it, or no member is known to be correct.
     pub corrupt: bool,
+    /// This member's disk is full, so it refuses writes. Unlike an alarm, this is not replicated.
+    pub disk_full: bool,
 }
 
 /// A response body. The request determines the variant.

@@ -161,12 +161,14 @@ impl Outgoing {
 impl Member {
     /// Starts, advances and finishes outgoing transfers. Sends one new part per receiver and turn, to keep turns short.
     pub(crate) fn send_snapshots(&mut self, now: Moment, out: &mut Effects) {
-        let requested = self.node.mut_store().take_snapshot_requests();
+        // Requests wait for the end of a partly applied command.
+        let requested =
+            (!self.is_applying()).then(|| self.node.mut_store().take_snapshot_requests());
         if !self.is_leader() {
             self.transfers.outgoing.clear();
             return;
         }
-        for to in requested {
+        for to in requested.into_iter().flatten() {
             self.begin_transfer(now, to);
         }
         let raft = &self.node.raft;
@@ -346,7 +348,8 @@ impl Member {
                 });
                 Stage::Writing(machine)
             }
-            Stage::Durable(machine) if self.raft_accepts_snapshot() => {
+            // The backlog belongs to the old state. It ends, because no entries are accepted meanwhile.
+            Stage::Durable(machine) if self.raft_accepts_snapshot() && self.backlog.is_empty() => {
                 let mark = incoming.mark.clone();
                 self.transfers.incoming = Some(Incoming {
                     stage: Stage::PassedToRaft(machine),
@@ -411,6 +414,8 @@ impl Member {
         }
         self.applied_term = mark.term;
         self.cancel_audit();
+        self.fail_long_reads(out);
+        self.hub.forget_history();
         self.update_alarms(out);
         self.scrubbing = true;
         self.watch_dirty = true;

@@ -80,6 +80,9 @@ impl Member {
         {
             return;
         }
+        if self.is_applying() {
+            return;
+        }
         if self.space.disk_full() {
             // Disk space is freed only by purging the log after a snapshot, so keep trying until one fits.
             if now < self.snapshots.rescue_at {

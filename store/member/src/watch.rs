@@ -10,6 +10,10 @@ use crate::moment::Moment;
 
 impl Member {
     pub(crate) fn watch(&mut self, stream: StreamId, event: StreamEvent) {
+        if self.hub.is_staging() {
+            // A new watcher would miss the events that the hub has already dropped.
+            return self.deferred_watch.push((stream, event));
+        }
         self.watch_dirty = true;
         match event {
             StreamEvent::Opened { credit } => self.hub.open(stream, credit),
@@ -18,6 +22,15 @@ impl Member {
             StreamEvent::Progress => self.hub.progress(stream),
             StreamEvent::Credit(responses) => self.hub.credit(stream, responses),
             StreamEvent::Closed => self.hub.close(stream),
+        }
+    }
+
+    /// Publishes the events of a command that was applied in steps, then handles the stream events that waited for it.
+    pub(crate) fn publish_staged(&mut self) {
+        self.hub.publish_staged(self.machine.revision());
+        self.watch_dirty = true;
+        for (stream, event) in std::mem::take(&mut self.deferred_watch) {
+            self.watch(stream, event);
         }
     }
 

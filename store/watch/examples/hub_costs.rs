@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use store_machine::error::Refusal;
-use store_machine::reply::{Event, EventKind, KeyValue};
+use store_machine::reply::{Event, EventCursor, EventKind, KeyValue};
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::Revision;
 use store_watch::batch::{Batch, StreamId};
@@ -66,16 +66,21 @@ impl History for Past {
     }
     fn events(
         &self,
-        from: Revision,
+        from: EventCursor,
         to: Revision,
-        visit: &mut dyn FnMut(Revision, &[Event]) -> bool,
-    ) -> Result<(), Refusal> {
-        for number in from.0.max(2)..=to.0 {
-            if !visit(Revision(number), &self.events[number as usize - 2]) {
-                break;
+        visit: &mut dyn FnMut(Event) -> bool,
+    ) -> Result<Option<EventCursor>, Refusal> {
+        for revision in (from.revision.0.max(2)..=to.0).map(Revision) {
+            let first = from.event.filter(|_| revision == from.revision);
+            let events = (0..).zip(&self.events[revision.0 as usize - 2]);
+            for (number, event) in events.skip(first.unwrap_or(0) as usize) {
+                if !visit(event.clone()) {
+                    let event = Some(number);
+                    return Ok(Some(EventCursor { revision, event }));
+                }
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use store_machine::Machine;
 use store_machine::error::Refusal;
-use store_machine::reply::Event;
+use store_machine::reply::{Event, EventCursor};
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::Revision;
 
@@ -32,7 +32,7 @@ use crate::index::{Index, as_u32};
 use crate::recent::Recent;
 use crate::stream::{ProgressRequests, Stream};
 use crate::watcher::{Position, WatchSpec, Watcher};
-use crate::window::Window;
+use crate::window::{PartialWindow, Window};
 
 mod catch_up;
 mod publish;
@@ -43,17 +43,17 @@ pub trait History {
     fn revision(&self) -> Revision;
     /// Last compaction.
     fn compacted(&self) -> Revision;
-    /// As `Machine::events`: calls `visit` with the events of each revision in `from..=to`, oldest first and
-    /// each revision whole, until it returns false.
+    /// As `Machine::events`: calls `visit` with each event from `from` to the end of revision `to`. If it returns false,
+    /// returns the cursor of that event.
     ///
     /// # Errors
     /// `Compacted` when `from` is below the last compaction.
     fn events(
         &self,
-        from: Revision,
+        from: EventCursor,
         to: Revision,
-        visit: &mut dyn FnMut(Revision, &[Event]) -> bool,
-    ) -> Result<(), Refusal>;
+        visit: &mut dyn FnMut(Event) -> bool,
+    ) -> Result<Option<EventCursor>, Refusal>;
 }
 
 impl History for Machine {
@@ -65,10 +65,10 @@ impl History for Machine {
     }
     fn events(
         &self,
-        from: Revision,
+        from: EventCursor,
         to: Revision,
-        visit: &mut dyn FnMut(Revision, &[Event]) -> bool,
-    ) -> Result<(), Refusal> {
+        visit: &mut dyn FnMut(Event) -> bool,
+    ) -> Result<Option<EventCursor>, Refusal> {
         self.events(from, to, visit)
     }
 }
@@ -108,7 +108,15 @@ pub struct Hub {
     /// Whether the next window is chosen round-robin instead of for the watcher furthest behind.
     round_robin: bool,
     windows: VecDeque<Window>,
+    /// A window that takes more than one drain to read, because it has a very large revision.
+    reading: Option<PartialWindow>,
+    /// Events of such windows that are no longer needed. Each drain frees some.
+    garbage: Vec<Vec<Arc<SharedEvent>>>,
+    /// Events read from history at a time, or freed per drain; `None` for no limit.
+    step_events: Option<usize>,
     recent: Recent,
+    /// The watched events of a revision that arrives in parts; see [`Hub::stage`].
+    staged: Option<Vec<Arc<SharedEvent>>>,
     /// The last compaction applied to `windows` and `recent`.
     compacted: Revision,
     watcher_count: usize,
@@ -119,6 +127,13 @@ impl Hub {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Limits the events that are read from history at a time, to at least 1.
+    #[must_use]
+    pub const fn with_step(mut self, events: usize) -> Self {
+        self.step_events = Some(events);
+        self
     }
 
     /// Opens a stream that can accept `credit` responses. The id must not be in use.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use store_machine::error::Refusal;
+use store_machine::reply::EventCursor;
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::Revision;
 
@@ -30,7 +31,7 @@ pub(crate) struct Window {
     pub(crate) from: Revision,
     pub(crate) to: Revision,
     /// In revision order.
-    events: Vec<Arc<SharedEvent>>,
+    pub(crate) events: Vec<Arc<SharedEvent>>,
     /// Positions in `events`, sorted by key and then position, so that a key range is contiguous.
     by_key: Vec<u32>,
 }
@@ -43,32 +44,67 @@ pub(crate) struct WatcherBatch {
     pub(crate) to: Revision,
 }
 
-impl Window {
-    /// Reads from `from` on, at most to `to`.
-    pub(crate) fn read(
-        history: &dyn History,
-        from: Revision,
-        to: Revision,
-    ) -> Result<Self, Refusal> {
-        let mut events = Vec::new();
-        let (mut revisions, mut bytes) = (0, 0);
-        let mut end = to;
-        history.events(from, to, &mut |revision, revision_events| {
-            if revisions == WINDOW_REVISIONS_MAX || bytes >= WINDOW_BYTES_MAX {
-                end = Revision(revision.0 - 1);
-                return false;
-            }
-            revisions += 1;
-            for event in revision_events {
-                let event = SharedEvent::new(event.clone());
-                bytes += event.bytes();
-                events.push(Arc::new(event));
-            }
-            true
-        })?;
-        Ok(Self::new(from, end, events))
+/// A window that is being read from history.
+#[derive(Debug)]
+pub(crate) struct PartialWindow {
+    pub(crate) from: Revision,
+    /// Lowered when the window is full.
+    to: Revision,
+    next: EventCursor,
+    pub(crate) events: Vec<Arc<SharedEvent>>,
+    revisions: usize,
+    bytes: usize,
+}
+
+impl PartialWindow {
+    /// Begins a window that ends at `to` or earlier.
+    pub(crate) const fn new(from: Revision, to: Revision) -> Self {
+        Self {
+            from,
+            to,
+            next: EventCursor::start(from),
+            events: Vec::new(),
+            revisions: 0,
+            bytes: 0,
+        }
     }
 
+    /// Reads up to `events_max` more events. Returns true when the window is complete.
+    pub(crate) fn read(
+        &mut self,
+        history: &dyn History,
+        events_max: usize,
+    ) -> Result<bool, Refusal> {
+        let len_max = self.events.len().saturating_add(events_max);
+        let mut full = false;
+        let next = history.events(self.next, self.to, &mut |event| {
+            let last = self.events.last().map(|last| last.event.kv.mod_revision);
+            let begins_revision = last != Some(event.kv.mod_revision);
+            full = begins_revision
+                && (self.revisions == WINDOW_REVISIONS_MAX || self.bytes >= WINDOW_BYTES_MAX);
+            if full || self.events.len() == len_max {
+                return false;
+            }
+            self.revisions += usize::from(begins_revision);
+            let event = SharedEvent::new(event);
+            self.bytes += event.bytes();
+            self.events.push(Arc::new(event));
+            true
+        })?;
+        match next {
+            Some(next) if full => self.to = Revision(next.revision.0 - 1),
+            Some(next) => self.next = next,
+            None => {}
+        }
+        Ok(full || next.is_none())
+    }
+
+    pub(crate) fn finish(self) -> Window {
+        Window::new(self.from, self.to, self.events)
+    }
+}
+
+impl Window {
     /// Builds a window from existing shared events.
     pub(crate) fn new(from: Revision, to: Revision, events: Vec<Arc<SharedEvent>>) -> Self {
         let mut by_key: Vec<u32> = (0..crate::index::as_u32(events.len())).collect();

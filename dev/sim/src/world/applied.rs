@@ -14,7 +14,7 @@ impl World {
     /// Everything of a state is compared with others'.
     pub(super) fn look(&mut self, place: usize) -> Check {
         let host = &self.hosts[place];
-        let Some(member) = host.member() else {
+        let Some(member) = host.member().filter(|member| !member.is_applying()) else {
             return Ok(());
         };
         if member.machine().applied().0 > self.reference.last() {

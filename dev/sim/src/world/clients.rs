@@ -1,5 +1,6 @@
 //! The requests of clients and watchers, and their responses.
 
+use store_machine::request::RangeEnd;
 use store_member::Member;
 use store_member::input::StreamEvent;
 use store_member::response::{Body, Consistency, Failure};
@@ -63,6 +64,15 @@ impl World {
         };
         if careless && let OpKind::Range(_, consistency) | OpKind::Txn(_, consistency) = &mut kind {
             *consistency = Consistency::Serializable;
+        }
+        let in_steps = match &kind {
+            OpKind::Range(range, _) => range.keys.end != RangeEnd::Single,
+            OpKind::Txn(txn, _) => txn.has_ranges(),
+            _ => false,
+        };
+        if in_steps && let Some(incarnation) = &self.hosts[host].up {
+            let arrival = (incarnation.applied, incarnation.last_header.0);
+            self.arrivals.insert(op.0, arrival);
         }
         let sent_to = (host, self.hosts[host].incarnation);
         self.history.ops[op.0].sent_to = Some(sent_to);

@@ -3,12 +3,14 @@
 
 use store_machine::command::Command;
 use store_machine::reply::{EventKind, Reply};
+use store_member::Member;
 use store_member::effects::{Effects, Envelope, Fatal};
 use store_member::input::Token;
 use store_member::response::{Body, Failure, Header};
 use store_watch::batch::{Batch, StreamId};
 
 use crate::bugs::Bug;
+use crate::clock::Time;
 use crate::history::{OpId, OpKind};
 use crate::host::Lifecycle;
 use crate::host::open::End;
@@ -18,6 +20,9 @@ use crate::plan::MS;
 use crate::queue::Event;
 use crate::world::World;
 use crate::world::operator::{order_of, place_of};
+
+/// The longest step of a read or command.
+const STEP_TIME_MAX: Time = MS;
 
 /// Turns between two complete looks at a state, about: a look walks all keys and versions.
 const LOOK_EVERY: u64 = 400;
@@ -35,7 +40,14 @@ impl World {
         self.effects = effects;
         done?;
         if let Some(at) = self.hosts[place].next_wake(self.now) {
-            self.wake_later(place, at.max(self.now + 1));
+            let stepping =
+                |member: &Member| member.is_applying() || member.next_long_read().is_some();
+            // A step takes time, so that other inputs arrive before the next.
+            let took = match self.hosts[place].member() {
+                Some(member) if stepping(member) => self.rng.skewed(1, STEP_TIME_MAX),
+                _ => 1,
+            };
+            self.wake_later(place, at.max(self.now + took));
         }
         Ok(())
     }
@@ -124,7 +136,7 @@ impl World {
         token: Token,
         header: Header,
         mut outcome: Result<Body, Failure>,
-        seen: Seen,
+        mut seen: Seen,
     ) -> Check {
         if let Some(order) = order_of(token) {
             return self.admin_request_answered(order, &outcome);
@@ -155,7 +167,15 @@ impl World {
             }
         }
         if let Some(incarnation) = &mut self.hosts[place].up {
-            answers::answered(op, id, &mut incarnation.last_header, &header)?;
+            let last = &mut incarnation.last_header;
+            let newest = last.0;
+            // A read in steps shows a moment between its arrival and its answer, and later requests may overtake it.
+            if let Some((applied, revision)) = self.arrivals.remove(&id.0) {
+                last.0 = revision;
+                seen.compacted_before = self.reference.point(applied).compacted;
+            }
+            answers::answered(op, id, last, &header)?;
+            last.0 = last.0.max(newest);
         }
         match &op.kind {
             OpKind::Write(command) => {

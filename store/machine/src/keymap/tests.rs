@@ -188,7 +188,10 @@ proptest! {
         for probe in &probes {
             prop_assert_eq!(map.get(probe), model.get(probe));
             let below: u64 = model.range(..probe.clone()).map(|(_, v)| v.weight()).sum();
-            prop_assert_eq!(map.weight_below(probe), below);
+            let (mut sum, mut budget) = (0, usize::MAX);
+            let mut tally = Tally { at: 0, weigh: Weighed::weight, sum: &mut sum, budget: &mut budget };
+            prop_assert!(map.tally(&[], Some(probe), &mut tally).is_continue());
+            prop_assert_eq!(sum, below);
             let from: Vec<_> =
                 model.range(probe.clone()..).map(|(k, v)| (k.clone(), v.clone())).collect();
             prop_assert_eq!(walked(&map, probe), from);

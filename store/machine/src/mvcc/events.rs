@@ -1,4 +1,4 @@
-//! Replays the stored history as watch events, grouped by revision.
+//! Replays the stored history as watch events.
 //! Lagging watchers catch up from it.
 
 use std::ops::ControlFlow;
@@ -8,43 +8,37 @@ use super::history::RecordAddress;
 use super::index::Version;
 use super::record::Record;
 use crate::error::Refusal;
-use crate::reply::{Event, EventKind, KeyValue};
+use crate::reply::{Event, EventCursor, EventKind, KeyValue};
 use crate::revision::Revision;
 
 impl Keyspace {
     /// See [`crate::Machine::events`].
     pub(crate) fn events(
         &self,
-        from: Revision,
+        from: EventCursor,
         to: Revision,
-        visit: &mut dyn FnMut(Revision, &[Event]) -> bool,
-    ) -> Result<(), Refusal> {
-        if from.0 < self.compacted {
+        visit: &mut dyn FnMut(Event) -> bool,
+    ) -> Result<Option<EventCursor>, Refusal> {
+        if from.revision.0 < self.compacted {
             return Err(Refusal::Compacted);
         }
-        // Events of the revision that is being gathered.
-        let mut batch: Vec<Event> = Vec::new();
-        let mut stopped = false;
-        self.history.walk(from.0, &mut |address, record| {
-            let revision = Revision(record.modified);
-            if let Some(last) = batch.last()
-                && last.kv.mod_revision != revision
-            {
-                stopped = !visit(last.kv.mod_revision, &batch);
-                batch.clear();
-            }
-            if stopped || revision > to {
-                return ControlFlow::Break(());
-            }
-            batch.push(self.event(address, record));
-            ControlFlow::Continue(())
-        });
-        if let Some(last) = batch.last()
-            && !stopped
-        {
-            visit(last.kv.mod_revision, &batch);
-        }
-        Ok(())
+        let mut next = None;
+        self.history
+            .walk(from.revision.0, from.event, &mut |address, record| {
+                let revision = Revision(record.modified);
+                if revision > to.min(self.revision) {
+                    return ControlFlow::Break(());
+                }
+                if visit(self.event(address, record)) {
+                    return ControlFlow::Continue(());
+                }
+                next = Some(EventCursor {
+                    revision,
+                    event: Some(address.number()),
+                });
+                ControlFlow::Break(())
+            });
+        Ok(next)
     }
 
     fn event(&self, address: RecordAddress, record: Record) -> Event {

@@ -42,6 +42,11 @@ impl RecordAddress {
         }
     }
 
+    /// The address as one number, with the segment in the upper half.
+    pub(super) fn number(self) -> u64 {
+        u64::from(self.segment) << 32 | u64::from(self.at)
+    }
+
     pub(super) fn is_delete(self) -> bool {
         self.at & DELETE_BIT != 0
     }
@@ -182,20 +187,33 @@ impl History {
         }
     }
 
-    /// Visits the kept records from revision `from` on in the order they were written.
+    /// Visits the kept records from revision `from` on in the order they were written. With `first`, the
+    /// [`RecordAddress::number`] of a kept record of that revision, the walk starts there.
     pub(super) fn walk(
         &self,
         from: i64,
+        mut first: Option<u64>,
         visit: &mut dyn FnMut(RecordAddress, Record) -> ControlFlow<()>,
     ) {
-        // The preceding segment may also contain records at or after `from`.
-        let before = self.order.range(..(from, 0)).next_back();
+        let start = match first.map(|first| &self.segments[(first >> 32) as usize]) {
+            Some(Some(segment)) => (segment.first, segment.serial),
+            // The record is not packed yet.
+            Some(None) => (i64::MAX, u64::MAX),
+            // The preceding segment may also contain records at or after `from`.
+            None => {
+                let before = self.order.range(..(from, 0)).next_back();
+                before.map_or((from, 0), |(key, _)| *key)
+            }
+        };
+        let mut visit = |address: RecordAddress, record| {
+            first.take_if(|first| *first == address.number());
+            match first {
+                Some(_) => ControlFlow::Continue(()),
+                None => visit(address, record),
+            }
+        };
         let mut flow = ControlFlow::Continue(());
-        for number in before
-            .into_iter()
-            .chain(self.order.range((from, 0)..))
-            .map(|(_, n)| *n)
-        {
+        for (_, &number) in self.order.range(start..) {
             let Some(segment) = &self.segments[number as usize] else {
                 continue;
             };

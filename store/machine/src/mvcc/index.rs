@@ -61,6 +61,7 @@ impl Versions {
     }
 
     /// Versions, oldest first.
+    #[cfg(test)]
     pub(super) fn iter(&self) -> impl Iterator<Item = Version> {
         let older = self.older.iter().flat_map(|older| older.iter());
         older.copied().chain([self.last])
@@ -81,11 +82,15 @@ impl Versions {
         })
     }
 
-    /// The last version at or below `revision`.
-    pub(super) fn at(&self, revision: i64) -> Option<Version> {
-        self.count_below(revision.saturating_add(1))
-            .checked_sub(1)
-            .map(|position| self.get(position))
+    /// The last version at or below `revision`, unless that is a delete.
+    #[inline]
+    pub(super) fn live_at(&self, revision: i64) -> Option<Version> {
+        let version = if self.last.modified <= revision {
+            self.last
+        } else {
+            self.get(self.count_below(revision + 1).checked_sub(1)?)
+        };
+        (!version.address.is_delete()).then_some(version)
     }
 
     /// Returns the version that precedes `version`.

@@ -1,27 +1,35 @@
-//! Range reads at the latest or a past revision.
-//! Filtering, sorting and limiting the result is in `select.rs`.
+//! Lookups, and resumable walks over a range at one revision.
+//! `scan.rs` builds the reply to a range request from them.
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+
 use super::Keyspace;
-use super::index::Version;
+use super::index::{Version, Versions};
 use crate::error::Refusal;
-use crate::estimate::SizeCounter;
+use crate::keymap::Tally;
 use crate::reply::{KeyValue, RangeReply};
 use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
 
-/// The result of scanning a range.
-struct Collected {
-    /// Truncated to the scan limit.
-    kvs: Vec<KeyValue>,
-    /// Number of keys in the whole range.
-    count: u64,
+/// A walk at this revision also sees the uncommitted writes.
+pub(crate) const UNCOMMITTED: Revision = Revision(i64::MAX);
+
+/// Comparing or hashing this many bytes of a value costs about as much as visiting a key.
+pub(super) const BYTES_PER_UNIT: usize = 4096;
+
+/// The revisions that could be read at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Readable {
+    pub(crate) revision: Revision,
+    /// -1 before the first compaction.
+    compacted: i64,
 }
 
-impl Keyspace {
+impl Readable {
     /// Checks that `revision` is readable; 0 or less means the latest.
-    pub(crate) fn check(&self, revision: Revision) -> Result<(), Refusal> {
+    pub(crate) fn check(self, revision: Revision) -> Result<(), Refusal> {
         if revision.0 <= 0 {
             Ok(())
         } else if revision > self.revision {
@@ -33,13 +41,103 @@ impl Keyspace {
         }
     }
 
-    /// Like [`Keyspace::check`], for reads in a transaction. Here a negative revision is compared with the compacted
+    /// Like [`Readable::check`], for reads in a transaction. Here a negative revision is compared with the compacted
     /// one like any other, as in etcd's `checkRange`, where a store that was never compacted uses -1.
-    pub(crate) fn check_within(&self, revision: Revision) -> Result<(), Refusal> {
+    pub(crate) fn check_within(self, revision: Revision) -> Result<(), Refusal> {
         if revision.0 < 0 && revision.0 < self.compacted {
             return Err(Refusal::Compacted);
         }
         self.check(revision)
+    }
+
+    /// Whether there was a compaction between `earlier` and this moment.
+    pub(crate) const fn is_compacted_since(self, earlier: Self) -> bool {
+        self.compacted > earlier.compacted
+    }
+}
+
+/// A walk over the pairs of a range at one revision. Later writes do not affect it.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    /// The part of the range that is not visited yet.
+    pub(crate) keys: KeyRange,
+    pub(crate) at: Revision,
+    pub(crate) descends: bool,
+    /// Budget spent per pair. A key that does not exist at the revision costs 1.
+    pub(crate) cost: usize,
+}
+
+impl Walk {
+    pub(crate) const fn new(keys: KeyRange, at: Revision) -> Self {
+        Self {
+            keys,
+            at,
+            descends: false,
+            cost: 1,
+        }
+    }
+
+    /// Visits the next pairs while `budget` lasts. Returns true at the end of the range, or if `visit` broke.
+    pub(crate) fn step(
+        &mut self,
+        keyspace: &Keyspace,
+        budget: &mut usize,
+        mut visit: impl FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> bool {
+        let (keys, at, cost) = (&self.keys, self.at.0, self.cost);
+        let mut left = *budget;
+        let mut unvisited = None;
+        let mut entry = |key: &[u8], versions: &Versions| {
+            if left == 0 {
+                unvisited = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+            let Some(version) = versions.live_at(at) else {
+                left -= 1;
+                return ControlFlow::Continue(());
+            };
+            let kv = keyspace.history.read(version.address).into_pair();
+            left = left.saturating_sub(cost + cost * (kv.value.len() / BYTES_PER_UNIT));
+            visit(kv)
+        };
+        let (index, start, end) = (&keyspace.index, &keys.start[..], keys.end_key());
+        if let RangeEnd::Single = keys.end {
+            let _ = index.get(start).map(|versions| entry(start, versions));
+        } else if self.descends {
+            index.walk_back(end, |key, versions| {
+                if key < start {
+                    return ControlFlow::Break(());
+                }
+                entry(key, versions)
+            });
+        } else {
+            index.walk(start, |key, versions| {
+                if end.is_some_and(|end| key >= end) {
+                    return ControlFlow::Break(());
+                }
+                entry(key, versions)
+            });
+        }
+        *budget = left;
+        let Some(mut key) = unvisited else {
+            return true;
+        };
+        if self.descends && self.keys.end != RangeEnd::Single {
+            key.push(0);
+            self.keys.end = RangeEnd::Before(key.into());
+        } else {
+            self.keys.start = key.into();
+        }
+        false
+    }
+}
+
+impl Keyspace {
+    pub(crate) const fn readable(&self) -> Readable {
+        Readable {
+            revision: self.revision,
+            compacted: self.compacted,
+        }
     }
 
     /// Returns the latest version of `key`, including uncommitted writes.
@@ -47,154 +145,44 @@ impl Keyspace {
         self.pair(self.index.get(key)?.last())
     }
 
-    /// Visits the live pairs in key order until `visit` breaks.
-    pub(crate) fn walk(&self, keys: &KeyRange, mut visit: impl FnMut(KeyValue) -> ControlFlow<()>) {
-        self.index.walk(&keys.start, |key, versions| {
-            if !keys.contains(key) {
-                return ControlFlow::Break(());
-            }
-            self.pair(versions.last())
-                .map_or(ControlFlow::Continue(()), &mut visit)
-        });
-    }
-
-    pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeReply, Refusal> {
-        self.check(request.revision)?;
-        // An explicit read at the current revision sees the latest state, unless a transaction has started writing the
-        // next revision.
-        let past = request.revision.0 > 0 && (request.revision < self.revision || self.dirty);
-        let limit = request.walk_limit(past);
-        let Collected { mut kvs, count } = if past {
-            self.collect_past(request, limit)
-        } else {
-            self.collect_latest(request, limit)
-        };
+    /// Answers a request for a single key. Without an explicit revision it includes uncommitted writes.
+    pub(crate) fn read_key(&self, request: &RangeRequest) -> Result<RangeReply, Refusal> {
+        self.readable().check(request.revision)?;
+        let at = request.revision_or(UNCOMMITTED).0;
+        let versions = self.index.get(&request.keys.start);
+        let version = versions.and_then(|versions| versions.live_at(at));
+        let wanted = version.filter(|_| !request.count_only);
+        let pair = wanted.and_then(|version| self.pair(version));
+        let mut kvs = pair.map_or_else(Vec::new, |kv| vec![kv]);
         let more = request.finish(&mut kvs);
+        let count = version.is_some().into();
         Ok(RangeReply { kvs, more, count })
     }
 
-    /// Gets the count from the index weights, so the scan can stop at the limit.
-    fn collect_latest(&self, request: &RangeRequest, limit: usize) -> Collected {
-        let mut collected = Collected {
-            kvs: Vec::new(),
-            count: self.count(&request.keys),
-        };
-        if limit == 0 || collected.count == 0 {
-            return collected;
-        }
-        let total = usize::try_from(collected.count).unwrap_or(usize::MAX);
-        collected.kvs.reserve_exact(total.min(limit));
-        self.walk_latest(request, |version| {
-            if let Some(kv) = self.pair(version) {
-                collected.kvs.push(kv);
-            }
-            if collected.kvs.len() == limit {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        });
-        collected
-    }
-
-    /// Visits the last version of each key in the range, including tombstones, in the requested direction.
-    fn walk_latest(
+    /// Adds the keys that existed at revision `at` to `sum`. If the budget ends first, returns the uncounted part.
+    pub(super) fn count_step(
         &self,
-        request: &RangeRequest,
-        mut visit: impl FnMut(Version) -> ControlFlow<()>,
-    ) {
-        let keys = &request.keys;
+        keys: &KeyRange,
+        at: Revision,
+        sum: &mut u64,
+        budget: &mut usize,
+    ) -> Option<KeyRange> {
+        let weigh = |versions: &Versions| u64::from(versions.live_at(at.0).is_some());
         if let RangeEnd::Single = keys.end {
-            let _ = self
-                .index
-                .get(&keys.start)
-                .map(|versions| visit(versions.last()));
-        } else if request.descends() {
-            self.index.walk_back(keys.end_key(), |key, versions| {
-                if key < &keys.start[..] {
-                    return ControlFlow::Break(());
-                }
-                visit(versions.last())
-            });
-        } else {
-            self.index.walk(&keys.start, |key, versions| {
-                if !keys.contains(key) {
-                    return ControlFlow::Break(());
-                }
-                visit(versions.last())
-            });
+            *sum += self.index.get(&keys.start).map_or(0, weigh);
+            return None;
         }
-    }
-
-    /// Scans the whole range, because the index has no counts for past revisions. Stops at the limit if the count is
-    /// not needed.
-    fn collect_past(&self, request: &RangeRequest, limit: usize) -> Collected {
-        let mut collected = Collected {
-            kvs: Vec::new(),
-            count: 0,
+        let mut tally = Tally {
+            at: at.0,
+            weigh,
+            sum,
+            budget,
         };
-        self.walk_past(request, |version| {
-            collected.count += 1;
-            if collected.kvs.len() < limit {
-                collected.kvs.extend(self.pair(version));
-            } else if request.uncounted {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        });
-        collected
-    }
-
-    /// Visits the versions visible at the requested revision, in key order.
-    fn walk_past(&self, request: &RangeRequest, mut visit: impl FnMut(Version) -> ControlFlow<()>) {
-        let (keys, revision) = (&request.keys, request.revision.0);
-        self.index.walk(&keys.start, |key, versions| {
-            if !keys.contains(key) {
-                return ControlFlow::Break(());
-            }
-            match versions.at(revision) {
-                Some(version) if !version.address.is_delete() => visit(version),
-                _ => ControlFlow::Continue(()),
-            }
-        });
-    }
-
-    /// Adds the sizes of the pairs that `request` would collect; adds nothing if it would be refused.
-    pub(crate) fn estimate_size(&self, request: &RangeRequest, counter: &mut SizeCounter) {
-        if self.check(request.revision).is_err() {
-            return;
-        }
-        let past = request.revision.0 > 0 && request.revision < self.revision;
-        let mut left = request.walk_limit(past);
-        if left == 0 {
-            return;
-        }
-        let visit = |version| {
-            if let Some(kv) = self.pair(version) {
-                left -= 1;
-                counter.add(&kv)?;
-            }
-            if left == 0 {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        };
-        if past {
-            self.walk_past(request, visit);
-        } else {
-            self.walk_latest(request, visit);
-        }
-    }
-
-    /// Returns the number of live keys in the range.
-    fn count(&self, keys: &KeyRange) -> u64 {
-        let end = match &keys.end {
-            RangeEnd::Single => return u64::from(self.exists(&keys.start)),
-            RangeEnd::Open => self.index.weight(),
-            RangeEnd::Before(end) => self.index.weight_below(end),
-        };
-        end.saturating_sub(self.index.weight_below(&keys.start))
+        let flow = self.index.tally(&keys.start, keys.end_key(), &mut tally);
+        flow.break_value().map(|start| KeyRange {
+            start: Bytes::from(start),
+            end: keys.end.clone(),
+        })
     }
 
     /// Whether the key exists now.
@@ -207,6 +195,17 @@ impl Keyspace {
     /// Returns the version's key-value pair; `None` for a tombstone.
     pub(super) fn pair(&self, version: Version) -> Option<KeyValue> {
         (!version.address.is_delete()).then(|| self.history.read(version.address).into_pair())
+    }
+}
+
+impl RangeRequest {
+    /// Returns the explicit revision, or `latest` if there is none.
+    pub(crate) const fn revision_or(&self, latest: Revision) -> Revision {
+        if self.revision.0 > 0 {
+            self.revision
+        } else {
+            latest
+        }
     }
 }
 

@@ -9,17 +9,17 @@ use crate::request::{RangeRequest, SortOrder, SortTarget};
 
 impl RangeRequest {
     /// Returns the most pairs that a scan must collect: none for `count_only`, all if filters or a sort precede the
-    /// limit, otherwise the limit plus one, to detect `more`. Scans at a `past` revision only ascend.
+    /// limit, otherwise the limit plus one, to detect `more`. A read in `pages` only ascends.
     ///
     /// With a sort target but no sort order, the limit applies before the sort. etcd treats such a request as unsorted
     /// when it limits the read (`rangeLimit`) and as ascending when it sorts.
     #[must_use]
-    pub fn walk_limit(&self, past: bool) -> usize {
+    pub fn walk_limit(&self, pages: bool) -> usize {
         if self.count_only {
             return 0;
         }
         let natural = self.sort_order == SortOrder::None
-            || self.sort_target == SortTarget::Key && !(past && self.descends());
+            || self.sort_target == SortTarget::Key && !(pages && self.descends());
         if self.limit == 0 || !natural || self.filters() {
             return usize::MAX;
         }
@@ -96,14 +96,21 @@ impl RangeRequest {
     }
 }
 
+impl SortTarget {
+    /// Compares two pairs by this field.
+    pub(super) fn compare(self, a: &KeyValue, b: &KeyValue) -> Ordering {
+        match self {
+            Self::Key => a.key.cmp(&b.key),
+            Self::Version => a.version.cmp(&b.version),
+            Self::Create => a.create_revision.cmp(&b.create_revision),
+            Self::Mod => a.mod_revision.cmp(&b.mod_revision),
+            Self::Value => a.value.cmp(&b.value),
+        }
+    }
+}
+
 fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
-    let by: fn(&KeyValue, &KeyValue) -> Ordering = match request.sort_target {
-        SortTarget::Key => |a, b| a.key.cmp(&b.key),
-        SortTarget::Version => |a, b| a.version.cmp(&b.version),
-        SortTarget::Create => |a, b| a.create_revision.cmp(&b.create_revision),
-        SortTarget::Mod => |a, b| a.mod_revision.cmp(&b.mod_revision),
-        SortTarget::Value => |a, b| a.value.cmp(&b.value),
-    };
+    let by = |a: &KeyValue, b: &KeyValue| request.sort_target.compare(a, b);
     // The sort is stable, so ties stay in key order on every member.
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => {}

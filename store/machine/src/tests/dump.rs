@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::error::Refusal;
-use crate::reply::Event;
+use crate::reply::{Event, EventCursor};
 use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
 use crate::{AuditStep, Machine};
@@ -42,17 +42,17 @@ pub(crate) fn dump(machine: &Machine) -> String {
     out
 }
 
-/// All events of a range of revisions; checks that they come in whole revisions, in order.
+/// All events of a range of revisions; reads them in parts of three, and checks their order.
 pub(crate) fn events(machine: &Machine, from: i64, to: i64) -> Result<Vec<Event>, Refusal> {
     let mut all = Vec::new();
-    let mut last = Revision(0);
-    machine.events(Revision(from), Revision(to), &mut |revision, events| {
-        assert!(revision > last && !events.is_empty());
-        assert!(events.iter().all(|event| event.kv.mod_revision == revision));
-        last = revision;
-        all.extend_from_slice(events);
-        true
-    })?;
+    let mut next = Some(EventCursor::start(Revision(from)));
+    while let Some(cursor) = next {
+        let full = all.len() + 3;
+        next = machine.events(cursor, Revision(to), &mut |event| {
+            (all.len() < full).then(|| all.push(event)).is_some()
+        })?;
+    }
+    assert!(all.is_sorted_by_key(|event| event.kv.mod_revision));
     Ok(all)
 }
 

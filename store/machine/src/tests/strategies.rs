@@ -122,7 +122,7 @@ fn compare() -> impl Strategy<Value = Compare> {
     })
 }
 
-fn txn() -> impl Strategy<Value = TxnRequest> {
+pub(crate) fn txn() -> impl Strategy<Value = TxnRequest> {
     let leaf = prop_oneof![
         3 => range().prop_map(TxnOp::Range),
         5 => put().prop_map(TxnOp::Put),

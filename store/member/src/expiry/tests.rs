@@ -72,7 +72,11 @@ proptest! {
                             Renewal::Renewed(*ttl)
                         }
                     };
-                    prop_assert_eq!(expiry.renew(now, id, Requester::Client(Token(1)), Moment::NEVER), expected);
+                    let mut renewal = expiry.renew(now, id, Requester::Client(Token(1)), Moment::NEVER);
+                    if renewal == Renewal::DeferredUntilReset {
+                        renewal = Renewal::Renewed(expiry.on_checkpointed(now, id, 0).1);
+                    }
+                    prop_assert_eq!(renewal, expected);
                 }
                 Step::Revoke(id) => {
                     expiry.on_revoked(LeaseId(id));
@@ -103,6 +107,8 @@ fn revokes_under_way_are_bounded_and_go_on() {
     }
     let now = Moment(1_000);
     let mut due = Vec::new();
+    // The clock's tick is not under test.
+    expiry.clock = LeaseClock::new(now, 1_000);
     expiry.due(now, |id| due.push(id));
     assert_eq!(due.len(), REVOKES_IN_FLIGHT_MAX);
     assert!(expiry.next_deadline() > now, "must not spin");
@@ -156,7 +162,8 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
     );
     assert_eq!(renewed, Renewal::Renewed(hour));
     let mut recorded = Vec::new();
-    expiry.due_checkpoint(now, |remaining| recorded.extend(remaining));
+    expiry.due(now, |_| {});
+    expiry.take_checkpoints(|remaining| recorded.extend(remaining));
     assert_eq!(recorded, [(LeaseId(1), hour - 300)]);
     // A renewal must take it back before it counts, even if it is not recorded yet.
     let renewal = expiry.renew(now, LeaseId(1), Requester::Client(Token(2)), Moment::NEVER);
@@ -187,7 +194,8 @@ fn a_short_lease_is_recorded_from_half_its_time_on_and_not_too_often() {
             // As clients do it: a third of the time to live.
             expiry.renew(now, LeaseId(2), Requester::Client(Token(1)), Moment::NEVER);
         }
-        expiry.due_checkpoint(now, |remaining| recorded.extend(remaining));
+        expiry.due(now, |_| {});
+        expiry.take_checkpoints(|remaining| recorded.extend(remaining));
     }
     let expected = [80, 60, 40, 20].map(|left| (LeaseId(1), left));
     assert_eq!(recorded, expected);

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use store_machine::reply::EventCursor;
 use store_machine::revision::Revision;
 use store_member::Member;
 use store_member::effects::Notice;
@@ -213,13 +214,12 @@ impl Chaos {
         }
         let mut history = Vec::new();
         let machine = self.world.member(leader).machine();
-        let all = |_: Revision, events: &[store_machine::reply::Event]| {
-            history.extend(events.iter().map(|event| event.kv.value.clone()));
-            true
-        };
-        let mut all = all;
+        let first = EventCursor::start(Revision(2));
         machine
-            .events(Revision(2), machine.revision(), &mut all)
+            .events(first, machine.revision(), &mut |event| {
+                history.push(event.kv.value);
+                true
+            })
             .unwrap();
         for (token, value) in &self.writes {
             let times = history.iter().filter(|written| *written == value).count();

@@ -90,7 +90,8 @@ fn a_keep_alive_of_an_ended_lease_waits_for_its_revoke() {
     let mut world = World::started(1);
     world.run_until_idle();
     grant(&mut world, 1, 9, 10);
-    world.now = world.now.plus_ms(10_000);
+    world.pass(9_990);
+    world.now = world.now.plus_ms(10);
     // The revoke is proposed in this turn and not durable yet.
     let token = world.read(1, Read::KeepAlive(LeaseId(9)), Consistency::Linearizable);
     assert!(world.outcome(token).is_none());
@@ -113,7 +114,8 @@ fn many_ending_at_once_leave_room_for_writes() {
         world.turn_with(1, input);
     }
     world.run_until_idle();
-    world.now = world.now.plus_ms(10_001);
+    world.pass(9_990);
+    world.now = world.now.plus_ms(11);
     world.turn(1);
     let bound = store_member::limits::REVOKES_IN_FLIGHT_MAX as u64;
     assert!(world.member(1).counts().proposals_pending <= bound);
@@ -122,11 +124,11 @@ fn many_ending_at_once_leave_room_for_writes() {
 }
 
 #[test]
-fn a_new_leader_gives_every_lease_its_time_again() {
+fn a_new_leader_gives_a_lease_without_a_checkpoint_its_time_again() {
     let mut world = World::started(3);
     let old = world.elect();
     grant(&mut world, old, 9, 10);
-    world.pass(8_000);
+    world.pass(4_000);
     world.crash(old, 0);
     let new = world.elect();
     world.pass(9_000);
@@ -189,7 +191,8 @@ fn a_keep_alive_that_waits_is_given_up_like_any_request() {
     let mut world = World::started(1);
     world.run_until_idle();
     grant(&mut world, 1, 9, 10);
-    world.now = world.now.plus_ms(10_000);
+    world.pass(9_990);
+    world.now = world.now.plus_ms(10);
     let token = world.read(1, Read::KeepAlive(LeaseId(9)), Consistency::Linearizable);
     // The disk does not answer.
     let limit = world.node(1).config.request_timeout_ms();
@@ -343,5 +346,75 @@ fn a_new_leader_continues_with_the_remaining_ttl() {
         let leader = world.elect();
         assert!(!exists(&world, leader, 9), "{end}");
         assert!(exists(&world, leader, 8), "{end}");
+    }
+}
+
+#[test]
+fn frequent_restarts_and_elections_do_not_keep_a_lease() {
+    // TTL, time between two changes, and when the lease must be gone.
+    for (ttl_seconds, period_ms, gone_ms) in [
+        (20, 15_000, 28_000),
+        (60, 15_000, 120_000),
+        (20, 5_000, 60_000),
+    ] {
+        for members in [1, 3] {
+            let mut world = World::started(members);
+            let leader = world.elect();
+            grant(&mut world, leader, 9, ttl_seconds);
+            let granted = world.now;
+            for passed_ms in (1_000..).step_by(1_000) {
+                world.pass(1_000);
+                let leader = world.elect();
+                if !exists(&world, leader, 9) {
+                    let lived_ms = world.now.ms_since(granted);
+                    assert!(lived_ms >= ttl_seconds.cast_unsigned() * 1_000);
+                    break;
+                }
+                assert!(passed_ms < gone_ms, "{ttl_seconds} s on {members} members");
+                if passed_ms % period_ms == 0 {
+                    world.crash(leader, 0);
+                    world.start(leader);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stopped_process_keeps_a_renewed_lease_and_not_an_abandoned_one() {
+    let mut world = World::started(1);
+    world.run_until_idle();
+    grant(&mut world, 1, 8, 5);
+    grant(&mut world, 1, 9, 5);
+    for _ in 0..10 {
+        // The member takes a turn before the renewal that has waited in its socket arrives.
+        world.pass_alone(60_000);
+        world.pass(200);
+        let renewal = keep_alive(&mut world, 1, 9);
+        assert_eq!(ttl(&world, renewal), 5);
+    }
+    assert!(!exists(&world, 1, 8));
+}
+
+#[test]
+fn a_slow_sync_keeps_a_lease_whose_renewal_waits_for_it() {
+    // After 3 s the lease has a checkpoint, which the renewal must reset in the log.
+    for (members, unrenewed_ms) in [(1, 3_000), (3, 3_000), (3, 1_000)] {
+        let mut world = World::new(members, |config| config.slow_sync_ms = 0);
+        for id in world.ids() {
+            world.start(id);
+        }
+        let leader = world.elect();
+        grant(&mut world, leader, 9, 5);
+        world.pass(unrenewed_ms);
+        world.stalled.insert(leader);
+        world.propose(leader, put_leased("k", "v", LeaseId(9)));
+        world.run_until_idle();
+        let renewal = keep_alive(&mut world, leader, 9);
+        world.pass(6_000);
+        world.stalled.clear();
+        world.pass(100);
+        assert_eq!(ttl(&world, renewal), 5, "{members} members");
+        assert!(exists(&world, leader, 9));
     }
 }

@@ -16,6 +16,7 @@ mod members;
 mod reads;
 mod snapshots;
 mod space;
+mod steps;
 mod transcript;
 mod transfer;
 mod world;

@@ -122,8 +122,20 @@ fn perform(world: &mut World, command: &str) -> Effects {
         }
         "turn" => world.turn(1),
         "pass" => {
-            world.now = world.now.plus_ms(number(1).cast_unsigned());
-            world.turn(1)
+            // The member takes the turns that it asks for, or the time would be a standstill.
+            let end = world.now.plus_ms(number(1).cast_unsigned());
+            let mut all = Effects::default();
+            while world.now < end {
+                world.now = world
+                    .member(1)
+                    .next_deadline(world.now)
+                    .clamp(world.now, end);
+                let mut effects = world.turn(1);
+                all.appends.append(&mut effects.appends);
+                all.watch.append(&mut effects.watch);
+                all.notices.append(&mut effects.notices);
+            }
+            all
         }
         "put" => {
             let token = world.token();

@@ -1,12 +1,14 @@
 //! Drains responses and catches up lagging watchers from history.
 //! Each drain does a bounded amount of work and respects the streams' credit.
 
+use std::sync::Arc;
+
 use store_machine::revision::Revision;
 
 use super::{History, Hub, batch, mark_dirty};
-use crate::batch::{Batch, StreamId};
+use crate::batch::{Batch, SharedEvent, StreamId};
 use crate::watcher::Position;
-use crate::window::Window;
+use crate::window::{PartialWindow, Window};
 
 /// Catch-up budget per drain, which keeps the driver's turn short. Delivering one event to one watcher costs 1 (about
 /// 20 ns), so this is 1 to 2 ms.
@@ -23,15 +25,17 @@ const WINDOWS_MAX: usize = 2;
 
 impl Hub {
     /// Moves pending responses into `out`, as far as credit allows. Returns true if a lagging watcher's stream still
-    /// has credit, so that another drain would make progress.
+    /// has credit, so that another drain would make progress, or if events remain to be freed.
     pub fn drain(&mut self, history: &dyn History, out: &mut Vec<(StreamId, Batch)>) -> bool {
         self.observe(history.revision());
         // Flush queued responses first, so that the remaining credit is exact when history is read.
         self.flush(out);
         self.drop_compacted(history.compacted());
+        self.forget_compacted(history.compacted());
         let mut work = 0;
-        while work < DRAIN_WORK_MAX {
-            let Some((from, round_robin)) = self.choose() else {
+        while work < DRAIN_WORK_MAX && !self.catching_up.is_empty() {
+            let unfinished = self.reading.as_ref().map(|partial| (partial.from, false));
+            let Some((from, round_robin)) = unfinished.or_else(|| self.choose()) else {
                 break;
             };
             let Some(read) = self.read_window(history, from) else {
@@ -42,9 +46,32 @@ impl Hub {
         }
         self.flush(out);
         if self.catching_up.is_empty() {
-            self.windows.clear();
+            self.forget_history();
         }
-        !self.catching_up.is_empty()
+        if let Some(events) = self.garbage.last_mut() {
+            let step = self.step_events.unwrap_or(usize::MAX);
+            events.truncate(events.len().saturating_sub(step));
+            self.garbage.pop_if(|events| events.is_empty());
+        }
+        !self.catching_up.is_empty() || !self.garbage.is_empty()
+    }
+
+    /// Drops what was read from history. Call when the history is replaced, because cursors do not carry over.
+    #[inline]
+    pub fn forget_history(&mut self) {
+        while let Some(window) = self.windows.pop_back() {
+            self.discard(window.events);
+        }
+        if let Some(partial) = self.reading.take() {
+            self.discard(partial.events);
+        }
+    }
+
+    /// Frees events, or leaves them to later drains if they are many.
+    fn discard(&mut self, events: Vec<Arc<SharedEvent>>) {
+        if self.step_events.is_some_and(|step| events.len() > step) {
+            self.garbage.push(events);
+        }
     }
 
     /// Moves the queued responses of dirty streams into `out`, up to their credit.
@@ -121,22 +148,40 @@ impl Hub {
     }
 
     /// Puts a window that contains `from` at the front of the cache. Returns the number of events read, or `None` if
-    /// the history read fails.
+    /// the window is not complete yet or the history read fails.
     fn read_window(&mut self, history: &dyn History, from: Revision) -> Option<usize> {
-        self.forget_compacted(history.compacted());
-        if let Some(at) = self.windows.iter().position(|window| window.contains(from)) {
+        let window = if let Some(partial) = self.reading.take() {
+            self.continue_reading(history, partial)?
+        } else if let Some(at) = self.windows.iter().position(|window| window.contains(from)) {
             self.windows.swap(0, at);
             return Some(0);
-        }
-        let window = match self.recent.window(from, self.revision) {
-            Some(window) => window,
-            // This fails only below the compacted revision, which was checked earlier.
-            None => Window::read(history, from, self.revision).ok()?,
+        } else if let Some(window) = self.recent.window(from, self.revision) {
+            window
+        } else {
+            self.continue_reading(history, PartialWindow::new(from, self.revision))?
         };
         let read = window.len();
-        self.windows.truncate(WINDOWS_MAX - 1);
+        if self.windows.len() == WINDOWS_MAX
+            && let Some(oldest) = self.windows.pop_back()
+        {
+            self.discard(oldest.events);
+        }
         self.windows.push_front(window);
         Some(read)
+    }
+
+    fn continue_reading(
+        &mut self,
+        history: &dyn History,
+        mut partial: PartialWindow,
+    ) -> Option<Window> {
+        let step = self.step_events.unwrap_or(usize::MAX);
+        // This fails only below the compacted revision, which was checked earlier.
+        if partial.read(history, step).ok()? {
+            return Some(partial.finish());
+        }
+        self.reading = Some(partial);
+        None
     }
 
     /// Drops cached events up to a new compaction. Events at the compacted revision can still be watched, but must be
@@ -144,7 +189,14 @@ impl Hub {
     fn forget_compacted(&mut self, compacted: Revision) {
         if compacted > self.compacted {
             self.compacted = compacted;
-            self.windows.retain(|window| window.from > compacted);
+            while let Some(at) = self.windows.iter().position(|it| it.from <= compacted)
+                && let Some(window) = self.windows.remove(at)
+            {
+                self.discard(window.events);
+            }
+            if let Some(partial) = self.reading.take_if(|it| it.from <= compacted) {
+                self.discard(partial.events);
+            }
             self.recent.compact(compacted);
         }
     }

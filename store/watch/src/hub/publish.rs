@@ -29,7 +29,44 @@ impl Hub {
             .into_iter()
             .map(|event| Arc::new(SharedEvent::new(event)))
             .collect();
-        let built = self.build(&events);
+        self.deliver(&events);
+        self.recent.push(revision, events);
+    }
+
+    /// Takes a part of the next revision's events, and keeps those that have a watcher. No watcher may be created until
+    /// [`Hub::publish_staged`].
+    pub fn stage(&mut self, events: Vec<Event>) {
+        for event in events {
+            let staged = self.staged.get_or_insert_default();
+            let mut watched = false;
+            self.index.watchers(&event.kv.key, |_| watched = true);
+            if watched {
+                staged.push(Arc::new(SharedEvent::new(event)));
+            }
+        }
+    }
+
+    /// Whether [`Hub::stage`] has taken an event that is not published yet.
+    #[must_use]
+    pub const fn is_staging(&self) -> bool {
+        self.staged.is_some()
+    }
+
+    /// Publishes the staged events as `revision`. Call in the same step that commits them.
+    pub fn publish_staged(&mut self, revision: Revision) {
+        let events = self.staged.take().unwrap_or_default();
+        self.observe(Revision(revision.0 - 1));
+        self.revision = revision;
+        // The cache holds only whole revisions.
+        self.recent.clear();
+        self.deliver(&events);
+    }
+
+    /// Offers the current revision's events to the synced watchers.
+    #[inline]
+    fn deliver(&mut self, events: &[Arc<SharedEvent>]) {
+        let revision = self.revision;
+        let built = self.build(events);
         for (at, events) in built {
             self.offer(at, events);
         }
@@ -42,7 +79,6 @@ impl Hub {
             self.waiting_for.pop_first();
             self.touch(slot);
         }
-        self.recent.push(revision, events);
     }
 
     /// Groups one revision's events by synced watcher, preserving their order.

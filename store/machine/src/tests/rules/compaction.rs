@@ -265,10 +265,11 @@ fn a_visit_that_has_seen_enough_stops() {
         store.put(&key.to_string(), "v");
     }
     let mut seen = Vec::new();
+    let first = EventCursor::start(Revision(3));
     store
         .machine
-        .events(Revision(3), Revision(100), &mut |revision, _| {
-            seen.push(revision.0);
+        .events(first, Revision(100), &mut |event| {
+            seen.push(event.kv.mod_revision.0);
             seen.len() < 3
         })
         .unwrap();

@@ -93,7 +93,9 @@ async fn attempt(
     if params.verb == Verb::Get {
         let response = get(api, caller, params).await;
         api.v2.count(Action::Get, response.is_ok());
-        return response.map(|(response, reservation)| respond(api, &response, reservation));
+        let ((response, reservation), api) = (response?, Arc::clone(api));
+        let large = reservation.is_some();
+        return compute(large, move || respond(&api, &response, reservation)).await;
     }
     let response = write(api, caller, params).await;
     api.v2.count(Action::of(params), response.is_ok());
@@ -262,11 +264,27 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
             }
         }
         if complete {
-            let lease_ttls = read_lease_ttls(&handle, &listing.foreign_leases()).await;
-            return Ok((listing.finish(&lease_ttls, now_ms()), memory.reservation));
+            let large = memory.reservation.is_some();
+            let (leases, listing) = compute(large, || (listing.foreign_leases(), listing)).await?;
+            let lease_ttls = read_lease_ttls(&handle, &leases).await;
+            let response = compute(large, move || listing.finish(&lease_ttls, now_ms())).await?;
+            return Ok((response, memory.reservation));
         }
     }
     Err(to_v2_error(Failure::TooManyRequests))
+}
+
+/// Runs a pass over a listing. That of a `large` one runs on a blocking thread, because it would hold up the other
+/// connections of this worker.
+async fn compute<T: Send + 'static>(
+    large: bool,
+    pass: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    if !large {
+        return Ok(pass());
+    }
+    let result = tokio::task::spawn_blocking(pass).await;
+    result.map_err(|_| to_v2_error(Failure::Stopped))
 }
 
 async fn get_raw_keys(
@@ -283,7 +301,8 @@ async fn get_raw_keys(
         // Later pages use the same revision, so local reads are enough.
         consistency = Consistency::Serializable;
     }
-    let response = raw_keys.finish(&LeaseTtls::new(), now_ms())?;
+    let large = memory.reservation.is_some();
+    let response = compute(large, || raw_keys.finish(&LeaseTtls::new(), now_ms())).await??;
     Ok((response, memory.reservation))
 }
 
