@@ -1,9 +1,8 @@
 //! The main loop: drains the inbox, steps the member and performs its effects.
 //!
 //! The holder of the driver lock owns the [`Member`]. That is nearly always the driver thread, which waits only for the
-//! inbox. `ARCHITECTURE.md` traces the path of one write.
+//! inbox, never for the disk. `ARCHITECTURE.md` traces the path of one write.
 
-pub(crate) mod disk;
 pub(crate) mod inbox;
 pub(crate) mod lock;
 mod notices;
@@ -27,8 +26,7 @@ use crate::process::counters::Counters;
 use crate::process::delays::Cause;
 use crate::process::fatal::Exit;
 use crate::replica::auth_view::AuthView;
-use crate::replica::disk::DiskTask;
-use crate::replica::driver::disk::DriverDisk;
+use crate::replica::disk::{DiskQueue, DiskTask};
 use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
 use crate::replica::driver::outbox::Outbox;
 use crate::replica::driver::replies::Replies;
@@ -42,7 +40,7 @@ const EXIT_GRACE: Duration = Duration::from_millis(200);
 pub(crate) struct Driver {
     member: Member,
     inbox: Arc<Inbox>,
-    disk: DriverDisk,
+    disk: Arc<DiskQueue>,
     outbox: Arc<Outbox>,
     counters: Arc<Counters>,
     auth: Arc<AuthView>,
@@ -62,7 +60,7 @@ impl Driver {
     pub(crate) fn new(
         member: Member,
         inbox: Arc<Inbox>,
-        disk: DriverDisk,
+        disk: Arc<DiskQueue>,
         outbox: Arc<Outbox>,
         counters: Arc<Counters>,
         auth: Arc<AuthView>,
@@ -176,10 +174,7 @@ impl Driver {
                 }
                 Input::Watch { stream, event }
             }
-            DriverMessage::Synced(number) => {
-                self.disk.on_durable(number);
-                Input::Synced { number }
-            }
+            DriverMessage::Synced(number) => Input::Synced { number },
             DriverMessage::Peer { from, message } => Input::PeerMessage { from, message },
             DriverMessage::PeerUnreachable(member) => Input::PeerUnreachable { member },
             DriverMessage::SnapshotSynced => Input::SnapshotSynced,
@@ -191,32 +186,15 @@ impl Driver {
         self.member.step(now, input, &mut self.effects);
     }
 
-    /// Finishes a turn. If the driver syncs the append itself, it reports that to the member immediately.
     fn end_turn(&mut self, now: Moment) {
+        while let Some(token) = self.member.next_long_read()
+            && self.waiting.is_abandoned(token)
+        {
+            let abandoned = Input::Abandoned { token };
+            self.member.step(now, abandoned, &mut self.effects);
+        }
         self.member.settle(now, &mut self.effects);
-        while let Some(number) = self.append_now() {
-            self.perform();
-            let now = moment(self.epoch);
-            let synced = Input::Synced { number };
-            self.member.step(now, synced, &mut self.effects);
-            self.member.settle(now, &mut self.effects);
-        }
         self.perform();
-    }
-
-    /// Tries to write the turn's only append on this thread. Returns its number on success.
-    fn append_now(&mut self) -> Option<u64> {
-        let effects = &mut self.effects;
-        if effects.appends.len() != 1 || effects.fatal.is_some() || !self.member.is_sole_leader() {
-            return None;
-        }
-        match self.disk.append_now(effects.appends.pop()?) {
-            Ok(durable) => Some(durable.number),
-            Err(append) => {
-                effects.appends.push(append);
-                None
-            }
-        }
     }
 
     /// Performs a turn's effects. Disk work is queued first, so that it overlaps with the rest.
@@ -387,6 +365,13 @@ impl PendingRequests {
         let response = slot.take()?;
         self.free.push(index);
         Some(response)
+    }
+
+    /// Whether the requester has stopped waiting.
+    fn is_abandoned(&self, token: Token) -> bool {
+        let slot = self.slots.get((token.0 & u64::from(u32::MAX)) as usize);
+        let response = slot.and_then(|(_, response)| response.as_ref());
+        response.is_some_and(oneshot::Sender::is_closed)
     }
 
     fn drain(&mut self) -> impl Iterator<Item = oneshot::Sender<Outcome>> + '_ {

@@ -23,7 +23,6 @@ use crate::process::fatal::ExitOnPanic;
 use crate::replica::auth_view::AuthView;
 use crate::replica::disk::log::Log;
 use crate::replica::disk::{DiskQueue, DiskThread};
-use crate::replica::driver::disk::DriverDisk;
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
 use crate::replica::driver::lock::DriverLock;
 use crate::replica::driver::outbox::Outbox;
@@ -318,17 +317,16 @@ impl Store {
         let outbox = Arc::new(Outbox::new(Arc::clone(&directory), Arc::clone(&inbox)));
         let log = Arc::new(Mutex::new(Log::new(wal, Arc::clone(&counters))));
         let disk_thread = DiskThread::new(
-            Arc::clone(&log),
+            log,
             Arc::clone(&queue),
             Arc::clone(&inbox),
             Arc::clone(&outbox),
             Arc::clone(&counters),
         );
-        let disk = DriverDisk::new(queue, log);
         let driver = Driver::new(
             member,
             Arc::clone(&inbox),
-            disk,
+            queue,
             outbox,
             Arc::clone(&counters),
             Arc::clone(&auth),

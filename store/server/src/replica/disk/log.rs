@@ -1,7 +1,7 @@
-//! The write-ahead log, shared by the driver and the disk thread.
+//! The write-ahead log, shared by the disk thread and the snapshot thread.
 //! Converts appends to records, then writes and syncs them.
 
-use std::sync::{Arc, Mutex, PoisonError, TryLockError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use store_member::effects::{Append, Envelope};
@@ -133,30 +133,6 @@ impl<D: Disk> Log<D> {
         }
         self.records.clear();
         Some(())
-    }
-}
-
-/// Lets the driver write to the log directly, which saves two thread switches.
-pub(crate) trait DirectLog: Send + Sync {
-    /// Writes and syncs one append. If the log is busy or out of space, returns the append for the disk thread.
-    fn append_now(&self, append: Append) -> Result<Durable, Append>;
-}
-
-impl<D: Disk> DirectLog for Mutex<Log<D>>
-where
-    Log<D>: Send,
-{
-    fn append_now(&self, append: Append) -> Result<Durable, Append> {
-        let mut log = match self.try_lock() {
-            Ok(log) => log,
-            Err(TryLockError::Poisoned(poisoned)) => PoisonError::into_inner(poisoned),
-            Err(TryLockError::WouldBlock) => return Err(append),
-        };
-        if !log.wal().has_reserve() {
-            return Err(append);
-        }
-        // Bodies are shared; only the list is copied.
-        log.append(vec![append.clone()], |_| false).ok_or(append)
     }
 }
 

@@ -268,8 +268,7 @@ impl Inbox {
         let mut others = state.queue.iter().filter(|message| !message.is_read());
         match (others.next(), others.next()) {
             (None, _) => {}
-            // A worker that blocks on the disk reads no requests. Without the comparison, a thousand connections could
-            // each run a separate turn and sync.
+            // Without the comparison, a thousand connections could each run a separate turn for a single write.
             (Some(DriverMessage::Request { .. }), None) => {
                 let previous = std::mem::replace(&mut state.last_writer, connection);
                 if previous != connection || state.recent_peak > 1 {

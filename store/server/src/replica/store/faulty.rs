@@ -1,5 +1,5 @@
 //! A real disk with fault injection, for tests.
-//! Can fail syncs and report a full disk.
+//! Can fail or delay syncs, and report a full disk.
 
 use std::io;
 use std::path::Path;
@@ -12,6 +12,8 @@ use store_wal::{Disk, DiskFile, RealDisk};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
     pub(super) sync: Arc<AtomicBool>,
+    /// Syncs do not return while this is set.
+    pub(super) stalled: Arc<AtomicBool>,
     pub(super) full: Arc<AtomicBool>,
 }
 
@@ -67,6 +69,9 @@ impl<F: DiskFile> DiskFile for Faulty<F> {
     fn sync_data(&self) -> io::Result<()> {
         if self.1.sync.load(Ordering::Relaxed) {
             return Err(io::Error::other("the device is gone"));
+        }
+        while self.1.stalled.load(Ordering::Relaxed) {
+            std::thread::sleep(std::time::Duration::from_millis(5));
         }
         self.0.sync_data()
     }

@@ -267,6 +267,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     };
     assert_eq!(refused, Failure::Refused(Refusal::NoSpace));
     assert_eq!(handle.counters().disk_full.get(), 1);
+    assert!(handle.status().await.unwrap().body.disk_full);
     assert_eq!(get(&handle, "kept").await.unwrap().0, "1");
     faults.full.store(false, Ordering::Relaxed);
     while handle.propose(put("after", "1")).await.is_err() {
@@ -282,6 +283,33 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     assert_eq!(get(&handle, "after").await.unwrap().0, "1");
     assert_eq!(handle.status().await.unwrap().header.revision, revision);
     store.stop();
+}
+
+#[tokio::test]
+async fn reads_are_answered_while_a_lone_write_waits_for_its_sync() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = Faults::default();
+    let disk = Faulty(RealDisk, faults.clone());
+    let store = Store::start_on(disk, &small_segments(dir.path()), vec![]).unwrap();
+    let handle = store.handle();
+    handle.ready().await.unwrap();
+    for _ in 0..20 {
+        handle.propose(put("key", "old")).await.unwrap();
+    }
+    faults.stalled.store(true, Ordering::Relaxed);
+    let mut write = std::pin::pin!(handle.propose(put("key", "new")));
+    assert!(futures::poll!(&mut write).is_pending());
+    let reads = async {
+        while handle.counters().proposals_pending.get() == 0 {
+            handle.status().await.unwrap();
+        }
+        let request = RangeRequest::latest(single("key"));
+        handle.range(request, Consistency::Serializable).await
+    };
+    let read = tokio::time::timeout(Duration::from_secs(5), reads).await;
+    faults.stalled.store(false, Ordering::Relaxed);
+    assert_eq!(read.unwrap().unwrap().body.kvs[0].value, "old");
+    write.await.unwrap();
 }
 
 /// Runs itself again as a process of its own, because that process must end.
