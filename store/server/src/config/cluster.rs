@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
+
+use store_wal::{RealDisk, Wal};
 
 use super::address::{self, Address, Scheme};
 use super::args::Args;
@@ -64,6 +67,18 @@ pub fn initial_members(
 pub(super) fn members(args: &Args) -> Result<Vec<InitialMember>, ConfigError> {
     let advertised = &args.initial_advertise_peer_urls;
     initial_members(&args.name, advertised, args.initial_cluster.as_deref())
+}
+
+/// Drops an `--initial-cluster` that is invalid or lacks this member, if `data_dir` is initialized. The folder then
+/// holds the membership, and etcd does not read the flag either. Returns a warning.
+pub(super) fn drop_unusable(args: &mut Args, data_dir: &Path) -> Option<String> {
+    args.initial_cluster.as_ref()?;
+    let error = members(args).err()?;
+    Wal::identity(&RealDisk, data_dir).ok()??;
+    args.initial_cluster = None;
+    Some(format!(
+        "--initial-cluster is ignored, because the data folder holds the membership: {error}"
+    ))
 }
 
 /// The source address for `--set-member-localaddr`: the first advertised IP that is neither loopback nor unspecified.

@@ -1,5 +1,5 @@
 //! Parses etcd's `--feature-gates`.
-//! Three gates override flags. The other known ones are accepted and ignored.
+//! Three gates override flags. `AllAlpha=true` turns on those that are not named. The other known ones are accepted and ignored.
 
 use super::error::ConfigError;
 
@@ -14,7 +14,8 @@ pub(super) struct Gates {
 }
 
 /// Gates whose feature is always on or has no visible effect in this store.
-const NO_EFFECT: [&str; 6] = [
+const NO_EFFECT: [&str; 7] = [
+    "AllBeta",
     "LeaseCheckpoint",
     "LeaseCheckpointPersist",
     "StopGRPCServiceOnDefrag",
@@ -26,12 +27,13 @@ const NO_EFFECT: [&str; 6] = [
 /// All gate names, for the error hint.
 const KNOWN: &str = "InitialCorruptCheck, CompactHashCheck, LeaseCheckpoint, LeaseCheckpointPersist, \
                      StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer, FastLeaseKeepAlive, \
-                     PriorityRequest, SetMemberLocalAddr, each as name=true or name=false";
+                     PriorityRequest, SetMemberLocalAddr, AllAlpha, AllBeta, each as name=true or name=false";
 
 impl Gates {
     /// Parses `name=true,name=false,…`.
     pub(super) fn parse(gates: &str) -> Result<Self, ConfigError> {
         let mut parsed = Self::default();
+        let mut all_alpha = false;
         for gate in gates.split(',').map(str::trim).filter(|it| !it.is_empty()) {
             let unknown = || ConfigError::InvalidValue {
                 flag: "feature-gates",
@@ -39,14 +41,24 @@ impl Gates {
                 expected: KNOWN,
             };
             let (name, on) = gate.split_once('=').ok_or_else(unknown)?;
-            let on: bool = on.to_ascii_lowercase().parse().map_err(|_| unknown())?;
-            match name {
+            let on = match on.trim().to_ascii_lowercase().as_str() {
+                "1" | "t" | "true" => true,
+                "0" | "f" | "false" => false,
+                _ => return Err(unknown()),
+            };
+            match name.trim() {
+                "AllAlpha" => all_alpha = on,
                 "InitialCorruptCheck" => parsed.initial_corrupt_check = Some(on),
                 "CompactHashCheck" => parsed.compact_hash_check = Some(on),
                 "SetMemberLocalAddr" => parsed.member_local_address = Some(on),
                 name if NO_EFFECT.contains(&name) => {}
                 _ => return Err(unknown()),
             }
+        }
+        if all_alpha {
+            parsed.initial_corrupt_check.get_or_insert(true);
+            parsed.compact_hash_check.get_or_insert(true);
+            parsed.member_local_address.get_or_insert(true);
         }
         Ok(parsed)
     }
@@ -71,6 +83,11 @@ mod tests {
             (
                 "CompactHashCheck=FALSE, InitialCorruptCheck=true,LeaseCheckpoint=true",
                 gates(Some(true), Some(false), None),
+            ),
+            ("AllBeta=true,AllAlpha=false", gates(None, None, None)),
+            (
+                "CompactHashCheck = 0,AllAlpha=T",
+                gates(Some(true), Some(false), Some(true)),
             ),
             ("SetMemberLocalAddr=true", gates(None, None, Some(true))),
         ] {

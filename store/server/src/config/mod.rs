@@ -235,28 +235,31 @@ impl Config {
     }
 
     /// Validates the flags. Returns the first invalid setting or combination.
-    pub fn validate(args: Args) -> Result<Self, ConfigError> {
+    pub fn validate(mut args: Args) -> Result<Self, ConfigError> {
         let listen_client = listen_mixed_tls("listen-client-urls", &args.listen_client_urls)?;
         let advertise_client_urls = match &args.advertise_client_urls {
             Some(urls) => advertised("advertise-client-urls", urls)?,
             None => own_urls(&listen_client)?,
         };
-        let initial_cluster = cluster::members(&args)?;
+        let explicit = args
+            .data_dir
+            .take()
+            .filter(|dir| !dir.as_os_str().is_empty());
+        let data_dir = explicit.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", args.name)));
         let (listen_peer, listen_peer_given) = listen_peer(&args, &listen_client)?;
+        let mut warnings = Vec::from_iter(cluster::drop_unusable(&mut args, &data_dir));
+        let initial_cluster = cluster::members(&args)?;
         let initial_cluster_state = cluster::state(&args)?;
         let (heartbeat, election) = check_times(&args)?;
         let gates = Gates::parse(&args.feature_gates)?;
         let checksum_check = gates
             .compact_hash_check
             .unwrap_or(args.compact_hash_check_enabled);
-        let mut warnings = Vec::new();
         let own_address = gates.member_local_address;
         let peer_source_ip = match own_address.unwrap_or(args.set_member_localaddr) {
             true => cluster::own_address(&args.initial_advertise_peer_urls, &mut warnings)?,
             false => None,
         };
-        let explicit = args.data_dir.filter(|dir| !dir.as_os_str().is_empty());
-        let data_dir = explicit.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", args.name)));
         let of = |urls: &str| address::list("advertise-client-urls", urls).unwrap_or_default();
         let members_secure = initial_cluster
             .iter()
