@@ -36,6 +36,11 @@ const EXIT_WARNING: u8 = 1;
 /// Exit status if a check failed.
 const EXIT_ERROR: u8 = 3;
 
+/// The entry in a member's status errors while its disk is full. The protocol has no code for it.
+pub(crate) const DISK_FULL: &str = "disk full";
+const DISK_FULL_ADVICE: &str =
+    "free space on that disk or enlarge it; the store then accepts writes again by itself";
+
 /// Docker's default socket.
 const ENGINE: &str = "unix:///var/run/docker.sock";
 

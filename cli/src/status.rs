@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Flags of `muster status`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Exit statuses:\n  0  there is a leader, every member responds, no alarm is active\n  \
+    after_help = "Exit statuses:\n  0  there is a leader, every member responds, no alarm is active, no disk is full\n  \
                   1  the cluster is unhealthy, or the store cannot be reached\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`. A lease is near its end when \
                   less than half of its TTL is left; a live client renews it after one third.\n\n\

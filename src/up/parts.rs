@@ -296,7 +296,13 @@ async fn add_store(board: &mut StatusBoard, server: &Server, data: &str) {
                     hint: None,
                 });
             }
-            if response.body.leader == 0 {
+            if response.body.disk_full {
+                board.problems.push(Problem {
+                    message: "store: disk full, writes are refused".to_owned(),
+                    hint: Some(format!("free space on the disk of {data}")),
+                });
+                "disk full"
+            } else if response.body.leader == 0 {
                 "waiting for a leader"
             } else {
                 "serving"

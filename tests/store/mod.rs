@@ -10,6 +10,7 @@ mod json;
 mod origins;
 mod patroni;
 mod refusals;
+mod restarts;
 mod secrets;
 mod snapshot;
 mod tls;
@@ -459,6 +460,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
             .map(|value| value.len()),
         Some(1 << 20)
     );
+    assert_full_disk_is_shown(&store, disk.folder.path());
     std::fs::remove_file(&filler).expect("remove the filler");
     wait::until("writes to be taken again", wait::LONG, || {
         client.try_run(&["put", "last", "x"])
@@ -470,6 +472,38 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
         kept.contains("first") && kept.contains("last") && kept.len() >= written + 2,
         "{kept:?}"
     );
+}
+
+fn assert_full_disk_is_shown(store: &Store, folder: &Path) {
+    let run = |args: &[&str]| {
+        let mut command = Command::new(MUSTER);
+        let output = command.args(args).args(["--endpoints", &store.endpoint()]);
+        let output = output.output().expect("run muster");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        (output.status.code(), text)
+    };
+    let (code, text) = run(&["status"]);
+    assert!(code == Some(1) && text.contains("disk full on "), "{text}");
+    let (code, text) = run(&["doctor", &format!("--data-dir={}", folder.display())]);
+    assert_eq!(
+        (code, text.matches("disk full").count()),
+        (Some(3), 2),
+        "{text}"
+    );
+    assert!(
+        !text.contains("alarm list") && !text.contains("set --data-dir"),
+        "{text}"
+    );
+    let get = |path| http::get(([127, 0, 0, 1], store.port()).into(), path).expect("a response");
+    let health = get("/health");
+    assert!(
+        health.status == 503 && health.body.contains("disk full"),
+        "{}",
+        health.body
+    );
+    for path in ["/health?exclude=NOSPACE", "/livez"] {
+        assert_eq!(get(path).status, 200, "{path}");
+    }
 }
 
 /// Writes until nothing more fits.

@@ -42,6 +42,18 @@ pub(super) fn check(folder: &Path) -> Finding {
     let folder = existing.unwrap_or(folder);
     match measure(folder) {
         Ok(measured) => evaluate(folder, &measured),
+        Err(cause)
+            if matches!(
+                cause.kind(),
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            ) =>
+        {
+            Finding::error(
+                CHECK,
+                format!("write in {}: {}", folder.display(), super::DISK_FULL),
+                super::DISK_FULL_ADVICE,
+            )
+        }
         Err(cause) => Finding::error(
             CHECK,
             format!(

@@ -146,7 +146,11 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
         Err(_) => {}
     }
     if !status.errors.is_empty() {
-        let advice = "run `muster ctl alarm list` and see the manual for each alarm";
+        let advice = if status.errors.iter().any(|error| error == super::DISK_FULL) {
+            super::DISK_FULL_ADVICE
+        } else {
+            "run `muster ctl alarm list` and see the manual for each alarm"
+        };
         return Finding::error(
             CHECK,
             format!("{detail}; {}", status.errors.join("; ")),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use store_ctl::members::{Member, MemberStatus};
 
 use super::table::{Cell, Style, Tone, format_seconds, render_table};
-use crate::doctor::bytes;
+use crate::doctor::{DISK_FULL, bytes};
 
 /// Percentage of the quota at which the size turns yellow. The store warns at the same level.
 const QUOTA_WARNING: u64 = 80;
@@ -93,8 +93,20 @@ impl ClusterStatus {
         reported.max_by_key(|reported| reported.size)
     }
 
+    /// The replicated alarms, then the full disks that members report themselves.
+    fn all_alarms(&self) -> Result<Vec<(String, u64)>, String> {
+        let is_full = |member: &&Member| {
+            let reported = member.reported.as_ref();
+            reported.is_ok_and(|reported| reported.errors.iter().any(|error| error == DISK_FULL))
+        };
+        let full = self.members.iter().filter(is_full);
+        let mut alarms = self.alarms.clone()?;
+        alarms.extend(full.map(|member| (DISK_FULL.to_owned(), member.id)));
+        Ok(alarms)
+    }
+
     fn alarms_text(&self) -> Result<String, String> {
-        let alarms = self.alarms.as_ref().map_err(Clone::clone)?;
+        let alarms = self.all_alarms()?;
         let labels = alarms
             .iter()
             .map(|(kind, member)| format!("{kind} on {}", self.name(*member)));
@@ -260,7 +272,7 @@ impl ClusterStatus {
                 value
             })
             .collect();
-        let alarms = self.alarms.as_ref().map(|alarms| {
+        let alarms = self.all_alarms().map(|alarms| {
             let alarm_json = |(kind, member): &(String, u64)| json!({ "alarm": kind, "member": self.name(*member) });
             alarms.iter().map(alarm_json).collect::<Vec<_>>()
         });

@@ -19,6 +19,9 @@ use crate::clients::api::Api;
 use crate::clients::call::Call;
 use crate::process::version;
 
+/// Among a status response's errors while the member's disk is full. `muster status` and `muster doctor` look for it.
+pub(crate) const DISK_FULL: &str = "disk full";
+
 pub(crate) async fn alarm(
     call: Call,
     request: pb::AlarmRequest,
@@ -111,6 +114,9 @@ pub(crate) async fn member_status(
     let mut errors = Vec::new();
     if report.leader == 0 {
         errors.push(ApiError::NoLeader.text().to_owned());
+    }
+    if report.disk_full {
+        errors.push(DISK_FULL.to_owned());
     }
     for alarm in &report.alarms {
         let kind = alarm_name(alarm.kind);

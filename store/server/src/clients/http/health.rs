@@ -16,7 +16,7 @@ use super::{json, text};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::errors::ApiError;
-use crate::clients::grpc::maintenance::alarm_name;
+use crate::clients::grpc::maintenance::{DISK_FULL, alarm_name};
 use crate::replica::handle::{Consistency, Failure, StatusReport};
 
 #[derive(Serialize)]
@@ -60,7 +60,7 @@ async fn reason(api: &Api, excluded: &[&str], consistency: Consistency) -> Optio
     }
 }
 
-/// Checks the status report for alarms and a missing leader.
+/// Checks the status report for alarms, a full disk and a missing leader.
 fn unhealthy_reason(
     report: &StatusReport,
     excluded: &[&str],
@@ -72,6 +72,10 @@ fn unhealthy_reason(
     let mut kinds = kinds.map(|alarm| alarm_name(alarm.kind));
     if let Some(alarm) = kinds.find(|alarm| !excluded.contains(alarm)) {
         return Some(format!("ALARM {alarm}"));
+    }
+    // Liveness probes exclude NOSPACE because a restart frees no space.
+    if report.disk_full && !excluded.contains(&alarm_name(AlarmKind::NoSpace)) {
+        return Some(DISK_FULL.to_owned());
     }
     if report.leader == 0 && consistency == Consistency::Linearizable {
         return Some("RAFT NO LEADER".to_owned());
