@@ -95,7 +95,9 @@ fn bring(run: &mut Scenario, from: &Version, to: &Version) {
     for (done, member) in order.into_iter().enumerate() {
         let output = may_go_to(&run.cluster, to);
         let mixed = done > 0 && from.number != to.number;
-        assert_eq!(output.contains("run side by side"), mixed, "{output}");
+        // Two builds of one version have a line of their own.
+        let versions = output.replace("different builds run side by side", "");
+        assert_eq!(versions.contains("run side by side"), mixed, "{output}");
         run.cluster.process(member).signal(Signal::TERM);
         let ended = run.cluster.process(member).wait_exit(wait::LONG);
         assert!(ended.success(), "{ended}");
