@@ -86,7 +86,7 @@ fn haproxy_holds_a_route_that_its_check_rejects() {
 }
 
 #[test]
-fn a_host_that_a_users_check_rejects_is_omitted_unless_a_wider_route_covers_it() {
+fn a_host_that_a_users_check_rejects_is_omitted_and_closes_a_later_wider_route() {
     let (store, confdir) = (
         Store::start(StoreKind::Muster(MUSTER.into())),
         Confdir::new(),
@@ -127,7 +127,45 @@ fn a_host_that_a_users_check_rejects_is_omitted_unless_a_wider_route_covers_it()
 
     // The wider route would get the requests for the omitted host.
     echo::register(&endpoint, "wide", 80, &["*.test/"]);
-    prints(&endpoint, &["routes", "wide"], 0, &["check"]);
-    assert_eq!(confdir.rendered("proxy").as_deref(), Some(served));
+    echo::register(&endpoint, "e", 80, &["e.test/"]);
+    confdir.becomes("proxy", &format!("{served}e.test ok;*.test;"));
+    prints(&endpoint, &["routes", "wide"], 0, &["left out: "]);
+    confd.stop();
+}
+
+#[test]
+fn a_rejected_host_or_path_below_a_served_route_stops_no_other_route() {
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    let endpoint = store.endpoint();
+    let template = "{% for route in routes() %}{{ route.host }}{{ route.path }}{{ ' up' if route.instances else '' }};{% endfor %}";
+    confdir.add(
+        "proxy",
+        "/services",
+        template,
+        "check_cmd: \"! grep bad {{src}}\"",
+    );
+    let claim = |name: &str, route: &str| echo::register(&endpoint, name, 80, &[route]);
+    claim("site", "a.test/");
+    claim("wide", "*.test/");
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &endpoint).started();
+    confdir.becomes("proxy", "a.test/ up;*.test/ up;");
+
+    claim("path", "a.test/admin/bad");
+    claim("b", "b.test/");
+    confdir.becomes("proxy", "a.test/admin;a.test/ up;b.test/ up;*.test/ up;");
+
+    claim("host", "bad.test/");
+    claim("c", "c.test/");
+    let others = "a.test/admin;a.test/ up;b.test/ up;c.test/ up;";
+    confdir.becomes("proxy", &format!("{others}*.test/;"));
+    let reason = "it would get the requests for bad.test/";
+    prints(&endpoint, &["routes", "wide"], 0, &[reason]);
+    assert_eq!(count(&mut confd, reason), 1);
+
+    let _ = store.client().run(&["del", "--prefix", "/services/host/"]);
+    confdir.becomes("proxy", &format!("{others}*.test/ up;"));
     confd.stop();
 }

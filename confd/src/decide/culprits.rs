@@ -2,7 +2,8 @@
 //! the folder or the store is suspected like a route.
 //!
 //! A search first looks for a file that passes: without the routes that changed since the last good file, else without
-//! any. It then admits those routes again, and halves each group that fails. One new bad route takes two checks.
+//! any. It then admits those routes again, and halves each group that fails. One new bad route takes two checks. The
+//! first file that passes decides the [`Form`]; if several routes are found, each is then tried in the milder forms.
 //! `agent/reconciler/search.rs` runs the checks, and `render/left_out.rs` renders the result.
 
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub(crate) struct Culprits {
     known: BTreeMap<String, Culprit>,
     /// The routes with which a search blamed the template. That search is not repeated.
     hopeless: Option<Arc<Fingerprints>>,
+    /// The wider routes that the last render left out, each with its culprit.
+    wider: BTreeMap<String, String>,
     /// Log lines about new culprits.
     news: Vec<String>,
 }
@@ -62,7 +65,10 @@ pub(crate) struct Search {
     waiting: Vec<Vec<String>>,
     /// Whether `trying` is known to fail together with the next group.
     fails_with_next: bool,
-    found: BTreeMap<String, String>,
+    /// The rejected routes, with the check's message.
+    found: BTreeMap<String, (String, Form)>,
+    /// The milder forms that remain to be checked, the current one last. Empty until all groups are decided.
+    milder: Vec<(String, Form)>,
     checks: usize,
 }
 
@@ -80,13 +86,24 @@ pub(crate) enum Verdict {
 impl Culprits {
     /// Takes in the routes of a render.
     pub(crate) fn rendered(&mut self, claimed: Fingerprints) {
+        let has_omitted = self.known.values().any(|one| one.form != Form::Held);
         let before = self.known.len();
         self.known.retain(|name, _| claimed.contains_key(name));
-        // An omitted route may have failed only because the one that is gone had to be held beside it.
-        if self.known.len() < before && self.known.values().any(|one| one.form == Form::Omitted) {
+        // A route may have failed only because it was wider than the omitted one that is gone.
+        if self.known.len() < before && has_omitted {
             self.expire();
         }
         self.claimed = Arc::new(claimed);
+    }
+
+    /// Takes in the wider routes that a render left out.
+    pub(crate) fn widened(&mut self, wider: BTreeMap<String, String>) {
+        let new = wider
+            .iter()
+            .filter(|(name, _)| !self.wider.contains_key(*name));
+        self.news
+            .extend(new.map(|(name, cause)| describe(name, &wider_reason(cause))));
+        self.wider = wider;
     }
 
     /// Records that the last render was accepted.
@@ -150,11 +167,12 @@ impl Culprits {
         let unchanged = suspects.len();
         suspects.extend(changed);
         let mut attempts = Vec::new();
+        let forms_from = |first: usize| Form::ALL.into_iter().rev().map(move |form| (first, form));
         if unchanged > 0 && !self.is_edited {
-            attempts.extend([(0, Form::Omitted), (0, Form::Held)]);
+            attempts.extend(forms_from(0));
         }
         if unchanged < suspects.len() {
-            attempts.extend([(unchanged, Form::Omitted), (unchanged, Form::Held)]);
+            attempts.extend(forms_from(unchanged));
         }
         if attempts.is_empty() || self.hopeless.as_ref() == Some(&self.claimed) {
             return None;
@@ -175,6 +193,7 @@ impl Culprits {
             waiting: Vec::new(),
             fails_with_next: false,
             found: BTreeMap::new(),
+            milder: Vec::new(),
             checks: 0,
         })
     }
@@ -191,15 +210,15 @@ impl Culprits {
         }
         let old = mem::take(&mut self.known);
         let found = search.found.into_iter();
-        let found = found.map(|(name, reason)| (name, Some(reason)));
+        let found = found.map(|(name, (reason, form))| (name, Some(reason), form));
         let untested = search.waiting.into_iter().flatten();
-        for (name, reason) in found.chain(untested.map(|name| (name, None))) {
+        for (name, reason, form) in found.chain(untested.map(|name| (name, None, search.form))) {
             let reported = old.get(&name).and_then(|one| one.reason.clone());
             if let (Some(reason), None) = (&reason, &reported) {
                 self.news.push(describe(&name, reason));
             }
             let culprit = Culprit {
-                form: search.form,
+                form,
                 fingerprint: reason.as_ref().and(self.claimed.get(&name).copied()),
                 reason: reason.or(reported),
             };
@@ -220,15 +239,26 @@ pub(crate) fn describe(name: &str, reason: &str) -> String {
     }
 }
 
+/// Why a route is left out although the proxy accepts it.
+pub(crate) fn wider_reason(cause: &str) -> String {
+    format!("it would get the requests for {cause}, whose host or path the proxy rejects")
+}
+
 impl Search {
     /// The routes to leave out of the next check.
     pub(crate) fn left_out(&self) -> LeftOut {
         let (names, form): (Vec<&String>, _) = match self.attempts.last() {
             Some((first, form)) => (self.suspects[*first..].iter().collect(), *form),
-            None => (self.rejected_or_untested().collect(), self.form),
+            None => (self.waiting.iter().flatten().collect(), self.form),
         };
         let mut all = self.kept.clone();
         all.extend(names.into_iter().map(|name| (name.clone(), form)));
+        all.extend(
+            self.found
+                .iter()
+                .map(|(name, (_, form))| (name.clone(), *form)),
+        );
+        all.extend(self.milder.last().cloned());
         all
     }
 
@@ -239,6 +269,13 @@ impl Search {
     /// Takes in the result of a check. Returns `None` if another check must follow.
     pub(crate) fn step(&mut self, result: Result<(), String>) -> Option<Verdict> {
         self.checks += 1;
+        if let Some((name, form)) = self.milder.pop() {
+            if let (Ok(()), Some(found)) = (result, self.found.get_mut(&name)) {
+                found.1 = form;
+                self.milder.retain(|(other, _)| *other != name);
+            }
+            return self.verdict_unless_milder();
+        }
         let next_fails = match (self.attempts.pop(), result) {
             (Some(_), Err(_)) => return self.attempts.is_empty().then_some(Verdict::Undecided),
             (Some((first, form)), Ok(())) => {
@@ -250,7 +287,8 @@ impl Search {
             }
             (None, Ok(())) => self.fails_with_next,
             (None, Err(reason)) if self.trying.len() == 1 => {
-                self.found.insert(self.trying.remove(0), reason);
+                self.found
+                    .insert(self.trying.remove(0), (reason, self.form));
                 false
             }
             (None, Err(_)) => {
@@ -262,7 +300,12 @@ impl Search {
             .then(|| self.waiting.pop())
             .flatten()
         else {
-            return Some(self.verdict());
+            // A single route has failed in the milder forms already.
+            for name in self.found.keys().filter(|_| self.found.len() > 1) {
+                let forms = Form::ALL.into_iter().rev().filter(|form| *form < self.form);
+                self.milder.extend(forms.map(|form| (name.clone(), form)));
+            }
+            return self.verdict_unless_milder();
         };
         // A single route is always checked, so that a check which failed by chance blames no route.
         self.fails_with_next = next_fails && group.len() > 1;
@@ -273,14 +316,16 @@ impl Search {
         None
     }
 
+    fn verdict_unless_milder(&self) -> Option<Verdict> {
+        (self.milder.is_empty() || self.checks >= CHECKS_MAX).then(|| self.verdict())
+    }
+
     fn verdict(&self) -> Verdict {
         let served = &self.suspects[..self.unchanged];
         let is_served = |name: &&String| served.binary_search(name).is_ok();
         let lost = self.rejected_or_untested().filter(is_served).count();
         let none_passes = self.rejected_or_untested().count() == self.suspects.len();
-        let new_ones_fail = self.found.len() > lost;
         if lost * 2 > served.len()
-            || (lost > 0 && new_ones_fail && self.form == Form::Omitted)
             || self.waiting.iter().flatten().any(|name| is_served(&name))
             || (self.has_unknown_file && none_passes && self.suspects.len() > 1)
         {

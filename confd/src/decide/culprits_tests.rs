@@ -85,7 +85,7 @@ fn a_route_is_omitted_if_it_is_rejected_even_as_a_held_one() {
 #[test]
 fn other_causes_blame_no_route() {
     let mut culprits = grown(2, 3);
-    assert_eq!(run(&mut culprits, |_| false), (Verdict::Undecided, 4));
+    assert_eq!(run(&mut culprits, |_| false), (Verdict::Undecided, 6));
     // The check failed once by chance.
     assert_eq!(run(&mut culprits, |_| true), (Verdict::Passes, 2));
     // The template is wrong for every route.
@@ -101,7 +101,7 @@ fn other_causes_blame_no_route() {
 fn an_edit_of_the_resource_never_costs_a_served_route() {
     let mut culprits = grown(5, 6);
     culprits.edited();
-    assert_eq!(run(&mut culprits, rejects(&[1])), (Verdict::Undecided, 2));
+    assert_eq!(run(&mut culprits, rejects(&[1])), (Verdict::Undecided, 3));
     run(&mut culprits, rejects(&[5]));
     assert_eq!(left_out(&culprits), [5]);
 }
@@ -141,18 +141,14 @@ fn many_bad_routes_take_several_bounded_searches_and_never_stop_the_served_ones(
 }
 
 #[test]
-fn a_served_route_is_not_omitted_for_the_sake_of_a_new_one_below_it() {
-    // Route 3 is rejected even as a held one, and must be held while route 0 is served.
-    let passes = |out: &LeftOut| {
-        ["00000", "00003"]
-            .iter()
-            .all(|name| out.get(*name) == Some(&Form::Omitted))
-    };
-    assert_eq!(run(&mut grown(3, 4), passes).0, Verdict::Template);
-
-    let mut first_start = grown(0, 4);
-    run(&mut first_start, passes);
-    assert_eq!(left_out(&first_start), [0, 3]);
-    first_start.rendered(routes(3));
-    assert!(first_start.is_retry_due());
+fn each_route_is_left_out_in_the_mildest_form_that_passes() {
+    let needs = ["00003", "00004", "00005"].map(str::to_owned);
+    let needs: LeftOut = needs.into_iter().zip(Form::ALL).collect();
+    let passes = |out: &LeftOut| needs.iter().all(|(name, form)| out.get(name) >= Some(form));
+    for mut culprits in [grown(3, 7), grown(0, 7)] {
+        assert_eq!(run(&mut culprits, passes).0, Verdict::Passes);
+        assert_eq!(culprits.left_out(), needs);
+        culprits.rendered(routes(5));
+        assert!(culprits.is_retry_due());
+    }
 }

@@ -94,6 +94,8 @@ pub struct RoutesRead {
     pub https: Option<Arc<HttpsRead>>,
     /// The routes and certificates, including those that were left out.
     pub(crate) claimed: Fingerprints,
+    /// The routes that were left out because of a narrower one, each with that route.
+    pub(crate) wider: BTreeMap<String, String>,
     pub side_files: SideFiles,
 }
 
@@ -193,6 +195,7 @@ impl ReadSet {
             own.has_certificates |= other.has_certificates;
             own.https = own.https.take().or(other.https.clone());
             own.claimed.extend(other.claimed.clone());
+            own.wider.extend(other.wider.clone());
             for (folder, texts) in other.side_files.clone() {
                 own.side_files.entry(folder).or_default().extend(texts);
             }

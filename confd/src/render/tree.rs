@@ -289,10 +289,12 @@ impl Reader {
         &mut self,
         table: &mut Table<'_>,
         fixed: &[(&str, &str)],
-    ) -> Vec<(Route, String)> {
+    ) -> left_out::Removal {
         let routes = self.reads.routes.get_or_insert_default();
         routes.claimed.append(&mut left_out::fingerprints(table));
-        left_out::remove(table, &self.left_out, fixed)
+        let removal = left_out::remove(table, &self.left_out, fixed);
+        routes.wider.extend(removal.wider.clone());
+        removal
     }
 
     /// Returns the recorded reads and notes.

@@ -347,6 +347,9 @@ impl Reconciler {
             }
         };
         self.culprits.rendered(claimed.unwrap_or_default());
+        let routes = self.reads.as_ref().and_then(|reads| reads.routes.as_ref());
+        self.culprits
+            .widened(routes.map(|read| read.wider.clone()).unwrap_or_default());
         let hash = ContentHash::of(&text);
         self.schedule.attempt(Some(hash));
         if self.options.noop {

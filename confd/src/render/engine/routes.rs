@@ -127,8 +127,10 @@ pub(super) fn routes(
     table.hold(&locks);
     let https = Https::read(reader, selection, &table);
     let fixed_places = Vec::from_iter(fixed.iter().map(|one| (&*one.host, &*one.path)));
-    let stand_ins = reader.leave_out(&mut table, &fixed_places);
-    table.hold(&stand_ins);
+    let removal = reader.leave_out(&mut table, &fixed_places);
+    table.hold(&removal.held);
+    let mut fixed = fixed.to_vec();
+    fixed.retain(|one| !removal.has_fixed(&one.host, &one.path));
     for refused in &table.rejected {
         reader.note(format!(
             "route {} of {} is ignored: {}",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Reconciler;
 use crate::decide::agent::Fault;
 use crate::decide::agent::report::{Counts, Phase, Report, Routing, Step};
-use crate::decide::culprits::describe;
+use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::plan::Manifest;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,10 @@ impl Reconciler {
             .reads
             .as_ref()
             .and_then(|reads| reads.routes.as_deref().cloned());
-        let left_out = self.culprits.reasons();
+        let mut left_out = self.culprits.reasons();
+        for (name, cause) in routes.iter().flat_map(|read| &read.wider) {
+            left_out.insert(name.clone(), wider_reason(cause));
+        }
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         Report {
             phase,
