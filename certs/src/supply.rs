@@ -284,6 +284,8 @@ mod tests {
             assert_eq!(found.faults.len(), faults);
         }
         assert!(supply.stock(Some(&[])).slots.is_empty());
+        let keyless = Supply::default().stock(Some(&[("/a", &sealed("1"))]));
+        assert!(keyless.slots.is_empty() && keyless.faults[0].contains("--sealing-key"));
     }
 
     #[test]

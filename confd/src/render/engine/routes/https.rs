@@ -129,6 +129,9 @@ impl<'a> Https<'a> {
         let default_files = default.as_ref().map(|one| one.real_files(folder));
         let mut list = None;
         if let Some((setup, format)) = port {
+            if signed.is_none() && default.is_none() {
+                reader.note("HTTPS is off: there is no certificate, and no --sealing-key".into());
+            }
             let stand_in = signed.as_ref().map(|signed| &*signed.stand_in);
             let files = listing::files(format, folder, &choices, default.as_ref(), stand_in);
             reader.side_files(folder).extend(files.bundles);
