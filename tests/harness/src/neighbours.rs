@@ -20,7 +20,7 @@ const GOOD_CLIENTS: usize = 8;
 /// Shorter than a run of the test, so a lease survives only if its renewals arrive.
 const LEASE_SECONDS: i64 = 10;
 
-/// Between the rounds of a good client.
+/// Between the operations of a good client.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs both kinds of clients for `span`, each kind on a thread of its own. Returns the durations of the good clients'
@@ -104,41 +104,58 @@ impl GoodClient {
         })
     }
 
+    /// Renews independently of the puts, as client libraries do.
     async fn run(mut self, end: Instant) -> Result<Vec<Duration>> {
-        let mut durations = Vec::new();
-        loop {
-            let started = Instant::now();
-            let put = self.put_and_watch().await;
-            put.map_err(|error| format!("put and watch: {error}"))?;
-            let renewing = Instant::now();
-            let renewed = self.renew().await;
-            renewed.map_err(|error| format!("renew: {error}"))?;
-            durations.extend([renewing - started, renewing.elapsed()]);
-            if started >= end {
-                return Ok(durations);
-            }
-            sleep(PAUSE).await;
-        }
+        let put = async || put_and_watch(&self.connection, &self.put, &mut self.events).await;
+        let renewal = async || renew(&mut self.renewals, self.put.lease).await;
+        let (puts, renewals) = tokio::try_join!(
+            repeat("put and watch", end, put),
+            repeat("renew", end, renewal)
+        )?;
+        Ok([puts, renewals].concat())
     }
+}
 
-    async fn put_and_watch(&mut self) -> Result<()> {
-        let put: pb::PutResponse = self.connection.call(PUT, &self.put).await?;
-        let written = put.header.map(|header| header.revision);
-        let seen: pb::WatchResponse = self.events.receive().await?;
-        let pairs = seen.events.iter().filter_map(|event| event.kv.as_ref());
-        match pairs.map(|pair| pair.mod_revision).eq(written) {
-            true => Ok(()),
-            false => Err(format!("wrote revision {written:?}, but got {seen:?}")),
+/// Repeats an operation until one has started after `end`. Returns the durations.
+async fn repeat(
+    what: &str,
+    end: Instant,
+    mut operation: impl AsyncFnMut() -> Result<()>,
+) -> Result<Vec<Duration>> {
+    let mut durations = Vec::new();
+    loop {
+        let started = Instant::now();
+        let outcome = operation().await;
+        let took = started.elapsed();
+        outcome.map_err(|error| format!("{what}, after {took:?}: {error}"))?;
+        durations.push(took);
+        if started >= end {
+            return Ok(durations);
         }
+        sleep(PAUSE).await;
     }
+}
 
-    async fn renew(&mut self) -> Result<()> {
-        let id = self.put.lease;
-        self.renewals.send(&pb::LeaseKeepAliveRequest { id })?;
-        let renewed: pb::LeaseKeepAliveResponse = self.renewals.receive().await?;
-        match renewed.ttl {
-            1.. => Ok(()),
-            _ => Err("the lease has expired".to_owned()),
-        }
+async fn put_and_watch(
+    connection: &Connection,
+    put: &pb::PutRequest,
+    events: &mut Call,
+) -> Result<()> {
+    let put: pb::PutResponse = connection.call(PUT, put).await?;
+    let written = put.header.map(|header| header.revision);
+    let seen: pb::WatchResponse = events.receive().await?;
+    let pairs = seen.events.iter().filter_map(|event| event.kv.as_ref());
+    match pairs.map(|pair| pair.mod_revision).eq(written) {
+        true => Ok(()),
+        false => Err(format!("wrote revision {written:?}, but got {seen:?}")),
+    }
+}
+
+async fn renew(renewals: &mut Call, id: i64) -> Result<()> {
+    renewals.send(&pb::LeaseKeepAliveRequest { id })?;
+    let renewed: pb::LeaseKeepAliveResponse = renewals.receive().await?;
+    match renewed.ttl {
+        1.. => Ok(()),
+        _ => Err("the lease has expired".to_owned()),
     }
 }

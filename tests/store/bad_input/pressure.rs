@@ -146,34 +146,38 @@ fn a_burst_of_large_puts_waits_and_small_calls_pass_it() {
     });
 }
 
-/// The last byte of all requests is sent at once, so that they reach the member together.
+/// The head of a request that is not a gRPC call.
+fn plain(method: &str, path: &str) -> Request<()> {
+    let request = Request::builder().method(method);
+    let request = request.uri(format!("http://localhost{path}"));
+    let request = request.header("content-type", "application/x-www-form-urlencoded");
+    request.body(()).expect("a request")
+}
+
+/// The uploads of one connection take turns, so they reach the member together.
 #[test]
-fn a_burst_of_large_puts_over_http_waits() {
+fn forty_large_puts_at_once_are_stored_over_every_api() {
     let _place = processor::busy();
     let store = start(&[]);
     let value = "v".repeat(1_000_000);
     let json = format!(r#"{{"key":"aw==","value":"{}"}}"#, STANDARD.encode(&value));
-    let json = post("/v3/kv/put", json.as_bytes());
-    let form = |number| {
-        format!(
-            "PUT /v2/keys/{number} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000006\r\n\
-             Content-Type: application/x-www-form-urlencoded\r\n\r\nvalue={value}"
-        )
-    };
-    let forms = (0..40).map(|number| form(number).into_bytes()).collect();
-    for requests in [vec![json; 40], forms] {
-        let mut streams: Vec<_> = requests.iter().map(|_| connect(store.port())).collect();
-        for last in [false, true] {
-            for (stream, request) in streams.iter_mut().zip(&requests) {
-                let (most, rest) = request.split_at(request.len() - 1);
-                let part = if last { rest } else { most };
-                stream.write_all(part).expect("the write succeeds");
-            }
-        }
-        for mut stream in streams {
-            let head = begin(&mut stream, b"");
-            assert!(head.starts_with("HTTP/1.1 20"), "{head}");
-        }
+    let form = |number| plain("PUT", &format!("/v2/keys/{number}"));
+    let bursts: [(Vec<_>, Bytes); 3] = [
+        (
+            vec![wire::grpc(PUT); 40],
+            wire::framed(&wire::put("k", 1_000_000)),
+        ),
+        (vec![plain("POST", "/v3/kv/put"); 40], json.into()),
+        ((0..40).map(form).collect(), format!("value={value}").into()),
+    ];
+    for (heads, body) in bursts {
+        succeeds(async {
+            let connection = Connection::open(address(&store)).await?;
+            let calls = heads.into_iter();
+            let calls = calls.map(|head| connection.request(head, body.clone(), true));
+            let calls = try_join_all(calls).await?;
+            try_join_all(calls.into_iter().map(Call::finish)).await
+        });
     }
 }
 
@@ -318,11 +322,6 @@ fn unread_responses_take_a_bounded_memory() {
         let connection = Connection::open(address).await?;
         connection.call::<()>(PUT, &wire::put("/k", 900_000)).await
     });
-    let plain = |method: &str, path: &str| {
-        let request = Request::builder().method(method);
-        let request = request.uri(format!("http://localhost{path}"));
-        request.body(()).expect("a request")
-    };
     let in_txn = wire::txn([Op::RequestRange(wire::get("/k"))]);
     let watch_json = r#"{"create_request":{"key":"L2s=","start_revision":1}}"#;
     let before = store.process().resident_kib();

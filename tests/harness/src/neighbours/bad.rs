@@ -130,7 +130,8 @@ async fn commit(address: SocketAddr, offence: Offence) -> Result<(Vec<Call>, Vec
                 "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()
             );
-            for _ in 0..10 {
+            // Few, because a debug build takes a tenth of a second to encode each event.
+            for _ in 0..2 {
                 let socket = TcpStream::connect(address).await;
                 let mut socket = socket.map_err(|error| error.to_string())?;
                 let written = socket.write_all(request.as_bytes()).await;
