@@ -162,11 +162,7 @@ fn is_configuration(text: &str) -> bool {
 }
 
 /// Returns the changes from the running configuration to the new one, or the reason why a reload is needed.
-pub fn server_changes(
-    old: &str,
-    new: &str,
-    running: &BTreeMap<String, ServerState>,
-) -> Result<Vec<ServerChange>, String> {
+pub fn server_changes(old: &str, new: &str) -> Result<Vec<ServerChange>, String> {
     let (old, new) = (Config::read(old)?, Config::read(new)?);
     if old.rest != new.rest {
         return Err("more than server lines has changed".to_owned());
@@ -183,15 +179,23 @@ pub fn server_changes(
         match old.servers.get(server) {
             Some(before) if before == line => {}
             Some(before) => diff_server(server, before, line, &mut changes)?,
-            None if running.contains_key(server) => {
-                return Err(format!(
-                    "{server} was removed earlier and is still draining"
-                ));
-            }
             None => changes.push(add_server(server, line)?),
         }
     }
     Ok(changes)
+}
+
+/// Returns the reason for a reload if a server that must be added still exists.
+pub fn check_additions(
+    changes: &[ServerChange],
+    running: &BTreeMap<String, ServerState>,
+) -> Result<(), String> {
+    changes.iter().try_for_each(|change| match change {
+        ServerChange::Add { server, .. } if running.contains_key(server) => Err(format!(
+            "{server} was removed earlier and is still draining"
+        )),
+        _ => Ok(()),
+    })
 }
 
 fn diff_server(

@@ -20,7 +20,7 @@ listen admin
 type Expected = Result<&'static [&'static str], &'static str>;
 
 fn between(old: &str, new: &str) -> Result<Vec<String>, String> {
-    let moves = server_changes(old, new, &BTreeMap::new())?;
+    let moves = server_changes(old, new)?;
     Ok(moves.iter().flat_map(ServerChange::commands).collect())
 }
 
@@ -160,7 +160,7 @@ fn running_server_state_is_compared_with_the_file() {
     );
     let resting = parse_server_states(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 5"));
     assert!(mismatches(&disabled, &resting).unwrap().is_empty());
-    let back = server_changes(&disabled, FILE, &resting).unwrap();
+    let back = server_changes(&disabled, FILE).unwrap();
     assert_eq!(back[0].commands(), ["set server shop/a state ready"]);
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
     assert_eq!(
@@ -174,7 +174,8 @@ fn running_server_state_is_compared_with_the_file() {
 #[test]
 fn a_server_that_comes_back_before_it_is_gone_is_a_reload() {
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
-    let reason = server_changes(&without, FILE, &parse_server_states(STATE)).unwrap_err();
+    let changes = server_changes(&without, FILE).unwrap();
+    let reason = check_additions(&changes, &parse_server_states(STATE)).unwrap_err();
     assert_eq!(reason, "shop/a was removed earlier and is still draining");
 }
 

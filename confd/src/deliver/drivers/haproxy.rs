@@ -13,8 +13,8 @@ use super::{POLL_INTERVAL, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::bundle;
 use crate::decide::reload::haproxy::{
-    ServerChange, ServerState, concatenate, mismatches, parse_server_states, server_changes,
-    without_user_timeout,
+    ServerChange, ServerState, check_additions, concatenate, mismatches, parse_server_states,
+    server_changes, without_user_timeout,
 };
 use crate::decide::reload::master::{Verdict, infer_verdict, parse_processes, parse_verdict};
 use crate::decide::resource::Resource;
@@ -116,8 +116,10 @@ pub(super) async fn apply_at_runtime(
     old: Option<&[u8]>,
 ) -> Result<(), String> {
     let (old, new) = old_and_new_config(resource, old)?;
+    // First, because most files that need a reload are known without the states of all servers.
+    let changes = server_changes(&old, &new)?;
     let now = states(socket).await.map_err(|fault| fault.message)?;
-    let changes = server_changes(&old, &new, &now)?;
+    check_additions(&changes, &now)?;
     let steps = changes.len();
     let mut removed = Vec::new();
     for one in changes {

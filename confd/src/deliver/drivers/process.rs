@@ -18,8 +18,10 @@ use crate::render::engine::shell_quote;
 
 /// How long nginx's master lets old workers accept connections alongside the new ones.
 const OVERLAP: Duration = Duration::from_millis(100);
-/// Poll interval during [`OVERLAP`]. New workers start in about 5 ms.
-const OVERLAP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Poll interval of a fast handover. New workers start in about 5 ms.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long that interval is used. The master reads 1,000 routes in about 100 ms; after 1 s, a slower poll adds little.
+const FAST_POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a fast handover waits for a master. A supervisor restarts one within this time.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(2);
@@ -138,11 +140,13 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
             command::run("nginx -t", &check, limit).await?;
             continue;
         }
-        tokio::time::sleep(if settings.is_fast && started.elapsed() < OVERLAP {
-            OVERLAP_POLL_INTERVAL
-        } else {
-            POLL_INTERVAL
-        })
+        tokio::time::sleep(
+            if settings.is_fast && started.elapsed() < FAST_POLL_PERIOD {
+                FAST_POLL_INTERVAL
+            } else {
+                POLL_INTERVAL
+            },
+        )
         .await;
     }
     Err(fault_with_hint(
@@ -198,6 +202,10 @@ fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
 async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (parent, known) = (parent.as_raw_nonzero().get(), std::mem::take(others));
     let probe = move || {
+        if let Some(pids) = listed_children(parent) {
+            let found = pids.into_iter().filter_map(|pid| child(pid, parent));
+            return (found.collect(), known);
+        }
         let (mut found, mut others) = (Vec::new(), BTreeSet::new());
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
@@ -215,6 +223,20 @@ async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (found, rest) = tokio::task::spawn_blocking(probe).await.unwrap_or_default();
     *others = rest;
     found
+}
+
+/// The kernel's list of a process's children, which saves a scan of all processes; `None` without `CONFIG_PROC_CHILDREN`.
+fn listed_children(parent: i32) -> Option<Vec<u32>> {
+    let read = || {
+        let threads = std::fs::read_dir(format!("/proc/{parent}/task")).ok()?;
+        let lists = threads.map(|one| std::fs::read_to_string(one?.path().join("children")));
+        lists.collect::<Result<String, _>>().ok()
+    };
+    // A child that exits during a read can hide another one (proc(5)).
+    let list = read().filter(|first| read().as_ref() == Some(first))?;
+    list.split_whitespace()
+        .map(|pid| pid.parse().ok())
+        .collect()
 }
 
 /// Returns the process `pid` if it is a child of `parent`.
