@@ -123,8 +123,8 @@ impl Unconfirmed {
         }
     }
 
-    /// Takes in the last keys of a store that is lost. They are served until their processes end.
-    pub fn lose_store<'a>(&mut self, keys: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
+    /// Takes in the last keys before the store or the engine was lost. They are served until their processes end.
+    pub fn lose_contact<'a>(&mut self, keys: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
         if std::mem::replace(&mut self.is_cut_off, true) {
             return;
         }
@@ -140,7 +140,7 @@ impl Unconfirmed {
         self.is_cut_off
     }
 
-    pub fn regain_store(&mut self) {
+    pub fn regain_contact(&mut self) {
         self.is_cut_off = false;
     }
 
@@ -295,7 +295,7 @@ mod tests {
     fn without_the_store_a_confirmed_record_is_served_until_its_process_ends() {
         let mut records = Unconfirmed::new("here".to_owned(), "now", None);
         records.list(std::iter::empty(), false);
-        records.lose_store(pairs(&keys()));
+        records.lose_contact(pairs(&keys()));
         assert_eq!(down(&mut records), "ended");
         assert!(records.is_watching());
         assert_eq!(records.check(|_| Some(false)).len(), 2);

@@ -48,7 +48,7 @@ pub struct Config {
     /// Where to serve the HTTP API.
     pub status_listen: Option<SocketAddr>,
     pub store: Options,
-    /// Set if this process runs a registrator: its node's name, once it has registered the running containers.
+    /// Set if this process runs a registrator: its node's name, while it sees the engine and has registered its containers.
     pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Local {
     /// When the store was first read.
     listed_at: Option<Instant>,
     is_settled: bool,
+    /// The newest registrations, and whether the store is still connected.
+    live: Option<(Snapshot, bool)>,
     checks_at: Instant,
 }
 
@@ -44,6 +46,7 @@ impl Local {
             registered: config.registered.clone(),
             listed_at: None,
             is_settled: false,
+            live: None,
             checks_at: Instant::now(),
         };
         // A registrator that has caught up shows that the store will answer at once.
@@ -94,9 +97,16 @@ impl Local {
     }
 
     pub(crate) fn connected(&mut self, is_connected: bool, live: &Snapshot) {
-        match is_connected {
-            true => self.records.regain_store(),
-            false => self.records.lose_store(live.values()),
+        self.live = Some((live.clone(), is_connected));
+        self.update_contact();
+    }
+
+    fn update_contact(&mut self) {
+        let has_engine = self.registered.is_none() || self.is_registered();
+        match &self.live {
+            Some((_, true)) if has_engine => self.records.regain_contact(),
+            Some((live, _)) => self.records.lose_contact(live.values()),
+            None => {}
         }
     }
 
@@ -104,19 +114,20 @@ impl Local {
     pub(crate) async fn changed(&mut self) -> Changes {
         loop {
             let (checks_at, is_watching) = (self.checks_at, self.records.is_watching());
-            let awaited = self.listed_at.filter(|_| !self.is_settled);
-            let confirmed = async {
-                let listed_at = awaited?;
-                match &mut self.registered {
-                    Some(node) => drop(node.wait_for(Option::is_some).await.ok()?),
-                    None => sleep_until(listed_at + LEASE_WAIT).await,
-                }
-                Some(())
-            };
+            let is_starting = self.listed_at.is_some() && !self.is_settled;
+            let waits_for_lease = is_starting && self.registered.is_none();
+            let lease_end = self.listed_at.unwrap_or(checks_at) + LEASE_WAIT;
+            let registered = async { self.registered.as_mut()?.changed().await.ok() };
             tokio::select! {
                 // All arms only observe.
                 () = sleep_until(checks_at), if is_watching => {}
-                Some(()) = confirmed => self.settle(),
+                () = sleep_until(lease_end), if waits_for_lease => self.settle(),
+                Some(()) = registered => {
+                    if is_starting && self.is_registered() {
+                        self.settle();
+                    }
+                    self.update_contact();
+                }
                 else => std::future::pending().await,
             }
             let changes = self.check();

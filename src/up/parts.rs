@@ -267,16 +267,20 @@ async fn first_registration(
     }
 }
 
-/// Reports the registrator's node once the running containers are registered.
+/// Reports the registrator's node once the running containers are registered, and `None` while the engine is lost.
 fn registered(mut status: watch::Receiver<RegistratorStatus>) -> watch::Receiver<Option<String>> {
     let (sender, node) = watch::channel(None);
     tokio::spawn(async move {
         let is_connected =
             |status: &RegistratorStatus| status.engine.up && status.store.up && status.synced;
-        if status.wait_for(is_connected).await.is_ok() {
+        while status.wait_for(is_connected).await.is_ok() {
             let ready = status.wait_for(RegistratorStatus::is_ready);
             drop(tokio::time::timeout(REGISTRATION_TIMEOUT, ready).await);
             sender.send_replace(Some(status.borrow().node.clone()));
+            if status.wait_for(|status| !status.engine.up).await.is_err() {
+                return;
+            }
+            sender.send_replace(None);
         }
     });
     node

@@ -239,7 +239,7 @@ pub struct Config {
     pub child: Option<crate::decide::child::Settings>,
     /// The service whose resource the program generates; see [`Config::with_built_in`].
     pub built_in: Option<Arc<dyn BuiltIn>>,
-    /// Set if this process runs a registrator: its node's name, once it has registered the running containers.
+    /// Set if this process runs a registrator: its node's name, while it sees the engine and has registered its containers.
     pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
     /// Where the status is served.
     pub listen: Option<SocketAddr>,

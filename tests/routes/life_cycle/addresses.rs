@@ -1,6 +1,7 @@
 //! The address of a container that has ended may belong to another one. Here the service keeps answering on it, so a
 //! status of 200 means that a request reached the stranger.
 
+use end_to_end::fake_engine::FakeEngine;
 use end_to_end::process::Signal;
 use end_to_end::{http, port, wait};
 
@@ -96,6 +97,17 @@ fn a_container_that_ends_during_an_outage_of_the_store_is_not_served() {
     site.store.as_mut().expect("a store").restart();
     site.follows("gone");
     resolves(dns, "gone", true);
+}
+
+#[test]
+fn a_container_that_ends_during_an_outage_of_the_engine_is_not_served() {
+    let (mut site, dns) = started(Shape::Up, "nginx");
+    // This ends the engine that muster knows.
+    site.engine = FakeEngine::start();
+    site.end_container("gone");
+    site.answers("gone.test", 503);
+    resolves(dns, "gone", false);
+    assert_eq!(first_answers(&site, dns, "drill"), (200, true));
 }
 
 #[test]

@@ -105,15 +105,16 @@ impl Saved {
     }
 
     fn follow(&mut self, live: &Snapshot, is_connected: bool) {
+        let has_contact = is_connected && self.has_engine();
         let (now, registered) = (Instant::now(), self.registered.as_ref());
         let local = &mut self.stand_in.local;
         if matches!(self.phase, Phase::Waiting(_) | Phase::Alone) {
             local.list(live.values(), registered.is_some());
             self.phase = Phase::Listed(None);
         }
-        match is_connected {
-            true => local.regain_store(),
-            false => local.lose_store(live.values()),
+        match has_contact {
+            true => local.regain_contact(),
+            false => local.lose_contact(live.values()),
         }
         if let Phase::Listed(end) = self.phase {
             let wait = match registered {
@@ -123,6 +124,12 @@ impl Saved {
             self.phase = Phase::Listed(end.or(wait.map(|wait| now + wait)));
         }
         self.stand_in.follow(live, registered.is_some());
+    }
+
+    /// False while the registrator of this process cannot confirm records.
+    fn has_engine(&self) -> bool {
+        let registered = self.registered.as_ref();
+        registered.is_none_or(|node| node.borrow().is_some())
     }
 
     /// Looks at the processes of the unconfirmed records. Returns whether one must be served differently.
@@ -143,14 +150,16 @@ impl Saved {
             let registered = async {
                 let node = self.registered.as_mut()?;
                 node.changed().await.ok()?;
-                node.borrow().clone()
+                Some(node.borrow().clone())
             };
             tokio::select! {
                 // All arms only observe.
                 () = sleep_until(end) => break,
                 () = sleep_until(checks_at) => if self.check() { return },
                 Some(node) = registered => {
-                    self.stand_in.local.node = node;
+                    if let Some(node) = node {
+                        self.stand_in.local.node = node;
+                    }
                     return;
                 }
             }
@@ -200,8 +209,9 @@ impl Runner {
     /// Reacts to a lost or regained store.
     pub(super) fn source_changed(&mut self, effects: &mut Vec<Effect>) {
         let is_connected = self.source_status.borrow().endpoint.is_some();
-        let saved = self.saved.as_ref();
-        if saved.is_some_and(|saved| saved.stand_in.local.is_cut_off() == is_connected) {
+        if let Some(saved) = &self.saved
+            && saved.stand_in.local.is_cut_off() == (is_connected && saved.has_engine())
+        {
             let live = self.machine.snapshot().cloned();
             self.update_stand_in(live.as_ref());
             self.step(Input::Tick, effects);
