@@ -1,6 +1,7 @@
 //! Flags of `muster up` and the component configurations made from them. Everything is validated before a component
 //! starts. Also defines the default data and resource folders.
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -282,6 +283,11 @@ impl Settings {
         };
         // Last, so that a refused flag creates nothing.
         if args.certificates.key_file().is_none() && (store.is_some() || confd.is_some()) {
+            if store.is_some() {
+                // As the store would create it. The next step reports a failure.
+                let mut folder = std::fs::DirBuilder::new();
+                let _ = folder.recursive(true).mode(0o700).create(&data_dir);
+            }
             let key = confd::own_sealing_key(&data_dir);
             if let Some(config) = &mut confd {
                 config.sealing_key = key;

@@ -365,7 +365,7 @@ fn plain_up_serves_private_names_on_port_443_as_soon_as_on_port_80() {
     ] {
         let data = tempfile::tempdir().unwrap();
         let line = format!(
-            "ip link set lo up && exec \"$0\" up --proxy {proxy} {flags} --without registrator --host-whitelist '*' --data-dir ."
+            "ip link set lo up && exec \"$0\" up --proxy {proxy} {flags} --without registrator --host-whitelist '*' --data-dir up"
         );
         let mut command = Command::new("unshare");
         command.args(create.split(' '));
@@ -406,7 +406,16 @@ fn plain_up_serves_private_names_on_port_443_as_soon_as_on_port_80() {
             (0..10).try_fold(String::new(), |_, _| curl("http"))
         });
         assert_eq!(curl("https"), Ok(over_http));
-        assert!(SealingKey::read(&data.path().join("sealing.key")).is_ok());
+        let mode = |name| {
+            data.path()
+                .join(name)
+                .metadata()
+                .unwrap()
+                .permissions()
+                .mode()
+                & 0o777
+        };
+        assert_eq!((mode("up"), mode("up/sealing.key")), (0o700, 0o600));
         up.signal(Signal::TERM);
         assert!(up.wait_exit(wait::LONG).success());
     }

@@ -105,3 +105,27 @@ fn nginx_follows_linked_files_and_a_certificate_that_begins() {
 fn haproxy_follows_linked_files_and_a_certificate_that_begins() {
     follows_links_and_time("haproxy");
 }
+
+/// As acme.sh stores them: the leaf alone, its issuer, and both together.
+const ACME_SH: &str = "set -e; mkdir shop.example.com_ecc; cd shop.example.com_ecc
+    new='openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256'
+    $new -subj /CN=root -keyout ../root.key -out ../root.cer
+    $new -subj /CN=issuer -CA ../root.cer -CAkey ../root.key -keyout ../ca.key -out ca.cer
+    $new -subj /CN=shop -CA ca.cer -CAkey ../ca.key -keyout shop.example.com.key -out shop.example.com.cer \
+        -addext subjectAltName=DNS:shop.example.com -addext basicConstraints=CA:FALSE
+    cat shop.example.com.cer ca.cer >fullchain.cer
+    cp ../root.cer ../ca.pem; mv ../shop.example.com_ecc ../certificates";
+
+#[test]
+fn the_folder_of_acme_sh_is_served_with_its_chain() {
+    for proxy in ["nginx", "haproxy"] {
+        let front = start(proxy, &["shop.example.com"]);
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", ACME_SH]).current_dir(front.file(""));
+        assert!(command.output().unwrap().status.success());
+        wait::until("a valid chain", wait::LONG, || {
+            let found = front.curl("https://shop.example.com/", &[]).summary();
+            (found == "web GET /").then_some(()).ok_or(found)
+        });
+    }
+}
