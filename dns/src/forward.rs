@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Query, ResponseCode};
-use hickory_proto::rr::{Name, RData};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use rand::Rng as _;
 use tokio::sync::OnceCell;
 
 use crate::lookup::Answer;
+use crate::message::{DnssecBits, Source};
 use crate::upstream;
 
 /// 4,096 responses, a few megabytes: enough for the names that one host's containers use. When the cache is full, its
@@ -20,6 +22,8 @@ const CACHED_MAX: usize = 4_096;
 const CACHED_SECONDS_MAX: u32 = 86_400;
 /// 1,024 distinct queries in flight. Further ones get SERVFAIL, and the client retries.
 const WAITING_MAX: usize = 1_024;
+/// A failure is logged once no server has had a response for 10 s. Single names fail all the time.
+const OUTAGE_AFTER: Duration = Duration::from_secs(10);
 const PORT: u16 = 53;
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The addresses of systemd-resolved, and the file in which it lists its own upstream servers.
@@ -34,8 +38,11 @@ pub enum Servers {
     Configured(Vec<SocketAddr>),
 }
 
-/// A name in lower case, and a record type.
-type Key = (Name, u16);
+/// A name in lower case, a record type, and the bits that change the response.
+type Key = (Name, u16, DnssecBits);
+
+/// An upstream server's answer, and whether it has validated it.
+type Response = (Answer, Source);
 
 #[derive(Debug)]
 pub(crate) struct Forwarder {
@@ -47,9 +54,13 @@ pub(crate) struct Forwarder {
 struct State {
     servers: Vec<SocketAddr>,
     /// The pending responses, each shared by all clients with the same query.
-    waiting: BTreeMap<Key, Arc<OnceCell<Answer>>>,
+    waiting: BTreeMap<Key, Arc<OnceCell<Response>>>,
     /// Responses with the time of their arrival.
-    cache: BTreeMap<Key, (Instant, Answer)>,
+    cache: BTreeMap<Key, (Instant, Response)>,
+    /// When an upstream server last had a response.
+    answered_at: Option<Instant>,
+    /// An outage has been logged and has not ended.
+    is_down: bool,
 }
 
 impl Forwarder {
@@ -88,11 +99,11 @@ impl Forwarder {
     }
 
     /// Returns the upstream response, or SERVFAIL if no server has one.
-    pub(crate) async fn query(&self, query: &Query) -> Answer {
-        let key = (query.name.to_lowercase(), u16::from(query.query_type));
+    pub(crate) async fn query(&self, query: &Query, bits: DnssecBits) -> Response {
+        let key = (query.name.to_lowercase(), u16::from(query.query_type), bits);
         let cached = self.state().cached(&key);
-        let mut answer = match cached {
-            Some(answer) => answer,
+        let (mut answer, source) = match cached {
+            Some(response) => response,
             None => self.shared_lookup(key, query).await,
         };
         for record in &mut answer.answers {
@@ -100,11 +111,11 @@ impl Forwarder {
                 record.name.clone_from(&query.name);
             }
         }
-        answer
+        (answer, source)
     }
 
     /// Identical queries wait for the same response, so a query that an upstream server sends back is not sent again.
-    async fn shared_lookup(&self, key: Key, query: &Query) -> Answer {
+    async fn shared_lookup(&self, key: Key, query: &Query) -> Response {
         let cell = {
             let waiting = &mut self.state().waiting;
             if waiting.len() >= WAITING_MAX && !waiting.contains_key(&key) {
@@ -113,7 +124,10 @@ impl Forwarder {
             waiting.entry(key.clone()).or_default().clone()
         };
         let query = Query::query(key.0.clone(), query.query_type);
-        let answer = cell.get_or_init(|| self.lookup(&query)).await.clone();
+        let answer = cell
+            .get_or_init(|| self.lookup(&query, key.2))
+            .await
+            .clone();
         let mut state = self.state();
         if state
             .waiting
@@ -126,40 +140,84 @@ impl Forwarder {
         answer
     }
 
-    async fn lookup(&self, query: &Query) -> Answer {
+    async fn lookup(&self, query: &Query, bits: DnssecBits) -> Response {
         let servers = self.servers();
-        let Some(mut response) = upstream::ask(&servers, query).await else {
+        let response = upstream::ask(&servers, query, bits).await;
+        self.state().record_outcome(response.is_some());
+        let Some(response) = response else {
             tracing::debug!(?servers, name = %query.name, "no upstream name server has a response");
             return failure();
         };
-        // Only a negative response needs its SOA record; other sections would only enlarge the response.
-        response
-            .authorities
-            .retain(|record| matches!(record.data, RData::SOA(_)));
-        Answer {
+        let source = match response.authentic_data {
+            true => Source::Validated,
+            false => Source::Upstream,
+        };
+        let mut answer = Answer {
             code: response.response_code,
             answers: response.answers,
             authorities: response.authorities,
-            additionals: Vec::new(),
-        }
+            additionals: response.additionals,
+        };
+        // No client of a recursive server needs them, and they could push the response over its size limit.
+        answer
+            .authorities
+            .retain(|record| record.record_type() != RecordType::NS);
+        (answer, source)
     }
 }
 
 impl State {
-    /// The cached response with its TTLs reduced by its age, unless it has expired.
-    fn cached(&self, key: &Key) -> Option<Answer> {
-        let (arrived_at, answer) = self.cache.get(key)?;
+    /// Logs the start and the end of an outage.
+    fn record_outcome(&mut self, is_answered: bool) {
+        let servers = &self.servers;
+        if is_answered {
+            self.answered_at = Some(Instant::now());
+            if std::mem::take(&mut self.is_down) {
+                tracing::info!(?servers, "the upstream name servers answer again");
+            }
+        } else if !self.is_down
+            && self
+                .answered_at
+                .is_none_or(|at| at.elapsed() >= OUTAGE_AFTER)
+        {
+            self.is_down = true;
+            tracing::warn!(
+                ?servers,
+                hint = "check the servers, or choose others with --forward",
+                "no upstream name server answers"
+            );
+        }
+    }
+
+    /// The cached response with its TTLs reduced by its age, unless it has expired. Its addresses are rotated, because
+    /// most clients use the first one.
+    fn cached(&self, key: &Key) -> Option<Response> {
+        let (arrived_at, (answer, source)) = self.cache.get(key)?;
         let age = u32::try_from(arrived_at.elapsed().as_secs()).ok();
         let age = age.filter(|age| *age < lifetime_seconds(answer))?;
         let mut answer = answer.clone();
-        for record in answer.answers.iter_mut().chain(&mut answer.authorities) {
+        answer.additionals.retain(|record| record.ttl > age);
+        let sections = [
+            &mut answer.answers,
+            &mut answer.authorities,
+            &mut answer.additionals,
+        ];
+        for record in sections.into_iter().flatten() {
             record.ttl -= age;
         }
-        Some(answer)
+        let is_one_set = |one: &Record, next: &Record| {
+            one.record_type().is_ip_addr()
+                && one.record_type() == next.record_type()
+                && one.name == next.name
+        };
+        for set in answer.answers.chunk_by_mut(is_one_set) {
+            set.rotate_left(rand::rng().random_range(0..set.len()));
+        }
+        Some((answer, *source))
     }
 
-    fn remember(&mut self, key: Key, answer: &Answer) {
-        if lifetime_seconds(answer) == 0 {
+    fn remember(&mut self, key: Key, response: &Response) {
+        if lifetime_seconds(&response.0) == 0 {
             return;
         }
         if self.cache.len() >= CACHED_MAX {
@@ -167,7 +225,7 @@ impl State {
             let (_, median, _) = arrivals.select_nth_unstable(CACHED_MAX / 2);
             self.cache.retain(|_, (at, _)| at > median);
         }
-        self.cache.insert(key, (Instant::now(), answer.clone()));
+        self.cache.insert(key, (Instant::now(), response.clone()));
     }
 }
 
@@ -185,13 +243,14 @@ fn lifetime_seconds(answer: &Answer) -> u32 {
         .min(CACHED_SECONDS_MAX)
 }
 
-fn failure() -> Answer {
-    Answer {
+pub(crate) fn failure() -> Response {
+    let answer = Answer {
         code: ResponseCode::ServFail,
         answers: Vec::new(),
         authorities: Vec::new(),
         additionals: Vec::new(),
-    }
+    };
+    (answer, Source::Upstream)
 }
 
 /// Removes this server from `listed`. If systemd-resolved asks this server, the two would wait for each other, so its
@@ -244,7 +303,6 @@ fn name_servers(path: &str) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use hickory_proto::rr::Record;
     use hickory_proto::rr::rdata::A;
 
     use super::*;
@@ -273,20 +331,21 @@ mod tests {
     #[test]
     fn a_full_cache_keeps_the_newest_responses() {
         let mut state = State::default();
-        let answer = |ttl| Answer {
-            answers: vec![Record::from_rdata(
-                Name::root(),
-                ttl,
-                RData::A(A(Ipv4Addr::LOCALHOST)),
-            )],
-            ..failure()
+        let key = |number| (Name::root(), number, DnssecBits::default());
+        let response = |ttl| {
+            let mut response = failure();
+            let address = RData::A(A(Ipv4Addr::LOCALHOST));
+            response
+                .0
+                .answers
+                .push(Record::from_rdata(Name::root(), ttl, address));
+            response
         };
         for number in 0..5_000 {
-            state.remember((Name::root(), number), &answer(600));
+            state.remember(key(number), &response(600));
         }
-        state.remember((Name::root(), 5_000), &answer(0));
-        let is_cached =
-            [0, 4_999, 5_000].map(|number| state.cached(&(Name::root(), number)).is_some());
+        state.remember(key(5_000), &response(0));
+        let is_cached = [0, 4_999, 5_000].map(|number| state.cached(&key(number)).is_some());
         assert_eq!(is_cached, [false, true, false]);
         assert!(state.cache.len() <= CACHED_MAX);
     }

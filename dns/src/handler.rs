@@ -7,16 +7,19 @@ use std::time::{Duration, Instant};
 
 use hickory_proto::op::ResponseCode;
 use rand::rngs::SmallRng;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::access::Access;
 use crate::counts::{Counts, Outcome};
-use crate::forward::Forwarder;
+use crate::forward::{Forwarder, failure};
 use crate::freshness::Freshness;
 use crate::limiter::{Decision, Limiter};
 use crate::lookup::Question;
 use crate::message::{Incoming, Request, Source, Transport};
 use crate::table::Table;
+
+/// 8,192 clients may wait for upstream servers, also for the same name. Further ones get SERVFAIL.
+const FORWARDS_MAX: usize = 8_192;
 
 /// State shared by all sockets.
 #[derive(Debug)]
@@ -32,6 +35,7 @@ pub(crate) struct Handler {
     pub(crate) freshness: Freshness,
     pub(crate) counts: Counts,
     pub(crate) forwarder: Option<Forwarder>,
+    forwards: Semaphore,
 }
 
 /// A received message with its source and destination addresses.
@@ -81,6 +85,7 @@ impl Handler {
             freshness: Freshness::new(),
             counts: Counts::default(),
             forwarder,
+            forwards: Semaphore::new(FORWARDS_MAX),
         }
     }
 
@@ -190,7 +195,8 @@ impl Handler {
         let (Some(forwarder), Some(query)) = (&self.forwarder, request.query()) else {
             return Vec::new();
         };
-        if self.access.isolation.is_closed(client, server).await {
+        let permit = self.forwards.try_acquire();
+        if permit.is_ok() && self.access.isolation.is_closed(client, server).await {
             self.counts.record(
                 Some(query.query_type),
                 Outcome::Refused,
@@ -198,12 +204,15 @@ impl Handler {
             );
             return request.refusal(ResponseCode::Refused);
         }
-        let answer = forwarder.query(query).await;
+        let (answer, source) = match &permit {
+            Ok(_) => forwarder.query(query, request.dnssec_bits()).await,
+            Err(_) => failure(),
+        };
         let outcome = match answer.code {
             ResponseCode::ServFail => Outcome::Failed,
             _ => Outcome::Forwarded,
         };
-        let bytes = request.encode_answer(&answer, Source::Upstream, transport);
+        let bytes = request.encode_answer(&answer, source, transport);
         self.counts
             .record(Some(query.query_type), outcome, received_at.elapsed());
         bytes

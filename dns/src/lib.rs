@@ -1,6 +1,6 @@
 //! Answers DNS queries from the registry.
 //!
-//! Pure: `table` holds the names, `lookup` answers from it, `message` parses queries and encodes responses, `limiter`
+//! Pure: `table` holds the names, `lookup` answers from it through `selection`, `message` parses queries and encodes responses, `limiter`
 //! limits each client's rate. I/O: `sockets` passes queries to `handler`, `follow` syncs the table with the store,
 //! `copy_file` saves it for the next start, `local` restores it and checks this host's containers,
 //! `forward` and `upstream` query other servers for the clients that
@@ -30,6 +30,7 @@ mod metrics;
 mod order;
 pub mod reference;
 mod run;
+mod selection;
 mod sockets;
 mod spelling;
 mod status;

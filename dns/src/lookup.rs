@@ -5,6 +5,7 @@
 //! v2.shop                   only instances with this tag, or the one instance of this name; tags can be chained
 //! _http._tcp.shop           SRV records of one port; `_http._tcp.v2.shop` as above
 //! _shop._tcp                SRV records of a service's ports (RFC 2782 with the service's own name)
+//! _shop._v2                 the same for a tag, as in Consul
 //! host-1.node               addresses of a host
 //! (the domain itself)       SOA, NS, and the address of this server
 //! ```
@@ -12,7 +13,6 @@
 //! Answers contain only instances that take traffic; A and AAAA only those with the best priority. A name whose
 //! instances are all unhealthy gets NODATA. A name with no registration gets NXDOMAIN.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use catalog::record::Proto;
@@ -21,11 +21,20 @@ use hickory_proto::rr::rdata::{A, AAAA, HINFO, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use rand::rngs::SmallRng;
 
-use crate::order::{Distance, first};
-use crate::table::{Member, Owner, Service, Table};
+use crate::selection::{Filter, Selection};
+use crate::spelling::dns_labels;
+use crate::table::{Owner, Service, Table};
 
 /// The parent label of host names.
 const HOSTS: &str = "node";
+/// What Consul allows between a name and the domain `consul`, from left to right. `dc1` is its default datacenter.
+const CONSUL_SUFFIXES: [&[&str]; 5] = [
+    &["service"],
+    &["service", "dc1"],
+    &["service", "dc1", "dc"],
+    &["dc1"],
+    &["dc1", "dc"],
+];
 /// 500 records with names of typical length fit into one TCP message (64 KiB).
 pub const RECORDS_MAX: usize = 500;
 /// TXT data is split into strings of this size (RFC 1035 3.3.14).
@@ -78,7 +87,10 @@ impl Table {
         let labels: Option<Vec<String>> = labels
             .map(|label| String::from_utf8(label.to_ascii_lowercase()).ok())
             .collect();
-        let found = labels.and_then(|labels| lookup.records(&labels, rng));
+        let found = labels.and_then(|labels| {
+            let found = lookup.records(&labels, rng);
+            found.or_else(|| lookup.consul_records(&labels, rng))
+        });
         Some(lookup.build_answer(found))
     }
 
@@ -143,40 +155,8 @@ struct Lookup<'t> {
     question: Question<'t>,
     /// The domain, in the question's case.
     apex: Name,
-    /// Number of labels of the domain.
+    /// Number of labels after that of the service.
     depth: usize,
-}
-
-/// The instances of a service that a query selects.
-struct Selection<'t> {
-    service: &'t Service,
-    /// A port label; `None` matches any port.
-    port: Option<&'t str>,
-    proto: Option<Proto>,
-    /// Required tags. The label next to the service may be an instance name instead.
-    tags: &'t [String],
-}
-
-impl<'t> Selection<'t> {
-    fn members(&self) -> impl Iterator<Item = &'t Member> {
-        let nearest = self.tags.last();
-        let one = nearest.and_then(|label| self.service.members.get(label));
-        let (only, tags) = match one {
-            Some(_) => (1, &self.tags[..self.tags.len() - 1]),
-            None => (usize::MAX, self.tags),
-        };
-        let all = self.service.members.values();
-        let (port, proto) = (self.port, self.proto);
-        one.into_iter()
-            .chain(all.filter(move |_| one.is_none()))
-            .take(only)
-            .filter(move |member| {
-                let instance = &member.instance;
-                proto.is_none_or(|proto| instance.proto == proto)
-                    && port.is_none_or(|port| instance.ports.iter().any(|own| own == port))
-                    && tags.iter().all(|tag| instance.tags.contains(tag))
-            })
-    }
 }
 
 impl Lookup<'_> {
@@ -204,6 +184,31 @@ impl Lookup<'_> {
         }
     }
 
+    /// Looks up a name under the domain `consul` without one of [`CONSUL_SUFFIXES`].
+    fn consul_records(&self, labels: &[String], rng: &mut SmallRng) -> Option<Records> {
+        if !self
+            .apex
+            .iter()
+            .map(<[u8]>::to_ascii_lowercase)
+            .eq([b"consul"])
+        {
+            return None;
+        }
+        CONSUL_SUFFIXES.iter().find_map(|suffix| {
+            let (name, end) = labels.split_at(labels.len().checked_sub(suffix.len())?);
+            let below = Lookup {
+                apex: self.apex.clone(),
+                depth: self.depth + suffix.len(),
+                ..*self
+            };
+            match name {
+                _ if end != *suffix => None,
+                [] => Some(Records::default()),
+                _ => below.records(name, rng),
+            }
+        })
+    }
+
     /// Looks up a name by its labels under the domain, left to right.
     fn records(&self, labels: &[String], rng: &mut SmallRng) -> Option<Records> {
         let Some((last, rest)) = labels.split_last() else {
@@ -218,8 +223,8 @@ impl Lookup<'_> {
                 .filter_map(|address| self.address(*address));
             return Some(Records::new(found.collect()));
         }
-        if let Some(proto) = protocol(last) {
-            return self.protocol_records(proto, rest, rng);
+        if last.starts_with('_') {
+            return self.rfc_2782_records(last, rest, rng);
         }
         let Some(service) = self.table.service(last) else {
             let hosts_are_below = last == HOSTS && rest.is_empty() && !self.table.hosts.is_empty();
@@ -235,57 +240,60 @@ impl Lookup<'_> {
         let (port, proto) = match marked {
             [] => (None, None),
             [proto] => (None, Some(protocol(proto)?)),
-            [port, proto] => (Some(&port[1..]), Some(protocol(proto)?)),
+            [port, proto] => (Some(port[1..].to_owned()), Some(protocol(proto)?)),
             _ => return None,
         };
-        let selection = Selection {
-            service,
-            port,
-            proto,
-            tags,
+        let select = |tags| {
+            service.select(Filter {
+                port: port.clone(),
+                proto,
+                tags,
+            })
         };
-        selection.members().next()?;
+        // Several labels are several tags, or else one tag with dots.
+        let selection = select(tags.to_vec()).or_else(|| {
+            let (_, tag) = dns_labels(&tags.join("."))
+                .into_iter()
+                .next()
+                .filter(|_| tags.len() > 1)?;
+            select(vec![tag])
+        })?;
         let has_records = marked.len() != 1;
         let is_port = !marked.is_empty();
         Some(match self.question.kind {
             _ if !has_records => Records::default(),
-            RecordType::SRV => self.srv(&selection, &base, rng),
+            RecordType::SRV => self.srv(service, &selection, &base, rng),
             _ if is_port => Records::default(),
-            RecordType::A | RecordType::AAAA => Records::new(self.addresses(&selection, rng)),
-            RecordType::TXT => Records::new(self.txt(&selection)),
+            RecordType::A | RecordType::AAAA => self.addresses(service, &selection, rng),
+            RecordType::TXT => self.txt(service, &selection),
             RecordType::ANY => Records::new(vec![minimal_any()]),
             _ => Records::default(),
         })
     }
 
-    /// Answers `_shop._tcp` directly under the domain.
-    fn protocol_records(
-        &self,
-        proto: Proto,
-        rest: &[String],
-        rng: &mut SmallRng,
-    ) -> Option<Records> {
+    /// Answers `_shop._tcp` and `_shop._v2` directly under the domain.
+    fn rfc_2782_records(&self, last: &str, rest: &[String], rng: &mut SmallRng) -> Option<Records> {
+        let proto = protocol(last);
         let [service] = rest else {
             // `_tcp` exists if it has children. Resolvers query it on their way down (RFC 9156).
-            let is_end = rest.is_empty() && !self.table.services.is_empty();
+            let is_end = proto.is_some() && rest.is_empty() && !self.table.services.is_empty();
             return is_end.then(Records::default);
         };
         let label = service.strip_prefix('_')?;
         let service = self.table.service(label)?;
-        let selection = Selection {
-            service,
+        let tags = proto.is_none().then(|| last[1..].to_owned());
+        let selection = service.select(Filter {
             port: None,
-            proto: Some(proto),
-            tags: &[],
-        };
-        selection.members().next()?;
-        let base = self
-            .apex
-            .to_lowercase()
-            .prepend_label(label.as_bytes())
-            .ok()?;
+            proto,
+            tags: tags.into_iter().collect(),
+        })?;
+        let parent = self.question.name.trim_to(self.depth).to_lowercase();
+        let base = parent.prepend_label(label.as_bytes()).ok()?;
         Some(match self.question.kind {
-            RecordType::SRV => self.srv(&selection, &base, rng),
+            RecordType::SRV => self.srv(service, &selection, &base, rng),
+            RecordType::A | RecordType::AAAA if proto.is_none() => {
+                self.addresses(service, &selection, rng)
+            }
             _ => Records::default(),
         })
     }
@@ -328,37 +336,27 @@ impl Lookup<'_> {
     }
 
     /// One record per address, even if several instances share it.
-    fn addresses(&self, selection: &Selection<'_>, rng: &mut SmallRng) -> Vec<RData> {
-        let serving = || selection.members().filter(|member| member.weight > 0);
-        let best = serving().map(|member| member.instance.priority).min();
-        let mut shares: BTreeMap<IpAddr, (Distance, u64)> = BTreeMap::new();
-        for member in serving().filter(|member| Some(member.instance.priority) == best) {
-            let address = match self.question.kind {
-                RecordType::A => member.instance.v4.map(IpAddr::V4),
-                _ => member.instance.v6.map(IpAddr::V6),
-            };
-            let Some(address) = address else { continue };
-            let share = shares.entry(address).or_insert((member.distance, 0));
-            share.0 = share.0.min(member.distance);
-            share.1 += u64::from(member.weight);
-        }
-        let all = shares
-            .into_iter()
-            .map(|(address, (distance, weight))| (distance, weight, address));
-        let found = first(all, self.records_max(), rng);
-        found
-            .into_iter()
-            .filter_map(|ip| self.address(ip))
-            .collect()
+    fn addresses(&self, service: &Service, selection: &Selection, rng: &mut SmallRng) -> Records {
+        let pool = selection.addresses(service, self.question.kind == RecordType::A);
+        let drawn = pool.draw(self.records_max(), rng).into_iter();
+        Records::new(drawn.filter_map(|ip| self.address(*ip)).collect())
     }
 
     /// One SRV record per instance, with the targets' addresses as additional records.
-    fn srv(&self, selection: &Selection<'_>, base: &Name, rng: &mut SmallRng) -> Records {
-        let serving = selection.members().filter(|member| member.weight > 0);
-        let all = serving.map(|member| (member.distance, member.weight.into(), member));
+    fn srv(
+        &self,
+        service: &Service,
+        selection: &Selection,
+        base: &Name,
+        rng: &mut SmallRng,
+    ) -> Records {
+        let drawn = selection.instances(service).draw(self.records_max(), rng);
         let mut found = Records::default();
         let ttl = self.table.settings.ttl;
-        for member in first(all, self.records_max(), rng) {
+        for member in drawn
+            .into_iter()
+            .filter_map(|label| service.members.get(label))
+        {
             let instance = &member.instance;
             let Ok(target) = base.prepend_label(instance.label.as_bytes()) else {
                 continue;
@@ -378,19 +376,10 @@ impl Lookup<'_> {
     }
 
     /// The distinct values of the instances' `txt` attribute.
-    fn txt(&self, selection: &Selection<'_>) -> Vec<RData> {
-        let serving = selection.members().filter(|member| member.weight > 0);
-        let mut texts: Vec<&str> = serving
-            .filter_map(|member| member.instance.text.as_deref())
-            .collect();
-        texts.sort_unstable();
-        texts.dedup();
-        texts.truncate(self.records_max());
+    fn txt(&self, service: &Service, selection: &Selection) -> Records {
+        let texts = selection.texts(service).iter().take(self.records_max());
         let pieces = |text: &str| TXT::from_bytes(text.as_bytes().chunks(TEXT_BYTES_MAX).collect());
-        texts
-            .into_iter()
-            .map(|text| RData::TXT(pieces(text)))
-            .collect()
+        Records::new(texts.map(|text| RData::TXT(pieces(text))).collect())
     }
 
     fn records_max(&self) -> usize {

@@ -617,3 +617,89 @@ fn a_name_is_explained_up_to_the_step_that_fails() {
         assert_eq!((actual.text.as_str(), actual.answers), (wanted, answers));
     }
 }
+
+#[test]
+fn consul_s_forms_of_a_name_are_answered() {
+    let table = table(&[
+        Entry {
+            tags: &["v2", "v1.2"],
+            ..BASE
+        },
+        Entry {
+            instance: "b",
+            addresses: &["10.0.0.2"],
+            priority: 20,
+            ..BASE
+        },
+    ]);
+    for name in [
+        "shop.service.dc1.consul",
+        "v2.shop.service.dc1.dc.consul",
+        "_shop._v2.service.consul",
+        "v1.2.shop.service.consul",
+    ] {
+        assert_eq!(
+            records_of(&table, &format!("A {name}")),
+            [format!("{name} A 10.0.0.1")]
+        );
+    }
+    assert_eq!(
+        records_of(&table, "SRV _shop._v2.service.dc1.consul"),
+        [
+            "_shop._v2.service.dc1.consul SRV 10 100 8080 a.shop.service.dc1.consul.",
+            "+a.shop.service.dc1.consul A 10.0.0.1"
+        ]
+    );
+    assert_eq!(
+        records_of(&table, "A n1.node.dc1.consul"),
+        ["n1.node.dc1.consul A 10.0.0.9"]
+    );
+    for name in [
+        "shop.service.dc2.consul",
+        "_shop._v3.service.consul",
+        "shop.service.muster.internal",
+    ] {
+        assert_eq!(
+            records_of(&table, &format!("A {name}"))[0],
+            "NXDomain",
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn the_cost_of_a_query_does_not_grow_with_the_service() {
+    let fastest = |instances: u32, name: &str, kind| {
+        let mut table = table(&[]);
+        for number in 0..instances {
+            let address = format!("{}:80", Ipv4Addr::from_bits(0x0a00_0000 + number));
+            table.record_change(
+                format!("/services/shop/h:c{number}:80").as_bytes(),
+                Some(address.as_bytes()),
+            );
+        }
+        table.apply_pending(0);
+        let name = Name::from_ascii(name).unwrap();
+        let question = Question {
+            name: &name,
+            kind,
+            server: Ipv4Addr::LOCALHOST.into(),
+            records_max: 33,
+        };
+        let mut rng = SmallRng::seed_from_u64(1);
+        let time = |_| {
+            let started = std::time::Instant::now();
+            assert!(table.answer(question, &mut rng).is_some());
+            started.elapsed()
+        };
+        (0..50).map(time).min().unwrap()
+    };
+    for (name, kind) in [
+        ("shop.muster.internal.", RecordType::A),
+        ("shop.muster.internal.", RecordType::SRV),
+        ("none.shop.muster.internal.", RecordType::A),
+    ] {
+        let (small, large) = (fastest(50, name, kind), fastest(5_000, name, kind));
+        assert!(large < small * 5, "{name} {kind}: {small:?}, {large:?}");
+    }
+}

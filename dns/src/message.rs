@@ -55,6 +55,15 @@ pub struct Request {
     query: Option<Query>,
     /// The client's EDNS payload size, if it sent one.
     payload_max: Option<u16>,
+    /// The DO bit of EDNS.
+    dnssec_ok: bool,
+}
+
+/// The DNSSEC bits of a query, which a forwarder passes on (RFC 5625 4.3).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DnssecBits {
+    pub dnssec_ok: bool,
+    pub checking_disabled: bool,
 }
 
 impl Incoming {
@@ -71,6 +80,7 @@ impl Incoming {
             metadata: header.metadata,
             query: None,
             payload_max: None,
+            dnssec_ok: false,
         };
         let refused = |code, request| Self::Refused(Refusal { code, request });
         if header.op_code != OpCode::Query {
@@ -107,6 +117,7 @@ impl Incoming {
         };
         if let Some(edns) = edns {
             request.payload_max = Some(edns.max_payload().max(PAYLOAD_MAX_PLAIN));
+            request.dnssec_ok = edns.flags().dnssec_ok;
             if edns.version() != 0 {
                 return refused(ResponseCode::BADVERS, request);
             }
@@ -137,6 +148,14 @@ impl Request {
     #[must_use]
     pub fn wants_recursion(&self) -> bool {
         self.metadata.recursion_desired
+    }
+
+    #[must_use]
+    pub fn dnssec_bits(&self) -> DnssecBits {
+        DnssecBits {
+            dnssec_ok: self.dnssec_ok,
+            checking_disabled: self.metadata.checking_disabled,
+        }
     }
 
     /// Size limit of the response in bytes.
@@ -186,6 +205,9 @@ impl Request {
         metadata.authoritative = source == Source::Table;
         // Answers from the registry are complete too: they never refer to another server.
         metadata.recursion_available = source != Source::NoLookup;
+        // Only for a client that knows the bit (RFC 6840 5.8).
+        metadata.authentic_data =
+            source == Source::Validated && (self.dnssec_ok || self.metadata.authentic_data);
         let payload_max = self.payload_max(transport);
         let mut bytes = Vec::with_capacity(usize::from(PAYLOAD_MAX_PLAIN));
         match self.encode(metadata, answer, payload_max, &mut bytes) {
@@ -228,6 +250,7 @@ impl Request {
             encoder.set_max_size(payload_max);
             let mut edns = Edns::new();
             edns.set_max_payload(PAYLOAD_MAX_UDP);
+            edns.set_dnssec_ok(self.dnssec_ok);
             edns.set_rcode_high(answer.code.high());
             edns.emit(&mut encoder)?;
             additionals += 1;
@@ -274,13 +297,15 @@ impl BinEncodable for CompressedRecord<'_> {
     }
 }
 
-/// The origin of a response, which determines its AA and RA flags.
+/// The origin of a response, which determines its AA, RA and AD flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The name table, which is authoritative for its domains.
     Table,
     /// An upstream server.
     Upstream,
+    /// An upstream server that has set the AD bit.
+    Validated,
     /// No lookup was made.
     NoLookup,
 }

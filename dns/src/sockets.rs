@@ -11,6 +11,8 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::net::tcp::ReadHalf;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -26,6 +28,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// 1,024 connections at once, and 64 from one client. Beyond that they are closed unread.
 const STREAMS_MAX: usize = 1_024;
 const STREAMS_PER_CLIENT_MAX: usize = 64;
+/// 32 queries of one connection may be unanswered. Further ones are not read yet.
+const PIPELINED_MAX: usize = 32;
 /// 10 ms before trying again when the kernel has no memory or file descriptors left.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -266,38 +270,62 @@ async fn serve_tcp(
     }
 }
 
-/// Answers length-prefixed queries one at a time (RFC 1035 4.2.2).
+/// Answers length-prefixed queries (RFC 1035 4.2.2). A forwarded one does not delay later ones (RFC 7766 6.2.1.1).
 async fn serve_connection(
     server: IpAddr,
     client: IpAddr,
     mut stream: TcpStream,
-    handler: &Handler,
+    handler: &Arc<Handler>,
 ) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut rng = SmallRng::from_os_rng();
-    let mut buffer = vec![0; QUESTION_BYTES_MAX];
-    loop {
-        let length = usize::from(timeout(IDLE_TIMEOUT, stream.read_u16()).await??);
-        let Some(question) = buffer.get_mut(..length) else {
-            // Too long for a real query.
-            return Ok(());
-        };
-        timeout(IDLE_TIMEOUT, stream.read_exact(question)).await??;
-        let packet = Packet {
-            bytes: question,
-            client,
-            server,
-            stream: true,
-        };
-        let answer = match handler.handle(packet, &mut rng) {
-            Reply::Send(bytes) => bytes,
-            Reply::Forward(question) => handler.forwarded(*question).await,
-            Reply::Nothing => return Ok(()),
-        };
-        let length = u16::try_from(answer.len()).unwrap_or(u16::MAX);
-        let framed = [&length.to_be_bytes()[..], &answer].concat();
-        timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await??;
-    }
+    let (mut reader, mut writer) = stream.split();
+    let (responses_tx, mut responses) = mpsc::channel::<Vec<u8>>(PIPELINED_MAX);
+    let read = async move {
+        let mut rng = SmallRng::from_os_rng();
+        let mut buffer = vec![0; QUESTION_BYTES_MAX];
+        while let Ok(permit) = responses_tx.clone().reserve_owned().await
+            && let Some(bytes) = read_query(&mut reader, &mut buffer).await
+        {
+            let packet = Packet {
+                bytes,
+                client,
+                server,
+                stream: true,
+            };
+            match handler.handle(packet, &mut rng) {
+                Reply::Send(bytes) => drop(permit.send(bytes)),
+                Reply::Forward(question) => {
+                    let handler = handler.clone();
+                    tokio::spawn(
+                        async move { drop(permit.send(handler.forwarded(*question).await)) },
+                    );
+                }
+                Reply::Nothing => break,
+            }
+        }
+        Ok::<(), Error>(())
+    };
+    // Ends after the last response, also if the client has closed its side.
+    let write = async {
+        while let Some(response) = responses.recv().await {
+            let length = u16::try_from(response.len()).unwrap_or(u16::MAX);
+            let framed = [&length.to_be_bytes()[..], &response].concat();
+            timeout(IDLE_TIMEOUT, writer.write_all(&framed)).await??;
+        }
+        Ok::<(), Error>(())
+    };
+    tokio::try_join!(read, write).map(drop)
+}
+
+/// `None` if the connection has ended, is idle, or announces more than a real query needs.
+async fn read_query<'b>(reader: &mut ReadHalf<'_>, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
+    let length = timeout(IDLE_TIMEOUT, reader.read_u16()).await.ok()?.ok()?;
+    let query = buffer.get_mut(..usize::from(length))?;
+    timeout(IDLE_TIMEOUT, reader.read_exact(query))
+        .await
+        .ok()?
+        .ok()?;
+    Some(query)
 }
 
 /// Number of open connections per client.

@@ -13,6 +13,7 @@ use hickory_proto::rr::Name;
 
 use crate::instance::Instance;
 use crate::order::Distance;
+use crate::selection::Cache;
 use crate::spelling::{MatchQuality, dns_labels};
 
 /// Prefix of the registrators' status keys, which list each host's addresses.
@@ -75,6 +76,7 @@ pub(crate) enum Owner {
 #[derive(Debug, Default)]
 pub(crate) struct Service {
     pub(crate) members: BTreeMap<String, Member>,
+    pub(crate) cache: Cache,
 }
 
 /// An instance with its effective state, weight and distance.
@@ -193,6 +195,7 @@ impl Table {
                 remove_from_set(&mut self.owners, &address, &owner);
             }
         }
+        service.cache = Cache::default();
         if service.members.is_empty() {
             self.services.remove(name);
             for (quality, label) in dns_labels(name) {
@@ -247,14 +250,16 @@ impl Table {
             };
         };
         if std::mem::take(&mut self.all_are_stale) {
-            let all = self.services.values_mut();
-            all.flat_map(|service| service.members.values_mut())
-                .for_each(weigh);
+            for service in self.services.values_mut() {
+                service.cache = Cache::default();
+                service.members.values_mut().for_each(weigh);
+            }
         } else {
             for (name, label) in &stale {
-                let service = self.services.get_mut(name);
-                let member = service.and_then(|service| service.members.get_mut(label));
-                member.into_iter().for_each(weigh);
+                if let Some(service) = self.services.get_mut(name) {
+                    service.cache = Cache::default();
+                    service.members.get_mut(label).into_iter().for_each(weigh);
+                }
             }
         }
         self.overrides_expire_ms

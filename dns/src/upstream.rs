@@ -11,6 +11,8 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::message::DnssecBits;
+
 /// 3.5 s for all servers: Docker's embedded resolver gives up after 4 s, glibc after 5 s.
 const DEADLINE: Duration = Duration::from_millis(3_500);
 /// 1.5 s of silence before the next server is asked too, so that three servers fit into the deadline.
@@ -19,10 +21,16 @@ const NEXT_AFTER: Duration = Duration::from_millis(1_500);
 const RESEND_AFTER: Duration = Duration::from_secs(1);
 /// 1,232 bytes are never fragmented: IPv6's minimum MTU minus the headers.
 const PAYLOAD_MAX: u16 = 1_232;
+/// Some servers ignore that limit. A datagram beyond 8 KiB is fetched again over TCP.
+const RECEIVE_BYTES_MAX: usize = 8_192;
 
 /// Returns the first response that is not a failure; `None` if no server has one. A negative response waits for the
 /// servers before it, because only they may know a private name.
-pub(crate) async fn ask(servers: &[SocketAddr], query: &Query) -> Option<Message> {
+pub(crate) async fn ask(
+    servers: &[SocketAddr],
+    query: &Query,
+    bits: DnssecBits,
+) -> Option<Message> {
     let deadline = Instant::now() + DEADLINE;
     let mut untried = servers.iter().copied().enumerate();
     let mut exchanges = JoinSet::new();
@@ -33,7 +41,7 @@ pub(crate) async fn ask(servers: &[SocketAddr], query: &Query) -> Option<Message
             && let Some((rank, server)) = untried.next()
         {
             let query = query.clone();
-            exchanges.spawn(async move { (rank, exchange(server, query).await) });
+            exchanges.spawn(async move { (rank, exchange(server, query, bits).await) });
             pending.push(rank);
         }
         let next = deadline.min(Instant::now() + NEXT_AFTER);
@@ -65,15 +73,28 @@ pub(crate) async fn ask(servers: &[SocketAddr], query: &Query) -> Option<Message
     negative.map(|(_, response)| response)
 }
 
-/// Asks one server. Old servers answer EDNS with FORMERR, and are asked again without it (RFC 6891 7).
-async fn exchange(server: SocketAddr, query: Query) -> io::Result<Message> {
+/// Asks one server. Old servers answer EDNS with FORMERR or NOTIMP, and are asked again without it (RFC 6891 7).
+async fn exchange(server: SocketAddr, query: Query, bits: DnssecBits) -> io::Result<Message> {
     let mut request = Message::new(rand::random(), MessageType::Query, OpCode::Query);
     request.metadata.recursion_desired = true;
+    request.metadata.checking_disabled = bits.checking_disabled;
+    // Asks the server to say whether it has validated the answer (RFC 6840 5.7).
+    request.metadata.authentic_data = true;
     request.add_query(query);
     let plain = request.clone();
-    request.set_edns(Edns::new().set_max_payload(PAYLOAD_MAX).clone());
+    request.set_edns(
+        Edns::new()
+            .set_max_payload(PAYLOAD_MAX)
+            .set_dnssec_ok(bits.dnssec_ok)
+            .clone(),
+    );
     match over_udp(server, &request).await? {
-        response if response.response_code == ResponseCode::FormErr => {
+        response
+            if matches!(
+                response.response_code,
+                ResponseCode::FormErr | ResponseCode::NotImp
+            ) =>
+        {
             over_udp(server, &plain).await
         }
         response => Ok(response),
@@ -88,7 +109,7 @@ async fn over_udp(server: SocketAddr, request: &Message) -> io::Result<Message> 
     };
     socket.connect(server).await?;
     let bytes = request.to_vec().map_err(io::Error::other)?;
-    let mut buffer = [0; PAYLOAD_MAX as usize];
+    let mut buffer = vec![0; RECEIVE_BYTES_MAX];
     loop {
         socket.send(&bytes).await?;
         while let Ok(length) = timeout(RESEND_AFTER, socket.recv(&mut buffer)).await {

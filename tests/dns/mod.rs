@@ -2,6 +2,7 @@
 //! send messages to its port.
 
 mod forwarding;
+mod relaying;
 mod resolvers;
 mod restart;
 
