@@ -102,10 +102,13 @@ pub(crate) fn translate_confd_flags(arguments: &mut Vec<OsString>) -> Vec<String
     if arguments.get(1).is_none_or(|part| part != "confd") {
         return Vec::new();
     }
-    let translated = confd::settings::dialect::translate(arguments.split_off(2));
-    if program_name(arguments) == Some("confd") {
+    let rest = arguments.split_off(2);
+    let translated = if program_name(arguments) == Some("confd") {
         arguments.push("--as-original".into());
-    }
+        confd::settings::dialect::translate_as_original(rest)
+    } else {
+        confd::settings::dialect::translate(rest)
+    };
     arguments.extend(translated.args);
     translated.notes
 }

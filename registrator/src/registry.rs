@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use store_client::backoff::Backoff;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -47,8 +47,8 @@ pub(crate) struct Registry {
     backend: Box<dyn Backend>,
     announce: Announcer,
     expiry: SessionExpiry,
-    inputs: UnboundedSender<Input>,
-    requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
+    inputs: Sender<Input>,
+    requests: Receiver<(Epoch, RegistryRequest)>,
     /// How many [`Input::Leased`] were sent.
     epoch: Epoch,
     /// The current session, kept for [`Registry::close`].
@@ -82,8 +82,8 @@ impl Registry {
         backend: Box<dyn Backend>,
         announce: Announcer,
         expiry: SessionExpiry,
-        inputs: UnboundedSender<Input>,
-        requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
+        inputs: Sender<Input>,
+        requests: Receiver<(Epoch, RegistryRequest)>,
     ) -> Self {
         Self {
             backend,
@@ -112,7 +112,8 @@ impl Registry {
             self.send(Input::StoreDown {
                 reason: error.to_string(),
                 standby: error.is_standby(),
-            });
+            })
+            .await;
             tokio::time::sleep(backoff.delay().max(error.retry_after())).await;
         }
     }
@@ -130,12 +131,12 @@ impl Registry {
     async fn session(&mut self, opened: OpenedSession) -> RegistryError {
         let session = opened.session;
         self.last = Some(Arc::clone(&session));
-        self.send(opened.overrides);
+        self.send(opened.overrides).await;
         if let Some(policies) = opened.policies {
-            self.send(policies);
+            self.send(policies).await;
         }
         self.announce.reset(&opened.leased);
-        let started = self.send_leased(opened.leased);
+        let started = self.send_leased(opened.leased).await;
         let (expiry, inputs) = (self.expiry.clone(), self.inputs.clone());
         let mut hold = session.keep_alive(&expiry, &inputs);
         let mut tasks = JoinSet::new();
@@ -157,9 +158,9 @@ impl Registry {
                         }
                         RegistryRequest::Reload => match session.reload().await {
                             Ok(input @ Input::Leased { .. }) => {
-                                self.send_leased(input);
+                                self.send_leased(input).await;
                             }
-                            Ok(input) => self.send(input),
+                            Ok(input) => self.send(input).await,
                             Err(reason) => return reason,
                         },
                     }
@@ -167,7 +168,7 @@ impl Registry {
                 Some(done) = tasks.join_next() => match done {
                     Ok(Ok(input)) => {
                         self.announce.observe_revision(&input);
-                        self.send(input);
+                        self.send(input).await;
                     }
                     Ok(Err(error)) => return error,
                     Err(error) => return RegistryError::Failed(error.to_string()),
@@ -188,14 +189,14 @@ impl Registry {
         }
     }
 
-    fn send_leased(&mut self, input: Input) -> Epoch {
+    async fn send_leased(&mut self, input: Input) -> Epoch {
         self.epoch += 1;
-        self.send(input);
+        self.send(input).await;
         self.epoch
     }
 
-    fn send(&self, input: Input) {
+    async fn send(&mut self, input: Input) {
         // Fails only during shutdown.
-        let _ = self.inputs.send(input);
+        let _ = self.inputs.send(input).await;
     }
 }

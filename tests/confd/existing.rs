@@ -354,3 +354,32 @@ fn a_template_of_doubtful_language_changes_no_file() {
         }
     }
 }
+
+#[test]
+fn a_stray_file_a_stray_word_and_a_repeated_key_are_warnings() {
+    let folder = Folder::new();
+    folder.resource("app", "{{getv \"/name\"}}", "");
+    folder.write("conf.d/notes.yaml", "owner: shop\n");
+    folder.write("keys.yaml", "name: first\nname: last\n");
+    let output = folder.run("-onetime -confdir DIR -backend file -file DIR/keys.yaml stray -noop");
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{log}");
+    assert_eq!(
+        std::fs::read_to_string(folder.path("out/app")).expect("the file"),
+        "last"
+    );
+    for warning in [
+        "conf.d/notes.yaml is ignored",
+        "\"stray\" is not a flag",
+        "the last value is used",
+    ] {
+        assert!(log.contains(warning), "{warning}: {log}");
+    }
+    folder.write("conf.d/notes.yaml", "src: app\n");
+    let output = folder.run("-onetime -confdir DIR -backend file -file DIR/keys.yaml");
+    assert_eq!(
+        output.status.code(),
+        Some(1),
+        "an incomplete resource is still an error"
+    );
+}

@@ -4,6 +4,7 @@
 mod dialects;
 mod existing;
 mod faults;
+mod limits;
 mod pace;
 mod reloads;
 mod values;

@@ -87,7 +87,9 @@ struct Check {
 }
 
 pub(super) fn entries(record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
-    super::check_segment("id", &record.id, false)?;
+    // The id becomes part of URL paths, which Consul normalises.
+    let allows_slashes = !record.id.split('/').any(|part| matches!(part, "." | ".."));
+    super::check_segment("id", &record.id, allows_slashes)?;
     check_address(record.address)?;
     let meta = record
         .meta

@@ -47,6 +47,8 @@ struct Scan {
     non_empty: BTreeSet<PathBuf>,
     /// Empty files, and configured directories without files.
     empty: BTreeSet<PathBuf>,
+    /// One for each file that repeats a key.
+    warnings: BTreeSet<String>,
 }
 
 /// A file that cannot be read as keys.
@@ -109,6 +111,14 @@ impl Files {
         let text = std::fs::read(path).map_err(io)?;
         let text = syntax::textfile::decode(text).map_err(|reason| fault(reason.to_string()))?;
         let value = yaml::parse(&text, &|_| Scalars::Text)
+            .or_else(|repeat| {
+                let value = yaml::parse_with_repeats(&text, &|_| Scalars::Text)?;
+                found.warnings.insert(format!(
+                    "{}: {repeat}; the last value is used",
+                    path.display()
+                ));
+                Ok::<_, serde_yaml::Error>(value)
+            })
             .map_err(|error| fault(yaml::describe(&error, &text)))?;
         match text.is_empty() {
             true => found.empty.insert(path.to_owned()),
@@ -171,6 +181,7 @@ impl Backend for Files {
             _watcher: self.watcher(changes_tx),
             files: self.clone(),
             non_empty: BTreeSet::new(),
+            warnings: BTreeSet::new(),
             changes,
         };
         follow(reader, ranges, seed)
@@ -182,6 +193,8 @@ struct FileReader {
     files: Files,
     /// The paths that were non-empty in the last complete read.
     non_empty: BTreeSet<PathBuf>,
+    /// The warnings of the last read, which have been logged.
+    warnings: BTreeSet<String>,
     changes: mpsc::Receiver<()>,
     _watcher: Option<FileWatcher>,
 }
@@ -198,6 +211,10 @@ impl Reader for FileReader {
                 }
                 Err(error) => return Err(SourceError::new(error.to_string())),
             };
+            for warning in found.warnings.difference(&self.warnings) {
+                tracing::warn!("{warning}");
+            }
+            self.warnings = found.warnings;
             let keys: Keys = found
                 .keys
                 .into_iter()

@@ -29,7 +29,7 @@ use super::{Backend, Source, prefix};
 
 /// Interval of full reads, which make up for notifications lost on a dead connection.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval of the check for keys deleted without a notification. It costs one short request.
+/// Interval of the check for changes without a notification. It costs three short requests.
 const FLUSH_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connection settings for Redis.
@@ -105,6 +105,10 @@ struct Session {
     notifications: SelectAll<BoxStream<'static, (usize, Notification)>>,
     /// Whether every server has notifications enabled for all changes.
     notifies: bool,
+    /// Whether that was so at the start of the session. Only then is the setting read again: it may not be readable.
+    has_notified: bool,
+    /// When the next check for changes without a notification is due.
+    probe_at: Instant,
     /// For each key: the index of its node, and its value.
     values: BTreeMap<Vec<u8>, (usize, StoredValue)>,
     /// Keys to be read again.
@@ -162,12 +166,7 @@ impl RedisReader {
         };
         let open = open.map_err(|error| self.source_error(&(name.clone(), error)))?;
         if !open.notifies {
-            tracing::warn!(
-                server = name,
-                hint = "enable them with CONFIG SET notify-keyspace-events KA",
-                "cannot confirm that Redis sends keyspace notifications; reading all keys every {:?}",
-                self.options.poll_interval
-            );
+            warn_of_polling(&name, self.options.poll_interval);
         }
         Ok(open)
     }
@@ -197,6 +196,8 @@ impl RedisReader {
             nodes,
             notifications,
             notifies,
+            has_notified: notifies,
+            probe_at: Instant::now() + FLUSH_PROBE_INTERVAL,
             values: BTreeMap::new(),
             dirty: BTreeMap::new(),
             last_full_read: None,
@@ -251,9 +252,16 @@ impl RedisReader {
         };
         let end = open.last_full_read.unwrap_or_else(Instant::now) + wait;
         loop {
-            let probe = end.min(Instant::now() + FLUSH_PROBE_INTERVAL);
-            match tokio::time::timeout_at(probe, open.notifications.next()).await {
-                Ok(first) => {
+            let probe = end.min(open.probe_at);
+            // Under steady notifications the timeout alone would never pass.
+            let next = match Instant::now() < probe {
+                true => tokio::time::timeout_at(probe, open.notifications.next())
+                    .await
+                    .ok(),
+                false => None,
+            };
+            match next {
+                Some(first) => {
                     let mut next = first;
                     // Batch all queued notifications into one change.
                     while let Some((at, notification)) = next {
@@ -271,13 +279,18 @@ impl RedisReader {
                     }
                     return Ok(());
                 }
-                Err(_) => {
+                None => {
+                    open.probe_at = Instant::now() + FLUSH_PROBE_INTERVAL;
+                    let is_switched = open.reread_setting().await;
+                    if is_switched && !open.notifies {
+                        warn_of_polling(&open.name(), self.options.poll_interval);
+                    }
                     let is_flushed = open.is_flushed().await;
                     let is_flushed = match is_flushed {
                         Ok(is_flushed) => is_flushed,
                         Err(failed) => return Err(self.source_error(&failed)),
                     };
-                    if is_flushed || Instant::now() >= end {
+                    if is_flushed || is_switched || Instant::now() >= end {
                         open.last_full_read = None;
                         return Ok(());
                     }
@@ -285,6 +298,14 @@ impl RedisReader {
             }
         }
     }
+}
+
+fn warn_of_polling(server: &str, interval: Duration) {
+    tracing::warn!(
+        server,
+        hint = "enable them with CONFIG SET notify-keyspace-events KA",
+        "cannot confirm that Redis sends keyspace notifications; reading all keys every {interval:?}"
+    );
 }
 
 /// Why keys were not read.
@@ -371,9 +392,22 @@ impl Session {
         Ok(())
     }
 
-    /// Whether keys were deleted without a notification.
+    /// Returns whether notifications were switched on or off.
+    async fn reread_setting(&mut self) -> bool {
+        let mut notifies = self.has_notified;
+        for node in &mut self.nodes {
+            notifies = notifies && node.notifies().await;
+        }
+        std::mem::replace(&mut self.notifies, notifies) != notifies
+    }
+
+    /// Whether keys were deleted or swapped without a notification.
     async fn is_flushed(&mut self) -> Result<bool, NodeError> {
         for (at, node) in self.nodes.iter_mut().enumerate() {
+            let ran = node.ran_silent_command().await;
+            if ran.map_err(|error| (node.name.clone(), error))? {
+                return Ok(true);
+            }
             let own = self
                 .values
                 .iter()

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, try_join_all};
 use store_client::mirror::KeyRange;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use zookeeper::{Client, Error, Watch};
@@ -69,10 +69,13 @@ struct ZooKeeperReader {
     session: Option<Session>,
 }
 
+/// 1,024 events make one change. Further ones wait in the client's own queue.
+const EVENTS_MAX: usize = 1_024;
+
 /// A session and its cached nodes.
 struct Session {
     client: Client,
-    events: UnboundedReceiver<WatchEvent>,
+    events: mpsc::Receiver<WatchEvent>,
     /// The tasks that forward watch events; aborted with the session.
     _watches: JoinSet<()>,
     /// Whether the server supports recursive watches.
@@ -127,7 +130,7 @@ impl ZooKeeperReader {
             detached: false,
         };
         let client = with_timeout(Client::connect(&self.options.servers, &options)).await?;
-        let (sender, events) = unbounded_channel();
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
         let mut watches = JoinSet::new();
         let mut has_watches = true;
         for root in &self.roots {
@@ -233,7 +236,7 @@ impl Session {
 }
 
 /// Forwards watch events until the session ends.
-async fn forward(mut watcher: Watch, sender: tokio::sync::mpsc::UnboundedSender<WatchEvent>) {
+async fn forward(mut watcher: Watch, sender: mpsc::Sender<WatchEvent>) {
     loop {
         let event = watcher
             .changed()
@@ -241,7 +244,7 @@ async fn forward(mut watcher: Watch, sender: tokio::sync::mpsc::UnboundedSender<
             .map_or(WatchEvent::Disconnected, WatchEvent::Node);
         let is_disconnected = matches!(event, WatchEvent::Disconnected);
         // Sending fails only if the session was dropped.
-        if sender.send(event).is_err() || is_disconnected {
+        if sender.send(event).await.is_err() || is_disconnected {
             return;
         }
     }

@@ -217,6 +217,7 @@ mod tests {
     fn the_status_summary_lists_failures_first() {
         let mut stale = of("b", Phase::Working);
         stale.stale = Some(Stale {
+            over_limit: false,
             step: "check",
             problem: Problem {
                 message: "exit 1\nmore".to_owned(),

@@ -23,7 +23,8 @@ pub(crate) const ROUTES: [&str; 7] = [
     "/ready/detailed",
 ];
 
-/// Serves until dropped. `/readyz` fails while a file has been stale for longer than `stale_max`.
+/// Serves until dropped. `/readyz` fails while a file has been stale for longer than `stale_max`, or because its
+/// render exceeded a limit.
 pub(crate) async fn serve(
     listener: std::net::TcpListener,
     status: watch::Receiver<Status>,
@@ -92,7 +93,7 @@ fn not_ready_reasons(status: &Status, stale_max: Option<Duration>) -> Option<Str
                 since.as_secs()
             )
         };
-        (since > stale_max?).then(line)
+        (stale.over_limit || since > stale_max?).then(line)
     });
     let overdue: Vec<String> = overdue.collect();
     if status.ready && overdue.is_empty() {
@@ -161,6 +162,7 @@ mod tests {
             name: "web".to_owned(),
             succeeded_unix_ms: Some(1),
             stale: Some(status::Stale {
+                over_limit: false,
                 step: "render",
                 problem: status::Problem {
                     message: "no key".to_owned(),

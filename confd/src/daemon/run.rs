@@ -17,6 +17,7 @@ mod jobs;
 pub(crate) mod preview;
 mod publish;
 pub(crate) mod redact_output;
+mod render_timer;
 pub(crate) mod requests;
 mod saved_keys;
 pub(crate) mod services;
@@ -41,7 +42,7 @@ use self::certificates::CertificateWatch;
 use self::config_watcher::ConfigWatcher;
 pub use self::error::StartError;
 use self::exec::ExecService;
-pub(crate) use self::host::{globals, unix_time};
+pub(crate) use self::host::{globals, time_limit, unix_time};
 use self::host::{hostname, seed};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
@@ -414,6 +415,8 @@ impl Runner {
             }
             self.jobs.perform(effect);
         }
+        self.jobs
+            .mark_outdated(|name| self.machine.is_render_outdated(name));
         if self.jobs.remembered() > self.machine.resource_count() {
             self.jobs.retain(|name| self.machine.has_resource(name));
         }

@@ -124,6 +124,9 @@ pub struct Resource {
 pub struct Stale {
     /// The step that failed: `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`.
     pub step: &'static str,
+    /// The render exceeded a limit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub over_limit: bool,
     #[serde(flatten)]
     pub problem: Problem,
     /// Time of the first failure, in milliseconds since 1970.
@@ -317,6 +320,7 @@ mod tests {
             revision: 7,
             succeeded_unix_ms: Some(1_500),
             stale: Some(Stale {
+                over_limit: false,
                 step: "check",
                 problem: Problem {
                     message: "m".to_owned(),

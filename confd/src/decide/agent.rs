@@ -69,12 +69,21 @@ pub struct Output {
     pub waits_for: Option<String>,
 }
 
+impl Output {
+    /// Whether the render exceeded a limit or was cancelled.
+    pub fn is_over_limit(&self) -> bool {
+        self.result.as_ref().is_err_and(|fault| fault.is_over_limit)
+    }
+}
+
 /// The result of the corresponding [`Effect`].
 #[derive(Debug, Clone)]
 pub enum Done {
     Rendered(Output),
     /// The newest version failed to render with this error; the output is from the active version.
     RenderedOlder(Output, Box<Fault>),
+    /// The render was cancelled because it was outdated; see [`Machine::is_render_outdated`].
+    Superseded,
     /// True if the file on disk already has the desired content, mode and owner. Nothing is staged then.
     Staged(Result<bool, Fault>),
     Checked(Result<(), Fault>),
@@ -323,13 +332,25 @@ impl Machine {
         if !self.has_keys() || self.is_aborted() {
             return None;
         }
-        let due = self.reconcilers.values().filter_map(Reconciler::due);
-        due.filter(|due| *due > self.scheduled_at)
+        let due = || self.reconcilers.values().filter_map(Reconciler::due);
+        // A pass that waits for a slot can start when a render turns out to be slow.
+        let slow = self.reconcilers.values().filter_map(Reconciler::slow_at);
+        let waits = due().any(|due| due <= self.scheduled_at);
+        due()
+            .chain(slow.take_while(|_| waits))
+            .filter(|due| *due > self.scheduled_at)
             .chain(
                 self.groups
                     .due(self.scheduled_at, |group| self.not_before(group)),
             )
             .min()
+    }
+
+    /// Whether the resource's keys, template or settings may have changed since its running render started.
+    pub fn is_render_outdated(&self, name: &str) -> bool {
+        self.reconcilers
+            .get(name)
+            .is_some_and(Reconciler::is_render_outdated)
     }
 
     /// Whether any resource is in its quiet period.
@@ -568,7 +589,7 @@ impl Machine {
         let busy = self
             .reconcilers
             .values()
-            .filter(|reconciler| reconciler.is_busy())
+            .filter(|reconciler| reconciler.takes_slot(now))
             .count();
         let mut free = PASSES_MAX.saturating_sub(busy.saturating_sub(self.groups.waiting_count()));
         if free == 0 || self.is_aborted() {

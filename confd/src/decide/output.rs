@@ -70,6 +70,7 @@ pub fn render(
     };
     let mut rendered = render_with(resource.vars.clone());
     if rendered.result.is_err()
+        && !rendered.is_over_limit
         && let Some(computed) = render_with_numbers(&resource.vars, render_with)
     {
         rendered = computed;
@@ -80,7 +81,10 @@ pub fn render(
             .map(|(name, texts)| (resource.dest.with_file_name(name), texts))
             .collect();
     }
-    let mut result = rendered.result.map(insert_hash).map_err(Fault::from);
+    let mut result = rendered.result.map(insert_hash).map_err(|error| Fault {
+        is_over_limit: rendered.is_over_limit,
+        ..error.into()
+    });
     if let Some(backends) = &resource.other_backends
         && let Some(root) = absent_registry(resource, snapshot, &rendered.reads, globals)
     {

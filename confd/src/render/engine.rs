@@ -6,6 +6,7 @@ mod frame;
 mod functions;
 mod gotmpl;
 mod host;
+mod limits;
 mod lines;
 mod quote;
 mod routes;
@@ -19,6 +20,7 @@ use jiff::ZonedDateTime;
 
 pub use self::gotmpl::GoTemplates;
 pub use self::host::{EmptyHost, Host, SrvRecord};
+pub use self::limits::Timer;
 pub(crate) use self::quote::encoded_forms;
 pub use self::quote::shell_quote;
 pub use self::tera::Tera;
@@ -91,6 +93,8 @@ pub struct Globals {
     pub host: Arc<dyn Host>,
     /// The routes that the resource's proxy rejects.
     pub left_out: Arc<LeftOut>,
+    /// Limits the time of each render; `None` for no limit.
+    pub timer: Option<Arc<dyn Timer>>,
 }
 
 impl Default for Globals {
@@ -102,6 +106,7 @@ impl Default for Globals {
             now: ZonedDateTime::default(),
             host: Arc::new(EmptyHost),
             left_out: Arc::default(),
+            timer: None,
         }
     }
 }
@@ -116,6 +121,8 @@ pub struct Rendered {
     pub notes: Vec<String>,
     /// The missing key, if that caused the error.
     pub missing_key: Option<String>,
+    /// The error is that the render exceeded a limit or was cancelled.
+    pub is_over_limit: bool,
 }
 
 impl Rendered {
@@ -125,6 +132,7 @@ impl Rendered {
             result,
             reads: seen.reads,
             notes: seen.notes,
+            is_over_limit: false,
         }
     }
 }

@@ -71,12 +71,21 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
     let templates = confdir.join("templates");
     let (mut sources, mut unreadable) = sources(&templates)?;
     let mut units = CompiledResources::new();
-    for (name, path) in files(&confdir.join("conf.d"))? {
+    let files = files(&confdir.join("conf.d"))?;
+    let has_toml = files.keys().any(|name| name.ends_with("toml"));
+    let mut strays = Vec::new();
+    for (name, path) in files {
         if !name
             .rsplit('/')
             .next()
             .is_some_and(resource::is_resource_file)
         {
+            continue;
+        }
+        if has_toml && is_stray(&name, &path) {
+            strays.push(format!(
+                "conf.d/{name} is ignored: it has neither src nor dest"
+            ));
             continue;
         }
         let parts = read(&path)
@@ -113,7 +122,25 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
         }
     }
     reject_duplicates(&mut units);
+    if let Some(first) = units
+        .values_mut()
+        .flatten()
+        .next()
+        .filter(|_| !strays.is_empty())
+    {
+        Arc::make_mut(&mut first.resource).warnings.extend(strays);
+    }
     Ok(units)
+}
+
+/// Whether this is a YAML file with other content than a resource. The original confd reads only TOML, so its folders
+/// may hold such files. An empty file may be a resource that is being saved.
+fn is_stray(name: &str, path: &Path) -> bool {
+    let is_other = |text: String| {
+        let mut words = text.split(|char: char| !char.is_alphanumeric() && char != '_');
+        !text.trim().is_empty() && !words.any(|word| matches!(word, "src" | "dest"))
+    };
+    !name.ends_with("toml") && read(path).is_ok_and(is_other)
 }
 
 /// Completes a TOML resource from the file system: makes `dest` absolute, and loads a template that is outside the

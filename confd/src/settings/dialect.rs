@@ -6,6 +6,8 @@
 
 use std::ffi::OsString;
 
+use crate::settings::config::Verb;
+
 /// A command line in muster's syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translated {
@@ -186,6 +188,16 @@ pub(crate) const SUBCOMMANDS: &[&str] = &[
 
 /// Translates the arguments after the program name. Invalid arguments pass through for clap to report.
 pub fn translate(args: impl IntoIterator<Item = OsString>) -> Translated {
+    translate_with(args, false)
+}
+
+/// Like [`translate`], for a program named `confd`. As in Go, a word that is not a flag ends the flags.
+pub fn translate_as_original(args: impl IntoIterator<Item = OsString>) -> Translated {
+    translate_with(args, true)
+}
+
+fn translate_with(args: impl IntoIterator<Item = OsString>, is_original: bool) -> Translated {
+    let mut has_verb = false;
     let mut out = Translated::default();
     let mut lists: Vec<(&str, Vec<String>)> = Vec::new();
     let mut implied = Vec::new();
@@ -210,6 +222,14 @@ pub fn translate(args: impl IntoIterator<Item = OsString>) -> Translated {
                 let join_flag = "--prefix-rule=join".into();
                 out.args.extend(["--backend".into(), arg, join_flag]);
                 continue;
+            }
+            has_verb |= <Verb as clap::ValueEnum>::from_str(text, false).is_ok();
+            // A first word is more likely a mistyped command than a leftover.
+            if is_original && !is_flag && !has_verb && (!out.args.is_empty() || !lists.is_empty()) {
+                out.notes.push(format!(
+                    "{text:?} is not a flag: it and all later arguments are ignored"
+                ));
+                break;
             }
             let takes = is_flag && takes_value(&ours, text.trim_start_matches('-'));
             out.args.push(arg);

@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn without_inotify_files_are_polled() {
         let home = tempfile::tempdir().unwrap();
-        let (on_event, events) = mpsc::channel();
+        let (on_event, events) = mpsc::sync_channel(1024);
         let mut tries = 0;
         let watched = watch_every(
             Duration::from_millis(50),

@@ -177,7 +177,12 @@ fn index(typed: &[TypedValue]) -> Result {
             }
             Value::Map(map) => match &at.value {
                 Value::String(key) => {
-                    let value = map.entries().get(key).cloned().unwrap_or_default();
+                    // A missing key gives the zero value of the element type.
+                    let value = match (map.entries().get(key), map.element) {
+                        (Some(value), _) => value.clone(),
+                        (None, Type::String) => "".into(),
+                        (None, _) => Value::Nil,
+                    };
                     TypedValue::element(value, map.element)
                 }
                 Value::Nil => return Err("value is nil; should be of type string".to_owned()),

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use crate::builtins::{self, Builtin};
 use crate::fault::{Failure, Fault, Stage};
 use crate::function::Function;
+use crate::meter::{Meter, Usage};
 use crate::node::{Command, Expression, Operand, Pipe};
 use crate::template::Template;
 use crate::value::{List, Map, Type, Value};
@@ -129,9 +130,16 @@ pub(crate) struct Scope<'t> {
     pub(crate) variables_start: usize,
     /// The node evaluated last. Errors are reported at this position.
     pub(crate) error_context: ErrorContext<'t>,
+    pub(crate) meter: &'t dyn Meter,
+    /// The bytes that functions have returned since the executor last added up the variables.
+    pub(crate) returned_bytes: usize,
 }
 
 impl<'t> Scope<'t> {
+    pub(crate) fn check(&self, usage: Usage) -> Result<()> {
+        self.meter.check(usage).map_err(|reason| self.fault(reason))
+    }
+
     pub(crate) fn fault(&self, message: impl Display) -> Fault {
         let (line, column) = self.template.line_and_column(self.error_context.offset);
         let name = crate::quoted::quote(self.name);
@@ -349,12 +357,16 @@ impl<'t> Scope<'t> {
             (Callee::Builtin(_), "or") => Some(true),
             _ => None,
         };
+        self.check(Usage::Step)?;
         let mut arguments = Vec::with_capacity(got);
+        let mut held_bytes = 0_usize;
         for (at, operand) in call_args.operands.iter().enumerate() {
             let argument = self.eval_argument(dot, operand, callee.parameter(at))?;
             if stops_at == Some(argument.value.is_true()) {
                 return Ok(argument);
             }
+            held_bytes = held_bytes.saturating_add(argument.value.size().bytes());
+            self.check(Usage::Held(held_bytes))?;
             arguments.push(argument);
         }
         if let Some(last) = &call_args.last {
@@ -373,6 +385,12 @@ impl<'t> Scope<'t> {
                 })
             }
         };
+        let result = result.and_then(|typed| {
+            let size = typed.value.size();
+            self.returned_bytes = self.returned_bytes.saturating_add(size.bytes());
+            self.meter.check(Usage::Value(size))?;
+            Ok(typed)
+        });
         result.map_err(|failure| {
             self.error_context = call_context;
             let mut fault = self.fault(format!("error calling {name}: {}", failure.message));

@@ -5,13 +5,17 @@
 
 use crate::evaluation::{ErrorContext, Scope, TypedValue};
 use crate::fault::Fault;
+use crate::meter::{Meter, Usage, held_bytes};
 use crate::node::{Branch, Invocation, Node, Nodes};
 use crate::printer::{print_action, print_value};
 use crate::template::Template;
-use crate::value::{Text, Type, Value};
+use crate::value::{List, Text, Type, Value};
 
 /// Maximum depth of template invocations, as in Go.
 const DEPTH_MAX: usize = 100_000;
+
+/// The variables are added up after functions have returned 16 MiB. That takes time in proportion to the depth.
+const RETURNED_BYTES_MAX: usize = 16 << 20;
 
 type Result<T> = std::result::Result<T, Fault>;
 
@@ -35,6 +39,8 @@ enum FrameKind<'t> {
 /// The state of a `range` loop.
 struct Loop<'t> {
     branch: &'t Branch,
+    /// The value that `items` came from.
+    source: Value,
     items: Items,
     next: usize,
     /// Length of the variable stack at the start of each iteration.
@@ -42,8 +48,7 @@ struct Loop<'t> {
 }
 
 enum Items {
-    /// Elements and their type.
-    List(Vec<Value>, &'static Type),
+    List(List),
     Map(Vec<(Text, Value)>, &'static Type),
     /// Counts up from 0. The numbers have the type of the `Value`.
     Count(usize, Value),
@@ -52,7 +57,7 @@ enum Items {
 impl Items {
     fn len(&self) -> usize {
         match self {
-            Self::List(items, _) => items.len(),
+            Self::List(list) => list.items().len(),
             Self::Map(items, _) => items.len(),
             Self::Count(count, _) => *count,
         }
@@ -62,9 +67,9 @@ impl Items {
     fn get(&self, at: usize) -> (TypedValue, TypedValue) {
         let number = i64::try_from(at).unwrap_or(i64::MAX);
         match self {
-            Self::List(items, element) => (
+            Self::List(list) => (
                 TypedValue::new(Value::Int(number)),
-                TypedValue::element(items[at].clone(), element),
+                TypedValue::element(list.items()[at].clone(), list.element),
             ),
             Self::Map(items, element) => (
                 TypedValue::new(Value::String(items[at].0.clone())),
@@ -83,7 +88,7 @@ impl Items {
 }
 
 /// Executes the top-level template, which is named after the file.
-pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
+pub(crate) fn run(template: &Template, data: Value, meter: &dyn Meter) -> Result<Vec<u8>> {
     let name = template.file.as_bytes();
     let nodes: &[Node] = template.trees.get(name).map_or(&[], Nodes::as_slice);
     let data = TypedValue::new(data);
@@ -94,6 +99,8 @@ pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
             variables: vec![("$", data.clone())],
             variables_start: 0,
             error_context: ErrorContext::new(0, &""),
+            meter,
+            returned_bytes: 0,
         },
         frames: vec![Frame {
             nodes,
@@ -107,6 +114,7 @@ pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
     };
     while let Some(node) = executor.next()? {
         executor.step(node)?;
+        executor.check_memory()?;
     }
     Ok(executor.out)
 }
@@ -134,6 +142,21 @@ impl<'t> Executor<'t> {
         Ok(None)
     }
 
+    fn check_memory(&mut self) -> Result<()> {
+        self.scope.check(Usage::Output(self.out.len()))?;
+        if self.scope.returned_bytes < RETURNED_BYTES_MAX {
+            return Ok(());
+        }
+        self.scope.returned_bytes = 0;
+        let variables = self.scope.variables.iter().map(|(_, typed)| &typed.value);
+        let frames = self.frames.iter().map(|frame| match &frame.kind {
+            FrameKind::Loop(range_loop) => &range_loop.source,
+            _ => &frame.dot.value,
+        });
+        self.scope
+            .check(Usage::Held(held_bytes(variables.chain(frames))))
+    }
+
     /// Pops the innermost frame.
     fn pop_frame(&mut self) {
         let Some(frame) = self.frames.pop() else {
@@ -158,6 +181,7 @@ impl<'t> Executor<'t> {
         if range_loop.next == range_loop.items.len() {
             return Ok(false);
         }
+        self.scope.check(Usage::Step)?;
         let (key, element) = range_loop.items.get(range_loop.next);
         range_loop.next += 1;
         frame.next = 0;
@@ -235,6 +259,7 @@ impl<'t> Executor<'t> {
         }
         let range_loop = Loop {
             branch,
+            source: value,
             items,
             next: 0,
             variables: self.scope.variables.len(),
@@ -245,8 +270,8 @@ impl<'t> Executor<'t> {
 
     fn items(&self, value: &Value, variables: usize) -> Result<Items> {
         match value {
-            Value::Nil => return Ok(Items::List(Vec::new(), &Type::Any)),
-            Value::List(list) => return Ok(Items::List(list.items().to_vec(), list.element)),
+            Value::Nil => return Ok(Items::Count(0, Value::Nil)),
+            Value::List(list) => return Ok(Items::List(list.clone())),
             Value::Map(map) => {
                 let entries = map.entries().iter();
                 let entries = entries.map(|(key, value)| (key.clone(), value.clone()));
@@ -272,6 +297,7 @@ impl<'t> Executor<'t> {
             let name = crate::quoted::quote(&invocation.name);
             return Err(self.scope.fault(format!("template {name} not defined")));
         };
+        self.scope.check(Usage::Step)?;
         if self.depth == DEPTH_MAX {
             let message = format!("exceeded maximum template depth ({DEPTH_MAX})");
             return Err(self.scope.fault(message));

@@ -1,5 +1,6 @@
 //! Parses a `printf` format string and passes each argument to the printer.
 
+use crate::meter::FORMATTED_BYTES_MAX;
 use crate::printer::{Flags, Printer, type_name};
 use crate::quoted::decode_char;
 use crate::value::Value;
@@ -40,7 +41,7 @@ impl Format<'_> {
     }
 
     fn run(&mut self) {
-        while self.position < self.text.len() {
+        while self.position < self.text.len() && self.printer.out.len() < FORMATTED_BYTES_MAX {
             let rest = &self.text[self.position..];
             let text = rest.iter().position(|byte| *byte == b'%');
             let text = &rest[..text.unwrap_or(rest.len())];

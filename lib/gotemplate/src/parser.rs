@@ -11,11 +11,11 @@ use crate::number::Number;
 use crate::quoted::{quote, unquote};
 use crate::value::Text;
 
-/// Maximum combined nesting of blocks and parentheses. Go allows 10000 parentheses, but here each level uses thread
-/// stack, and real templates stay far below this limit.
-const NESTING_MAX: usize = 200;
+/// Maximum combined nesting of blocks and parentheses. Go allows 10000 parentheses, but here each level takes up to
+/// 12 KiB of a thread's 2 MiB of stack. Real templates stay far below this limit.
+const NESTING_MAX: usize = 100;
 
-/// Maximum branches of one `{{if}}`. As in Go, each `else if` nests inside the previous branch.
+/// Maximum branches of an `{{if}}` and those around it. As in Go, each `else if` nests inside the previous branch.
 const BRANCHES_MAX: usize = 2000;
 
 #[derive(Debug)]
@@ -40,6 +40,7 @@ pub(crate) fn parse(file: &str, text: &[u8], is_known: &dyn Fn(&str) -> bool) ->
         variables: vec!["$".to_owned()],
         loops: 0,
         depth: 0,
+        branches: 0,
         action_line: 0,
         open: Vec::new(),
         parsed: Parsed {
@@ -64,6 +65,8 @@ struct Parser<'a> {
     /// Number of enclosing `range` loops in the current template.
     loops: usize,
     depth: usize,
+    /// Number of `else if` and `else with` in all unclosed blocks.
+    branches: usize,
     /// The line on which the current action starts.
     action_line: usize,
     /// Keyword and line of each unclosed block.
@@ -361,7 +364,8 @@ impl<'a> Parser<'a> {
             let next = self.peek();
             if keyword != "range" && self.is_keyword(next, keyword) {
                 self.next();
-                if branches.len() >= BRANCHES_MAX {
+                self.branches += 1;
+                if self.branches >= BRANCHES_MAX {
                     let message =
                         format!("more than {BRANCHES_MAX} branches of one {{{{{keyword}}}}}");
                     return Err(self.fault(next, message));
@@ -377,6 +381,7 @@ impl<'a> Parser<'a> {
             break;
         }
         self.variables.truncate(outside);
+        self.branches -= branches.len() - 1;
         let mut branches = branches.into_iter().rev();
         let last = branches.next().map(|(pipe, body)| Branch {
             pipe,

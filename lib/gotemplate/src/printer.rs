@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::float;
+use crate::meter::FORMATTED_BYTES_MAX;
 use crate::quoted::{can_backquote, characters, code_point, decode_char, quote_with};
 use crate::value::{List, Map, Struct, Value, Width};
 
@@ -79,6 +80,9 @@ impl Printer {
     }
 
     fn value(&mut self, value: &Value, verb: char, flags: &Flags) {
+        if self.out.len() >= FORMATTED_BYTES_MAX {
+            return;
+        }
         let fits = match value {
             Value::Nil => {
                 self.text(match flags.as_source {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::executor;
 use crate::fault::Fault;
 use crate::function::Functions;
+use crate::meter::{Meter, Unlimited};
 use crate::node::{Call, Nodes};
 use crate::parser;
 use crate::value::{Text, Value};
@@ -37,7 +38,12 @@ impl Template {
 
     /// Executes the template. On an error the partial output is discarded.
     pub fn render(&self, data: Value) -> Result<Vec<u8>, Fault> {
-        executor::run(self, data)
+        executor::run(self, data, &Unlimited)
+    }
+
+    /// Like [`Template::render`], until `meter` returns an error.
+    pub fn render_metered(&self, data: Value, meter: &dyn Meter) -> Result<Vec<u8>, Fault> {
+        executor::run(self, data, meter)
     }
 
     /// The function calls in the file, in source order.

@@ -5,6 +5,7 @@ use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
 
 use crate::function::Function;
+use crate::meter::Size;
 
 /// A Go string: bytes that need not be UTF-8.
 pub type Text = Arc<[u8]>;
@@ -141,14 +142,17 @@ pub struct Struct {
     pub(crate) layout: &'static Layout,
     pub(crate) fields: Arc<[Value]>,
     pub(crate) is_pointer: bool,
+    size: Size,
 }
 
 impl Struct {
     /// A struct with its fields in the order of the layout.
     pub fn new(layout: &'static Layout, fields: impl Into<Arc<[Value]>>) -> Self {
+        let fields: Arc<[Value]> = fields.into();
         Self {
             layout,
-            fields: fields.into(),
+            size: Size::of_collection(fields.iter().map(Value::size)),
+            fields,
             is_pointer: false,
         }
     }
@@ -178,17 +182,20 @@ pub struct List {
     items: Arc<[Value]>,
     start: usize,
     end: usize,
+    /// Of the whole array.
+    size: Size,
     pub(crate) is_nil: bool,
 }
 
 impl List {
     /// A slice of elements that all have the given type.
     pub fn new(element: &'static Type, items: impl Into<Arc<[Value]>>) -> Self {
-        let items = items.into();
+        let items: Arc<[Value]> = items.into();
         Self {
             element,
             start: 0,
             end: items.len(),
+            size: Size::of_collection(items.iter().map(Value::size)),
             items,
             is_nil: false,
         }
@@ -230,14 +237,19 @@ impl List {
 pub struct Map {
     pub(crate) element: &'static Type,
     entries: Arc<BTreeMap<Text, Value>>,
+    size: Size,
     pub(crate) is_nil: bool,
 }
 
 impl Map {
     /// A map of values that all have the given type.
     pub fn new(element: &'static Type, entries: BTreeMap<Text, Value>) -> Self {
+        let sizes = entries
+            .iter()
+            .flat_map(|(key, value)| [Size::of_text(key.len()), value.size()]);
         Self {
             element,
+            size: Size::of_collection(sizes),
             entries: Arc::new(entries),
             is_nil: false,
         }
@@ -300,6 +312,28 @@ impl Value {
             Self::Struct(one) => Type::Struct(one.layout),
             Self::Object(object) => Type::Object(object.type_name()),
         })
+    }
+
+    /// Takes constant time.
+    pub fn size(&self) -> Size {
+        match self {
+            Self::String(text) => Size::of_text(text.len()),
+            Self::List(list) => list.size,
+            Self::Map(map) => map.size,
+            Self::Struct(one) => one.size,
+            _ => Size::default(),
+        }
+    }
+
+    /// Identifies the memory that clones of this value share; 0 if there is none.
+    pub(crate) fn address(&self) -> usize {
+        match self {
+            Self::String(text) => text.as_ptr().addr(),
+            Self::List(list) => list.items.as_ptr().addr(),
+            Self::Map(map) => Arc::as_ptr(&map.entries).addr(),
+            Self::Struct(one) => one.fields.as_ptr().addr(),
+            _ => 0,
+        }
     }
 
     /// Whether `if` treats the value as true: it is not nil, zero or empty.

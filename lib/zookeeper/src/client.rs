@@ -11,6 +11,11 @@ use crate::servers::Servers;
 use crate::session::{Call, Session, State, Watcher};
 use crate::wire::{Acl, Reader, Stat, Writer, op};
 
+/// Requests that are not sent yet. Beyond that, callers wait.
+const CALLS_MAX: usize = 1_024;
+/// Unread changes of one watch, a few megabytes. Beyond that the watch ends, and its reader reads everything again.
+const CHANGES_MAX: usize = 65_536;
+
 #[derive(Clone)]
 pub struct Options {
     /// The requested session timeout. The servers clamp it to their limits.
@@ -55,7 +60,7 @@ pub enum CreateMode {
 /// A session handle. Clones share the session, which closes with the last one unless it is detached.
 #[derive(Clone, Debug)]
 pub struct Client {
-    calls: mpsc::UnboundedSender<Call>,
+    calls: mpsc::Sender<Call>,
     states: watch::Receiver<State>,
     /// The chroot path; empty for the root.
     root: Arc<str>,
@@ -72,7 +77,7 @@ impl Client {
         let digest = user.map(|(name, password)| format!("{name}:{password}"));
         let mut session = Session::new(servers.addresses, digest, options.detached, options.ttl);
         let connection = session.connect().await?;
-        let (calls, calls_rx) = mpsc::unbounded_channel();
+        let (calls, calls_rx) = mpsc::channel(CALLS_MAX);
         let (sender, states) = watch::channel(State::Connected);
         let (id, ttl) = (session.id, session.ttl);
         tokio::spawn(session.run(connection, calls_rx, sender));
@@ -133,7 +138,7 @@ impl Client {
             State::Closed(error) => error.clone(),
             _ => Error::SessionExpired,
         };
-        if self.calls.send(call).is_err() {
+        if self.calls.send(call).await.is_err() {
             return Err(close_reason());
         }
         response_rx.await.unwrap_or_else(|_| Err(close_reason()))
@@ -213,7 +218,7 @@ impl Client {
     pub async fn watch(&self, path: &str) -> Result<Watch, Error> {
         /// The watch mode that covers the whole subtree and keeps firing.
         const PERSISTENT_RECURSIVE: i32 = 1;
-        let (sender, changes) = mpsc::unbounded_channel();
+        let (sender, changes) = mpsc::channel(CHANGES_MAX);
         let watcher = Watcher {
             root: self.full_path(path),
             sender,
@@ -250,13 +255,13 @@ fn create(path: Writer, value: &[u8], acl: Acl, kind: CreateMode) -> Writer {
 /// Receives changes until the connection is lost.
 #[derive(Debug)]
 pub struct Watch {
-    changes: mpsc::UnboundedReceiver<String>,
+    changes: mpsc::Receiver<String>,
     root: Arc<str>,
 }
 
 impl Watch {
-    /// The path of the next created, changed or deleted node. `None` means that the connection was lost and changes may
-    /// have been missed. Cancel-safe.
+    /// The path of the next created, changed or deleted node. `None` means that the connection was lost or the reader
+    /// fell too far behind, and changes may have been missed. Cancel-safe.
     pub async fn changed(&mut self) -> Option<String> {
         let path = self.changes.recv().await?;
         Some(match path.strip_prefix(&*self.root) {

@@ -43,7 +43,7 @@ pub(crate) struct Call {
 /// Receives changes at and under `root` until the connection is lost.
 pub(crate) struct Watcher {
     pub(crate) root: String,
-    pub(crate) sender: mpsc::UnboundedSender<String>,
+    pub(crate) sender: mpsc::Sender<String>,
 }
 
 /// How a connection ended.
@@ -181,7 +181,7 @@ impl Session {
     pub(crate) async fn run(
         mut self,
         mut connection: Connection,
-        mut calls: mpsc::UnboundedReceiver<Call>,
+        mut calls: mpsc::Receiver<Call>,
         states: watch::Sender<State>,
     ) {
         let close_reason = loop {
@@ -223,7 +223,7 @@ impl Session {
     async fn serve(
         &mut self,
         connection: &mut Connection,
-        calls: &mut mpsc::UnboundedReceiver<Call>,
+        calls: &mut mpsc::Receiver<Call>,
         last_received: &mut Instant,
     ) -> Disconnect {
         let mut pending = Pending::default();
@@ -291,7 +291,7 @@ impl Session {
 }
 
 /// Fails all queued requests and publishes the end of the session.
-fn close(calls: &mut mpsc::UnboundedReceiver<Call>, states: &watch::Sender<State>, error: &Error) {
+fn close(calls: &mut mpsc::Receiver<Call>, states: &watch::Sender<State>, error: &Error) {
     calls.close();
     while let Ok(call) = calls.try_recv() {
         let _ = call.responder.send(Err(error.clone()));
@@ -329,7 +329,8 @@ impl Pending {
                 let (_kind, _state) = (reader.int()?, reader.int()?);
                 let path = reader.text()?;
                 self.watchers.retain(|watcher| {
-                    !at_or_below(&path, &watcher.root) || watcher.sender.send(path.clone()).is_ok()
+                    !at_or_below(&path, &watcher.root)
+                        || watcher.sender.try_send(path.clone()).is_ok()
                 });
                 return Ok(());
             }

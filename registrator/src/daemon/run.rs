@@ -44,6 +44,12 @@ const INPUTS_PER_TURN: usize = 256;
 /// 5 s: an unresponsive store must not block a shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// 1,024 inputs are queued. Beyond that their senders wait, and events stay in the engine's stream.
+const INPUTS_MAX: usize = 1_024;
+/// Requests for the registry. The machine itself limits its commits and reloads to far fewer; only the periodic checks
+/// can pile up, and they are dropped once half of the queue is used.
+const REQUESTS_MAX: usize = 8 * crate::decide::agent::COMMITS_MAX;
+
 /// 16 explain requests are queued; further ones wait in their connections.
 const EXPLAIN_REQUESTS_MAX: usize = 16;
 
@@ -228,8 +234,9 @@ async fn run(
     policy: watch::Receiver<StopPolicy>,
     shared: Shared,
 ) {
-    let (inputs, inbox) = mpsc::unbounded_channel();
-    let (requests, queued) = mpsc::unbounded_channel();
+    let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
+    let (latest_owners, owners_rx) = watch::channel(lock::Owners::default());
+    let (requests, queued) = mpsc::channel(REQUESTS_MAX);
     let engine = Engine::new(&config, inputs.clone());
     let node = match &config.node {
         Some(node) => node.clone(),
@@ -248,7 +255,7 @@ async fn run(
             id,
             config.route_hold,
             publish.subscribe(),
-            inputs.clone(),
+            latest_owners.clone(),
         )
     });
     let backend = backend(&config, id, &node, owners);
@@ -271,6 +278,7 @@ async fn run(
         epoch: 0,
         started_at: Instant::now(),
         inputs: inputs.clone(),
+        owners: owners_rx,
         journal: shared.journal,
         explain_rx: shared.explain_rx,
         work: Work::default(),
@@ -372,13 +380,14 @@ fn report_engine_down(publish: &watch::Sender<Status>, reason: String) {
 struct EventLoop {
     machine: Machine,
     engine: Engine,
-    requests: mpsc::UnboundedSender<(Epoch, RegistryRequest)>,
+    requests: mpsc::Sender<(Epoch, RegistryRequest)>,
     /// Number of [`Input::Leased`] handled so far.
     epoch: Epoch,
     /// Zero of the machine's clock.
     started_at: Instant,
     /// Receives probe results.
-    inputs: mpsc::UnboundedSender<Input>,
+    inputs: mpsc::Sender<Input>,
+    owners: watch::Receiver<lock::Owners>,
     journal: Journal,
     explain_rx: mpsc::Receiver<ExplainRequest>,
     work: Work,
@@ -388,11 +397,7 @@ struct EventLoop {
 }
 
 impl EventLoop {
-    async fn run(
-        &mut self,
-        mut inbox: mpsc::UnboundedReceiver<Input>,
-        publish: &watch::Sender<Status>,
-    ) {
+    async fn run(&mut self, mut inbox: mpsc::Receiver<Input>, publish: &watch::Sender<Status>) {
         let mut effects = Vec::new();
         let mut next_status: Option<Instant> = Some(Instant::now());
         let mut last_status = Instant::now();
@@ -410,6 +415,12 @@ impl EventLoop {
                         let Ok(input) = inbox.try_recv() else { break };
                         self.handle_input(input, &mut effects);
                     }
+                    next_status.get_or_insert(last_status + STATUS_INTERVAL);
+                }
+                // Safe to cancel: a change stays pending.
+                Ok(()) = self.owners.changed() => {
+                    self.owners.mark_changed();
+                    self.handle_input(Input::Tick, &mut effects);
                     next_status.get_or_insert(last_status + STATUS_INTERVAL);
                 }
                 // Safe to cancel: they only wait.
@@ -434,6 +445,11 @@ impl EventLoop {
     }
 
     fn handle_input(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        // First, because a session reads the owners before it allows writes.
+        if self.owners.has_changed().unwrap_or(false) {
+            let owners = self.owners.borrow_and_update().clone();
+            self.handle_input(Input::Owners(owners), effects);
+        }
         self.epoch += u64::from(matches!(input, Input::Leased { .. }));
         if matches!(input, Input::EngineUp | Input::Listed { .. }) {
             // Addresses can change, and detecting them takes microseconds.
@@ -461,18 +477,22 @@ impl EventLoop {
         match effect {
             Effect::List { token } => self.engine.list(token),
             Effect::Inspect { token, id } => self.engine.inspect(token, id),
+            Effect::Registry(RegistryRequest::ListKeys)
+                if self.requests.capacity() < REQUESTS_MAX / 2 => {}
             // Fails only during shutdown.
-            Effect::Registry(request) => drop(self.requests.send((self.epoch, request))),
+            Effect::Registry(request) => drop(self.requests.try_send((self.epoch, request))),
             Effect::Probe { token, check } => {
                 let (engine, inputs) = (self.engine.clone(), self.inputs.clone());
                 tokio::spawn(async move {
                     let result = probe::run(&engine, &check).await;
                     // Fails only during shutdown.
-                    let _ = inputs.send(Input::Probed {
-                        token,
-                        instance: check.instance,
-                        result,
-                    });
+                    let _ = inputs
+                        .send(Input::Probed {
+                            token,
+                            instance: check.instance,
+                            result,
+                        })
+                        .await;
                 });
             }
             Effect::Note(note) => {

@@ -3,26 +3,28 @@
 //! No change is missed: the stream is opened with `since` shortly before the last event seen, and containers are listed
 //! only afterwards. The listing covers events that fell out of the engine's ring of 256.
 
+mod client;
 mod errors;
 mod inspect;
 mod socket;
 mod transport;
+mod wire;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bollard::Docker;
 use bollard::exec::StartExecResults;
-use bollard::models::{EventMessage, ExecConfig};
-use bollard::query_parameters::{
-    EventsOptionsBuilder, ListContainersOptionsBuilder, StopContainerOptionsBuilder,
-};
+use bollard::models::ExecConfig;
+use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt;
 use store_client::backoff::Backoff;
-use tokio::sync::mpsc::UnboundedSender;
+use syntax::percent;
+use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
+use self::client::Client;
+use self::wire::{EventMessage, Image, Info, Inspection, ListEntry};
 use crate::decide::agent::{Input, Inspected, Summary, Token};
 use crate::rules::container::{Container, NetworkMode};
 use crate::rules::desired::Rules;
@@ -76,14 +78,14 @@ pub(crate) struct Engine {
     /// ssh(1) configuration file, for `ssh://`.
     ssh_config: Option<Arc<Path>>,
     /// The client, while there is one. Locked only to copy it.
-    client: Arc<Mutex<Option<Docker>>>,
+    client: Arc<Mutex<Option<Client>>>,
     /// The file with static services, and the rules that validate them.
     services: Option<Arc<(PathBuf, Rules)>>,
     /// The Go template for the tags of every container.
     go_tags: Option<Arc<GoTags>>,
     /// The static services from the last successful read. Locked only to copy or replace them.
     static_services: Arc<Mutex<StaticServices>>,
-    inputs: UnboundedSender<Input>,
+    inputs: Sender<Input>,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +101,7 @@ const NO_ENGINE: &str = "none";
 impl Engine {
     /// Creates a client for the first configured engine. Events and responses are sent to `inputs`.
     #[must_use]
-    pub(crate) fn new(config: &Config, inputs: UnboundedSender<Input>) -> Self {
+    pub(crate) fn new(config: &Config, inputs: Sender<Input>) -> Self {
         Self {
             host: config.docker_host.as_str().into(),
             tls: config.docker_tls.clone().map(Arc::new),
@@ -169,7 +171,7 @@ impl Engine {
     /// Follows the event stream forever. Safe to cancel at any time.
     pub(crate) async fn follow(&self) {
         if &*self.host == NO_ENGINE {
-            self.send(Input::EngineUp);
+            self.send(Input::EngineUp).await;
             return std::future::pending().await;
         }
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
@@ -187,7 +189,7 @@ impl Engine {
                 Err(reason) => reason,
             };
             *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
-            self.send(Input::EngineDown { reason });
+            self.send(Input::EngineDown { reason }).await;
             sleep(backoff.delay()).await;
         }
     }
@@ -202,7 +204,7 @@ impl Engine {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
         loop {
             let reason = match self.connect().await {
-                Ok(client) => match timeout(PING_TIMEOUT, client.info()).await {
+                Ok(client) => match timeout(PING_TIMEOUT, client.json::<Info>("/info")).await {
                     Ok(Ok(info)) => match info.name.filter(|name| !name.is_empty()) {
                         Some(name) => return name,
                         None => "the engine does not know the name of its host".to_owned(),
@@ -224,7 +226,7 @@ impl Engine {
             return Ok(kernel_hostname());
         }
         let client = self.connect().await?;
-        let info = timeout(PING_TIMEOUT, client.info()).await;
+        let info = timeout(PING_TIMEOUT, client.json::<Info>("/info")).await;
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
         match info {
             Ok(Ok(info)) => Ok(info.name.filter(|name| !name.is_empty())),
@@ -248,7 +250,7 @@ impl Engine {
         let client = self.connect().await?;
         let grace = i32::try_from(grace_seconds).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(grace).build();
-        let stopped = client.stop_container(name, Some(options)).await;
+        let stopped = client.library.stop_container(name, Some(options)).await;
         stopped.map_err(|error| format!("stop {name}: {}", one_line(&error)))
     }
 
@@ -261,14 +263,14 @@ impl Engine {
                 attach_stderr: Some(true),
                 ..ExecConfig::default()
             };
-            let created = client.create_exec(id, request).await?;
+            let created = client.library.create_exec(id, request).await?;
             // Discard the output; it ends when the command exits.
             if let StartExecResults::Attached { mut output, .. } =
-                client.start_exec(&created.id, None).await?
+                client.library.start_exec(&created.id, None).await?
             {
                 while output.next().await.transpose()?.is_some() {}
             }
-            client.inspect_exec(&created.id).await
+            client.library.inspect_exec(&created.id).await
         });
         match response.await.map(|found| found.exit_code) {
             Ok(Some(0)) => Ok(()),
@@ -289,10 +291,8 @@ impl Engine {
         if &*self.host == NO_ENGINE {
             return Ok(services.collect());
         }
-        let response = self.call(async |client| {
-            let options = ListContainersOptionsBuilder::new().all(false).build();
-            client.list_containers(Some(options)).await
-        });
+        let response =
+            self.call(async |client| client.json::<Vec<ListEntry>>("/containers/json").await);
         match response.await {
             Ok(entries) => {
                 let entries = entries.into_iter().filter_map(inspect::summary);
@@ -310,14 +310,20 @@ impl Engine {
         if &*self.host == NO_ENGINE {
             return Ok(None);
         }
-        let response = self.call(async |client| client.inspect_container(name, None).await);
-        let mut found = match response.await {
-            Ok(found) => found,
+        let path = format!(
+            "/containers/{}/json",
+            percent::component(name.trim_start_matches('/'))
+        );
+        let body = match self.call(async |client| client.get(&path).await).await {
+            Ok(body) => body,
             Err(failure) if failure.not_found => return Ok(None),
             Err(failure) => return Err(failure.reason),
         };
+        let mut found: Inspection =
+            serde_json::from_slice(&body).map_err(|error| error.to_string())?;
         if let Some(image) = inspect::image_of_pod_member(&found) {
-            let response = self.call(async |client| client.inspect_image(&image).await);
+            let path = format!("/images/{image}/json");
+            let response = self.call(async |client| client.json::<Image>(&path).await);
             let declared = match response.await {
                 Ok(image) => image.config.and_then(|config| config.exposed_ports),
                 Err(failure) if failure.not_found => None,
@@ -333,16 +339,16 @@ impl Engine {
             let env = config.env.as_deref().unwrap_or_default();
             go_tags::has_templates(config.labels.iter().flatten(), env)
         });
-        let json = (own_templates || self.go_tags.is_some()).then(|| serde_json::to_value(&found));
+        let json = (own_templates || self.go_tags.is_some())
+            .then(|| serde_json::from_slice::<serde_json::Value>(&body));
         let json = json.transpose().map_err(|error| error.to_string())?;
         let container = inspect::container(found);
         let mut container = container.ok_or("the engine's answer has no id")?;
         if let Some(json) = json {
             let mut faults = go_tags::render_tags(&mut container, &json);
-            match self.go_tags.as_ref().map(|tags| tags.render(&json)) {
-                Some(Ok(tags)) => container.agent_tags = tags,
-                Some(Err(reason)) => faults.push(reason),
-                None => {}
+            if let Some((tags, fault)) = self.go_tags.as_ref().map(|tags| tags.render(&json)) {
+                container.agent_tags = tags;
+                faults.extend(fault);
             }
             container.agent_tags_fault = (!faults.is_empty()).then(|| faults.join("; "));
         }
@@ -357,10 +363,12 @@ impl Engine {
     pub(crate) fn list(&self, token: Token) {
         let engine = self.clone();
         tokio::spawn(async move {
-            engine.send(match engine.list_now().await {
-                Ok(containers) => Input::Listed { token, containers },
-                Err(reason) => Input::ListFailed { token, reason },
-            });
+            engine
+                .send(match engine.list_now().await {
+                    Ok(containers) => Input::Listed { token, containers },
+                    Err(reason) => Input::ListFailed { token, reason },
+                })
+                .await;
         });
     }
 
@@ -373,13 +381,13 @@ impl Engine {
                 Ok(None) => Inspected::NotFound,
                 Err(reason) => Inspected::Failed(reason),
             };
-            engine.send(Input::Inspected { token, id, result });
+            engine.send(Input::Inspected { token, id, result }).await;
         });
     }
 
     async fn call<T>(
         &self,
-        call: impl AsyncFnOnce(&Docker) -> Result<T, bollard::errors::Error>,
+        call: impl AsyncFnOnce(&Client) -> Result<T, bollard::errors::Error>,
     ) -> Result<T, EngineError> {
         let client = self
             .client
@@ -401,7 +409,7 @@ impl Engine {
         }
     }
 
-    async fn connect(&self) -> Result<Docker, String> {
+    async fn connect(&self) -> Result<Client, String> {
         let client =
             transport::client(&self.host, self.tls.as_deref(), self.ssh_config.as_deref())?;
         ping(&self.host, &client).await?;
@@ -409,20 +417,13 @@ impl Engine {
     }
 
     /// Reads until the stream ends; returns why. `last_nanos` follows the newest event.
-    async fn read_events(&self, client: &Docker, last_nanos: &mut i64) -> String {
+    async fn read_events(&self, client: &Client, last_nanos: &mut i64) -> String {
         let since = last_nanos.saturating_sub(OVERLAP_NANOS);
-        let options = EventsOptionsBuilder::new()
-            .since(&format!(
-                "{}.{:09}",
-                since / 1_000_000_000,
-                since % 1_000_000_000
-            ))
-            .filters(&std::collections::HashMap::from([
-                ("type", vec!["container", "network"]),
-                ("event", EVENTS.to_vec()),
-            ]))
-            .build();
-        let mut stream = std::pin::pin!(client.events(Some(options)));
+        let (seconds, nanos) = (since / 1_000_000_000, since % 1_000_000_000);
+        let filters = serde_json::json!({"type": ["container", "network"], "event": EVENTS});
+        let filters = percent::component(&filters.to_string());
+        let path = format!("/events?since={seconds}.{nanos:09}&filters={filters}");
+        let mut stream = client.json_lines::<EventMessage>(&path);
         // The request goes out with the first poll, and a refusal comes back at once.
         let first = match timeout(STREAM_ACCEPT_WAIT, stream.next()).await {
             Ok(Some(Ok(message))) => Some(message),
@@ -431,7 +432,7 @@ impl Engine {
             Err(_) => None,
         };
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
-        self.send(Input::EngineUp);
+        self.send(Input::EngineUp).await;
         let request_client = client.clone();
         // In a separate task, because a socket proxy may delay or forbid this request.
         tokio::spawn(async move {
@@ -442,7 +443,7 @@ impl Engine {
             }
         });
         if let Some(message) = first {
-            self.send_event(message, last_nanos);
+            self.send_event(message, last_nanos).await;
         }
         let mut pong = std::pin::pin!(None);
         loop {
@@ -450,7 +451,7 @@ impl Engine {
                 biased;
                 // Safe to cancel: `next` loses no item.
                 message = stream.next() => match message {
-                    Some(Ok(message)) => self.send_event(message, last_nanos),
+                    Some(Ok(message)) => self.send_event(message, last_nanos).await,
                     Some(Err(error)) => return format!("event stream: {}", one_line(&error)),
                     None => return "event stream: the engine closed it".to_owned(),
                 },
@@ -467,16 +468,16 @@ impl Engine {
         }
     }
 
-    fn send_event(&self, message: EventMessage, last_nanos: &mut i64) {
+    async fn send_event(&self, message: EventMessage, last_nanos: &mut i64) {
         if let Some(event) = inspect::event(message) {
             *last_nanos = (*last_nanos).max(event.time_nanos);
-            self.send(Input::Event(event));
+            self.send(Input::Event(event)).await;
         }
     }
 
-    fn send(&self, input: Input) {
+    async fn send(&self, input: Input) {
         // Fails only during shutdown.
-        let _ = self.inputs.send(input);
+        let _ = self.inputs.send(input).await;
     }
 }
 
@@ -501,15 +502,19 @@ impl EngineError {
 }
 
 /// Version of the engine, and of its API.
-async fn version(client: &Docker) -> Result<(String, String), String> {
-    let found = client.version().await.map_err(|error| one_line(&error))?;
+async fn version(client: &Client) -> Result<(String, String), String> {
+    let found = client
+        .library
+        .version()
+        .await
+        .map_err(|error| one_line(&error))?;
     Ok((
         found.version.unwrap_or_default(),
         found.api_version.unwrap_or_default(),
     ))
 }
 
-async fn ping(host: &str, client: &Docker) -> Result<(), String> {
+async fn ping(host: &str, client: &Client) -> Result<(), String> {
     match timeout(PING_TIMEOUT, client.ping()).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(errors::with_hint(host, &error)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::Sender;
 
 use super::{OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
@@ -64,7 +64,7 @@ pub(crate) trait Session: Send + Sync {
     fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        inputs: &'a UnboundedSender<Input>,
+        inputs: &'a Sender<Input>,
     ) -> BoxFuture<'a, RegistryError>;
 
     /// Releases the node. With `revoke`, also deletes the session's keys.

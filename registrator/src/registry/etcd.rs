@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use store_client::connect::Connector;
 use store_client::failure::{self, Class};
 use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
@@ -271,7 +271,7 @@ impl Session for EtcdSession {
     fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        inputs: &'a UnboundedSender<Input>,
+        inputs: &'a Sender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
         async {
             // Ends with the session.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use catalog::overrides::{Override, Overrides};
 use catalog::timestamp;
 use futures::future::BoxFuture;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::Sender;
 use tokio::time::sleep;
 
 use crate::decide::agent::{Input, Restricted};
@@ -72,14 +72,14 @@ pub(super) fn overrides_denied(reason: String) -> Input {
 }
 
 /// Sends the overrides whenever they change or expire. Returns when the agent stops.
-pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &UnboundedSender<Input>) {
+pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &Sender<Input>) {
     loop {
         let stored = match override_store.read().await {
             Ok(stored) => stored,
             // The last known overrides stay in force.
             Err(error) => {
                 if let RegistryError::Denied(reason) = error
-                    && inputs.send(overrides_denied(reason)).is_err()
+                    && inputs.send(overrides_denied(reason)).await.is_err()
                 {
                     return;
                 }
@@ -88,7 +88,7 @@ pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &Unbounde
             }
         };
         let (overrides, left_ms) = read_active(&stored);
-        if inputs.send(Input::Overrides(overrides)).is_err() {
+        if inputs.send(Input::Overrides(overrides)).await.is_err() {
             return;
         }
         let expiry = async {
@@ -127,7 +127,7 @@ fn wall_ms() -> u64 {
 pub(super) async fn keep_alive_with_overrides(
     alive: impl Future<Output = RegistryError>,
     override_store: &dyn OverrideStore,
-    inputs: &UnboundedSender<Input>,
+    inputs: &Sender<Input>,
 ) -> RegistryError {
     let follow = async {
         follow(override_store, inputs).await;

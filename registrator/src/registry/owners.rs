@@ -9,11 +9,10 @@ use std::time::Duration;
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
 use catalog::route::lock::Owners;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError};
-use crate::decide::agent::Input;
 use crate::decide::status::Status;
 use crate::decide::succession::Successor;
 use crate::rules::routes::ownership::Observed;
@@ -33,7 +32,8 @@ pub(crate) struct RouteOwners {
     /// How long a route stays with an owner that has no instance.
     pub(super) hold: Duration,
     pub(super) status: watch::Receiver<Status>,
-    inputs: mpsc::UnboundedSender<Input>,
+    /// The agent needs only the latest owners, so they have no queue.
+    latest: watch::Sender<Owners>,
     started_at: Instant,
     known: Arc<Mutex<Known>>,
 }
@@ -53,14 +53,14 @@ impl RouteOwners {
         node_id: &str,
         hold: Duration,
         status: watch::Receiver<Status>,
-        inputs: mpsc::UnboundedSender<Input>,
+        latest: watch::Sender<Owners>,
     ) -> Self {
         Self {
             layout,
             node_id: node_id.to_owned(),
             hold,
             status,
-            inputs,
+            latest,
             started_at: Instant::now(),
             known: Arc::default(),
         }
@@ -168,7 +168,6 @@ impl RouteOwners {
         change(&mut known);
         let mut owners = known.observed.owners();
         owners.extend(known.locked.clone());
-        // Fails only when the agent stops.
-        let _ = self.inputs.send(Input::Owners(owners));
+        self.latest.send_replace(owners);
     }
 }

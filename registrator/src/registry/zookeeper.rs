@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
 use zookeeper::{Acl, Client, CreateMode, Error, Stat, State};
 
@@ -481,7 +481,7 @@ impl Session for ZooKeeperSession {
     fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        inputs: &'a UnboundedSender<Input>,
+        inputs: &'a Sender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
         keep_alive_with_overrides(self.watch_session(expiry), &self.override_store, inputs).boxed()
     }

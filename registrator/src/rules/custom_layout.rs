@@ -3,7 +3,7 @@
 
 use catalog::layout::LayoutEntry;
 use catalog::record::{Record, State};
-use tera::{Context, Tera};
+use tera::Context;
 
 /// This layout's name in the label `muster.layout`.
 pub const NAME: &str = "template";
@@ -33,10 +33,7 @@ impl CustomLayout {
             return Err("the key must begin with a fixed folder, such as /mine/".to_owned());
         }
         for (name, template) in [("key", key), ("value", value)] {
-            let read = Tera::new().add_raw_template(name, template);
-            read.map_err(|error| {
-                format!("{name}: {}", crate::rules::template::error_line(&error))
-            })?;
+            super::template::parse(template).map_err(|reason| format!("{name}: {reason}"))?;
         }
         Ok(Self {
             key: key.to_owned(),
@@ -59,9 +56,8 @@ impl CustomLayout {
         // Cannot fail: a record serializes to a map with string keys.
         let context = Context::from_serialize(record).unwrap_or_default();
         let fill = |what: &str, template: &str| {
-            let filled = Tera::one_off(template, &context, false);
-            filled
-                .map_err(|error| format!("{what}: {}", crate::rules::template::error_line(&error)))
+            super::template::render(template, &context)
+                .map_err(|reason| format!("{what}: {reason}"))
         };
         let key = fill("key", &self.key)?;
         let names = key.strip_prefix(&self.root).unwrap_or_default();

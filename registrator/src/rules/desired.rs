@@ -377,7 +377,13 @@ fn decide(
         verdict.outcome = Outcome::Skipped(reason);
         return (verdict, Some(check.clone()));
     }
-    verdict.outcome = match write(&record, layouts, wanted) {
+    let mut written = write(&record, layouts, wanted);
+    if matches!(written, Err(SkipReason::Excluded(_))) && candidate.settings.port_name.is_some() {
+        // Named ports with one number have the same id, which some layouts use as the key.
+        record.id = format!("{}-{}", record.id, record.port_name);
+        written = write(&record, layouts, wanted);
+    }
+    verdict.outcome = match written {
         Ok((keys, faults)) => {
             verdict.warnings.extend(faults);
             verdict.keys = keys;

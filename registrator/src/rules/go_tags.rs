@@ -2,16 +2,19 @@
 //! response (`{{.Config.Hostname}}`, `{{strSlice .ID 0 12}}`). Functions that fetch data (`httpGet`) are not supported.
 //! Tera templates are in `template.rs`.
 
-use std::collections::BTreeMap;
+mod inspection;
+
 use std::fmt;
 use std::sync::Arc;
 
-use gotemplate::{Failure, Function, Functions, Map, Template, Text, Type, Value};
+use gotemplate::{Failure, Function, Functions, Template, Type, Value};
 use regex::Regex;
 use serde_json::Value as Json;
+use template_runtime::limits::{self, GoMeter};
 
 use crate::rules::container::Container;
 use crate::rules::labels::split_tags;
+use crate::rules::template::LIMITS;
 
 /// A template that renders to comma-separated tags.
 #[derive(Clone)]
@@ -29,18 +32,28 @@ impl GoTags {
         })
     }
 
-    /// Renders the tags from an inspect response. Fails if the template refers to a missing field.
-    pub fn render(&self, inspected: &Json) -> Result<Vec<String>, String> {
-        let text = self.template.render(value(inspected));
-        let text = text.map_err(|fault| fault.to_string())?;
+    /// Renders the tags from an inspect response. Returns an error too if tags are missing: all after a failure, or those
+    /// that refer to a missing field.
+    pub fn render(&self, inspected: &Json) -> (Vec<String>, Option<String>) {
+        let data = inspection::value(inspected);
+        let text = match limits::run(LIMITS, None, || {
+            self.template.render_metered(data, &GoMeter)
+        })
+        .0
+        {
+            Ok(text) => text,
+            Err(fault) => return (Vec::new(), Some(fault.to_string())),
+        };
         let text = String::from_utf8_lossy(&text);
-        if text.contains(NO_VALUE) {
-            return Err(format!(
+        let mut tags = split_tags(&text);
+        tags.retain(|tag| !tag.contains(NO_VALUE));
+        let fault = || {
+            format!(
                 "{:?} refers to a field that the container does not have",
                 self.text
-            ));
-        }
-        Ok(split_tags(&text))
+            )
+        };
+        (tags, text.contains(NO_VALUE).then(fault))
     }
 }
 
@@ -49,11 +62,11 @@ impl GoTags {
 pub(crate) fn render_tags(container: &mut Container, inspected: &Json) -> Vec<String> {
     let mut faults = Vec::new();
     let mut fill = |name: &str, text: &str| {
-        let tags = GoTags::parse(text).and_then(|tags| tags.render(inspected));
-        let tags = tags.unwrap_or_else(|reason| {
-            faults.push(format!("{name}: {reason}"));
-            Vec::new()
-        });
+        let (tags, fault) = match GoTags::parse(text) {
+            Ok(template) => template.render(inspected),
+            Err(reason) => (Vec::new(), Some(reason)),
+        };
+        faults.extend(fault.map(|reason| format!("{name}: {reason}")));
         let quoted: Vec<String> = tags.iter().map(|tag| tag.replace(',', "\\,")).collect();
         quoted.join(",")
     };
@@ -97,36 +110,6 @@ impl fmt::Debug for GoTags {
 /// Go's output for a missing map key.
 const NO_VALUE: &str = "<no value>";
 
-/// Converts the inspect response to template values, renaming `Id` to Go's `ID`. String lists and string maps keep
-/// their types, which the functions require.
-fn value(json: &Json) -> Value {
-    match json {
-        Json::Null => Value::Nil,
-        Json::Bool(flag) => Value::Bool(*flag),
-        Json::Number(number) => match number.as_i64() {
-            Some(number) => Value::Int(number),
-            None => Value::Float(number.as_f64().unwrap_or_default()),
-        },
-        Json::String(text) => text.as_str().into(),
-        Json::Array(items) => match items.iter().map(Json::as_str).collect::<Option<Vec<_>>>() {
-            Some(texts) => Value::strings(texts),
-            None => Value::list(items.iter().map(value).collect::<Vec<_>>()),
-        },
-        Json::Object(entries) => {
-            let texts = !entries.is_empty() && entries.values().all(Json::is_string);
-            let entries = entries.iter().map(|(key, inner)| {
-                let key = if key == "Id" { "ID" } else { key };
-                (Text::from(key.as_bytes()), value(inner))
-            });
-            let entries: BTreeMap<Text, Value> = entries.collect();
-            Value::Map(Map::new(
-                if texts { &Type::String } else { &Type::Any },
-                entries,
-            ))
-        }
-    }
-}
-
 fn functions() -> Functions {
     const TEXT: Type = Type::String;
     const STRINGS: Type = Type::List(&Type::String);
@@ -163,16 +146,17 @@ fn functions() -> Functions {
             "replace",
             Function::new(&[Type::Int, TEXT, TEXT, TEXT], |args| {
                 let (old, new, input) = (text(&args[1]), text(&args[2]), text(&args[3]));
-                Ok(match usize::try_from(number(&args[0])) {
-                    Ok(count) => input.replacen(old, new, count).into(),
-                    Err(_) => input.replace(old, new).into(),
-                })
+                let count = usize::try_from(number(&args[0])).unwrap_or(usize::MAX);
+                limits::reserve_replace(input, old, new, count)?;
+                Ok(input.replacen(old, new, count).into())
             }),
         ),
         (
             "join",
             Function::new(&[TEXT, STRINGS], |args| {
-                Ok(strings(&args[1]).join(text(&args[0])).into())
+                let (separator, all) = (text(&args[0]), strings(&args[1]));
+                limits::reserve_repeated(0, all.len(), separator.len())?;
+                Ok(all.join(separator).into())
             }),
         ),
         (
@@ -325,15 +309,80 @@ mod tests {
             ),
             ("{{replace -1 \"/\" \"\" .Name}}", "web"),
         ] {
-            let tags = GoTags::parse(text).unwrap().render(&inspected).unwrap();
-            assert_eq!(tags.join("|"), want, "{text}");
+            let (tags, fault) = GoTags::parse(text).unwrap().render(&inspected);
+            assert_eq!((tags.join("|").as_str(), fault), (want, None), "{text}");
         }
-        let nothing = GoTags::parse("{{.Config.Nothing}}").unwrap();
-        assert!(nothing.render(&inspected).is_err());
+        let nothing = GoTags::parse("a,{{.Config.Nothing}}").unwrap();
+        let (tags, fault) = nothing.render(&inspected);
+        assert_eq!((tags, fault.is_some()), (vec!["a".to_owned()], true));
         assert!(
             GoTags::parse("{{httpGet \"http://x\"}}")
                 .unwrap_err()
                 .contains("httpGet")
         );
+    }
+
+    #[test]
+    fn fields_have_the_names_types_and_zero_values_of_the_original() {
+        let inspected = serde_json::json!({
+            "Created": "2026-11-20T04:48:43.9Z", "State": {"StartedAt": "2026-11-21T00:00:01Z"},
+            "Config": {"Labels": {"Id": "own"}, "Env": null}, "HostConfig": {"CpuShares": 2, "Dns": ["d"]},
+            "NetworkSettings": {
+                "Ports": {"80/tcp": [{"HostIp": "::", "HostPort": "1"}]},
+                "Networks": {"bridge": {"IPAddress": "172.17.0.2", "Gateway": "172.17.0.1"}}
+            },
+        });
+        let bare = serde_json::json!({"Config": {"Labels": null}});
+        for (inspected, text, want) in [
+            (
+                &inspected,
+                "{{.NetworkSettings.IPAddress}},{{.NetworkSettings.Gateway}}",
+                "172.17.0.2|172.17.0.1",
+            ),
+            (
+                &inspected,
+                "{{.Created.Year}},{{.State.StartedAt.Format \"01-02\"}}",
+                "2026|11-21",
+            ),
+            (
+                &inspected,
+                "a{{index .Config.Labels \"none\" | toUpper}},{{.Config.Labels.Id}}",
+                "a|own",
+            ),
+            (
+                &inspected,
+                "{{(index .NetworkSettings.Ports \"80/tcp\" 0).HostIP}}",
+                "::",
+            ),
+            (
+                &inspected,
+                "{{.HostConfig.CPUShares}},{{join \"\" .HostConfig.DNS}}",
+                "2|d",
+            ),
+            (
+                &inspected,
+                "{{len .Config.Env}},a{{.State.Health.Status}}",
+                "0|a",
+            ),
+            (
+                &bare,
+                "a{{index .Config.Labels \"none\"}}{{.NetworkSettings.IPAddress}}{{.Config.User}}",
+                "a",
+            ),
+        ] {
+            let (tags, fault) = GoTags::parse(text).unwrap().render(inspected);
+            assert_eq!((tags.join("|").as_str(), fault), (want, None), "{text}");
+        }
+    }
+
+    #[test]
+    fn tags_that_run_away_are_an_error() {
+        for text in [
+            "{{range 900000}}{{range 900000}}{{end}}{{end}}",
+            "{{$x := \"xx\"}}{{range 64}}{{$x = replace -1 \"x\" $x $x}}{{end}}",
+        ] {
+            let (_, fault) = GoTags::parse(text).unwrap().render(&Json::Null);
+            assert!(fault.unwrap().contains("exceeds"), "{text}");
+        }
     }
 }

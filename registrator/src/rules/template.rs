@@ -5,9 +5,17 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use template_runtime::limits::{self, Limits};
 use tera::{Context, Tera};
 
 use crate::rules::container::Container;
+
+/// For templates in both languages. They make a name or a few tags, and run on the agent's only thread. Steps are limited
+/// instead of time, so that a container has the same record on every host.
+pub(crate) const LIMITS: Limits = Limits {
+    steps_max: 10_000,
+    bytes_max: 1 << 20,
+};
 
 /// The variables available to a template.
 #[derive(Debug, Serialize)]
@@ -86,15 +94,32 @@ impl TemplateContext {
         if !text.contains("{{") && !text.contains("{%") {
             return Ok(text.to_owned());
         }
-        Tera::one_off(text, &self.0, false).map_err(|error| error_line(&error))
+        render(text, &self.0)
     }
 }
 
 /// Checks the syntax of a template. Variables are checked only when it is rendered.
 pub fn parse(text: &str) -> Result<(), String> {
-    Tera::new()
-        .add_raw_template("text", text)
-        .map_err(|error| error_line(&error))
+    compile(text).map(drop)
+}
+
+fn compile(text: &str) -> Result<Tera, String> {
+    template_runtime::check_nesting(text).map_err(|(_, message)| message)?;
+    let mut tera = Tera::new();
+    template_runtime::compile(&mut tera, &[("text", text)]).map_err(|error| error_line(&error))?;
+    Ok(tera)
+}
+
+/// Renders a template under [`LIMITS`]. Errors are one line.
+pub(crate) fn render(text: &str, context: &Context) -> Result<String, String> {
+    let tera = compile(text)?;
+    match limits::run(LIMITS, None, || {
+        template_runtime::render(&tera, "text", context)
+    }) {
+        (Ok(bytes), _) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        (Err(_), Some(exceeded)) => Err(exceeded.to_string()),
+        (Err(error), None) => Err(error_line(&error)),
+    }
 }
 
 /// An expression that selects the containers to register.
@@ -108,9 +133,7 @@ impl Filter {
     /// Reads an expression such as `compose.project == "shop" and image is starting_with(pat="web")`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let template = format!("{{% if {text} %}}yes{{% endif %}}");
-        Tera::new()
-            .add_raw_template("filter", &template)
-            .map_err(|error| error_line(&error))?;
+        parse(&template)?;
         Ok(Self {
             text: text.to_owned(),
             template,
@@ -119,10 +142,7 @@ impl Filter {
 
     /// Whether `subject` matches. Fails if the expression needs a value that the container lacks.
     pub fn matches(&self, subject: &TemplateContext) -> Result<bool, String> {
-        let rendered = Tera::one_off(&self.template, &subject.0, false);
-        rendered
-            .map(|text| text == "yes")
-            .map_err(|error| error_line(&error))
+        render(&self.template, &subject.0).map(|text| text == "yes")
     }
 
     /// The source text of the expression.
@@ -133,7 +153,7 @@ impl Filter {
 }
 
 /// Formats a Tera error and its causes on one line, without the source excerpt.
-pub(crate) fn error_line(error: &tera::Error) -> String {
+fn error_line(error: &tera::Error) -> String {
     let first_line = |text: String| text.lines().next().unwrap_or_default().trim().to_owned();
     let causes = agent::causes(error).map(|cause| first_line(cause.to_string()));
     let line = agent::join(first_line(error.to_string()), causes);
@@ -205,5 +225,26 @@ mod tests {
             assert_eq!(filter.matches(&subject()), Ok(want), "{text}");
         }
         assert!(Filter::parse("labels.tier ==").is_err());
+    }
+
+    #[test]
+    fn a_label_that_runs_away_is_an_error() {
+        for text in [
+            "{% for a in range(end=90000) %}{% for b in range(end=90000) %}{% endfor %}{% endfor %}".to_owned(),
+            format!("{{% set x = name %}}{}", "{% set x = x ~ x %}".repeat(64)),
+        ] {
+            let why = subject().render(&text).unwrap_err();
+            assert!(why.contains("exceed"), "{why}");
+        }
+        let branches = format!(
+            "{{% if false %}}{}{{% endif %}}",
+            "{% elif false %}".repeat(3_000)
+        );
+        assert!(
+            subject()
+                .render(&branches)
+                .unwrap_err()
+                .contains("branches")
+        );
     }
 }

@@ -103,3 +103,29 @@ fn a_replica_without_a_copy_empties_no_file() {
     primary.execute(&["FLUSHALL"]);
     fixture.confdir.becomes("out", "");
 }
+
+#[test]
+fn a_swapped_database_and_disabled_notifications_are_seen_before_the_next_full_read() {
+    let server = Redis::start(&NOTIFYING);
+    put(&server, 2);
+    server.execute(&["SWAPDB", "0", "1"]);
+    put(&server, 1);
+    let flags = format!(
+        "--backend redis --node {} --poll-interval 1s",
+        server.address()
+    );
+    let started = std::time::Instant::now();
+    let fixture = Fixture::start(&flags, "/app", "");
+    fixture.confdir.becomes("out", "1 1 ");
+    server.execute(&["SWAPDB", "0", "1"]);
+    fixture.confdir.becomes("out", "2 2 ");
+    server.execute(&["CONFIG", "SET", "notify-keyspace-events", ""]);
+    for value in [3, 4] {
+        put(&server, value);
+        fixture.confdir.becomes("out", &format!("{value} {value} "));
+    }
+    assert!(
+        started.elapsed().as_secs() < 60,
+        "only the periodic full read saw the changes"
+    );
+}

@@ -22,6 +22,9 @@ const SCAN_PAGES_MAX: usize = 100_000;
 /// Number of keys sampled to detect a flush, which sends no notifications.
 const FLUSH_SAMPLE_MAX: usize = 16;
 
+/// The lines of `INFO commandstats` for commands that change many keys and send no notification.
+const SILENT_COMMANDS: [&str; 3] = ["cmdstat_swapdb:", "cmdstat_flushdb:", "cmdstat_flushall:"];
+
 /// A connected server.
 pub(super) struct Node {
     /// Address and database, for display.
@@ -30,6 +33,8 @@ pub(super) struct Node {
     connection: MultiplexedConnection,
     /// Whether the server belongs to a cluster.
     pub(super) in_cluster: bool,
+    /// The last counts of [`SILENT_COMMANDS`]; `None` if the user may not read them.
+    silent_calls: Option<Vec<String>>,
 }
 
 /// The value of a key.
@@ -60,8 +65,10 @@ impl Node {
             client,
             connection,
             in_cluster: false,
+            silent_calls: Some(Vec::new()),
         };
         node.in_cluster = node.is_part_of_cluster(key_prefixes).await?;
+        node.ran_silent_command().await?;
         Ok(node)
     }
 
@@ -196,6 +203,33 @@ impl Node {
                 .get(1)
                 .is_some_and(|classes| names::covers_all_events(classes))
         })
+    }
+
+    /// Whether one of [`SILENT_COMMANDS`] has run since the last call. Unlike a sample, this also detects a swap with a
+    /// database that has the same keys.
+    pub(super) async fn ran_silent_command(&mut self) -> Result<bool, RedisError> {
+        let Some(before) = self.silent_calls.take() else {
+            return Ok(false);
+        };
+        let mut query = cmd("INFO");
+        match query
+            .arg("commandstats")
+            .query_async::<String>(&mut self.connection)
+            .await
+        {
+            Ok(info) => {
+                let is_silent =
+                    |line: &&str| SILENT_COMMANDS.iter().any(|name| line.starts_with(name));
+                let lines = info.lines().filter(is_silent).map(str::to_owned);
+                Ok(*self.silent_calls.insert(lines.collect()) != before)
+            }
+            Err(error) if error.is_io_error() || error.is_timeout() => Err(error),
+            Err(error) => {
+                let is_denied = matches!(error.code(), Some("NOPERM" | "ERR"));
+                self.silent_calls = (!is_denied).then_some(before);
+                Ok(false)
+            }
+        }
     }
 
     /// Whether any key of a sample is gone. `FLUSHALL`, `FLUSHDB` and `SWAPDB` send no notifications

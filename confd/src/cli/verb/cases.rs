@@ -147,6 +147,7 @@ impl Case {
         let globals = Globals {
             env: Arc::new(self.env.clone()),
             hostname: "test".to_owned(),
+            timer: Some(crate::daemon::run::time_limit()),
             ..Globals::default()
         };
         let result = super::render_redacted(compiled, &snapshot, &globals).result;

@@ -14,6 +14,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 impl Runner {
     /// Waits for running steps and records their results, without starting new steps.
     pub(super) async fn drain(&mut self) {
+        self.jobs.mark_outdated(|_| true);
         let end = Instant::now() + DRAIN_TIMEOUT;
         while self.jobs.running_steps() > 0 {
             match tokio::time::timeout_at(end, self.jobs.step_finished()).await {

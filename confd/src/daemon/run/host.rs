@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use super::render_timer::TimeLimit;
 use crate::backends::environment;
-use crate::render::engine::Globals;
+use crate::render::engine::{Globals, Timer};
 use crate::settings::config::Config;
 use crate::system::host;
 
@@ -24,8 +25,14 @@ pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) ->
             certificates,
             ..host::OsHost::default()
         }),
+        timer: Some(time_limit()),
         ..Globals::default()
     }
+}
+
+/// The timer for renders outside a pass.
+pub(crate) fn time_limit() -> Arc<dyn Timer> {
+    Arc::new(TimeLimit::default())
 }
 
 pub(super) fn hostname() -> String {

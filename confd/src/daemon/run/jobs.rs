@@ -14,6 +14,7 @@ use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
 use super::redact_output::redact;
+use super::render_timer::{GRACE_MIN, PassTimer};
 use super::services::Outcome;
 use super::staging;
 use super::template_time::TemplateTimes;
@@ -36,6 +37,9 @@ const RESULTS_MAX: usize = 16;
 /// A resource that last rendered faster than this is rendered on the agent's task. Below 200 µs a thread handoff costs
 /// more than it saves, and the task is blocked no longer than by a file operation.
 const INLINE_RENDER_MAX: Duration = Duration::from_micros(200);
+
+/// A render on the agent's task that takes longer than this starts again on the blocking pool.
+const INLINE_RENDER_TIMEOUT: Duration = Duration::from_millis(5);
 
 pub(super) struct StepResult {
     pub(super) name: String,
@@ -83,6 +87,11 @@ pub(super) struct Jobs {
     running_steps: usize,
     /// Resources whose last render took less than [`INLINE_RENDER_MAX`].
     renders_inline: BTreeSet<String>,
+    /// The renders on the blocking pool, by resource.
+    timers: BTreeMap<String, PassTimer>,
+    /// How long an outdated render may run, where that is more than [`GRACE_MIN`]: twice as long as the resource's last
+    /// render. Each cancellation thus doubles it, and a slow render still finishes under steady change.
+    grace: BTreeMap<String, Duration>,
     /// The notes of each resource's last render, so that a note is logged once.
     notes: BTreeMap<String, BTreeSet<String>>,
     /// Results of steps that ran inline.
@@ -120,6 +129,8 @@ impl Jobs {
             results,
             running_steps: 0,
             renders_inline: BTreeSet::new(),
+            timers: BTreeMap::new(),
+            grace: BTreeMap::new(),
             notes: BTreeMap::new(),
             ready: VecDeque::new(),
             exec: None,
@@ -158,7 +169,34 @@ impl Jobs {
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.jobs.retain(|name, _| exists(name));
         self.renders_inline.retain(|name| exists(name));
+        self.grace.retain(|name, _| exists(name));
         self.notes.retain(|name, _| exists(name));
+    }
+
+    /// Cancels the running renders of these resources after their grace period.
+    pub(super) fn mark_outdated(&self, is_outdated: impl Fn(&str) -> bool) {
+        let outdated = self.timers.iter().filter(|(name, _)| is_outdated(name));
+        outdated.for_each(|(_, timer)| timer.mark_outdated());
+    }
+
+    fn record_render_time(&mut self, finished: &StepResult) {
+        let is_over_limit = match &finished.done {
+            Done::Rendered(output) => output.is_over_limit(),
+            Done::RenderedOlder(..) | Done::Superseded => false,
+            _ => return,
+        };
+        let (name, elapsed) = (&finished.name, finished.elapsed);
+        self.timers.remove(name);
+        if elapsed < INLINE_RENDER_MAX {
+            self.renders_inline.insert(name.clone());
+        } else {
+            self.renders_inline.remove(name);
+        }
+        if elapsed * 2 > GRACE_MIN && !is_over_limit {
+            self.grace.insert(name.clone(), elapsed * 2);
+        } else {
+            self.grace.remove(name);
+        }
     }
 
     /// The last error from saving the state file.
@@ -177,13 +215,7 @@ impl Jobs {
             None => self.results.recv().await?,
         };
         self.running_steps -= 1;
-        if matches!(finished.done, Done::Rendered(_)) {
-            if finished.elapsed < INLINE_RENDER_MAX {
-                self.renders_inline.insert(finished.name.clone());
-            } else {
-                self.renders_inline.remove(&finished.name);
-            }
-        }
+        self.record_render_time(&finished);
         if let Some(job) = self.jobs.get_mut(&finished.name) {
             self.versions
                 .record_render(&finished.name, &finished.done, &mut job.compiled);
@@ -306,6 +338,11 @@ impl Jobs {
             }
             Done::Verified(Ok(())) => {
                 tracing::info!(%resource, "verified");
+                return;
+            }
+            Done::Superseded => {
+                let elapsed = finished.elapsed;
+                tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
                 return;
             }
             Done::Restored(Ok(true)) => return,

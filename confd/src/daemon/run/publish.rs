@@ -109,6 +109,7 @@ impl Runner {
             succeeded_unix_ms: report.succeeded.map(unix_ms),
             stale: report.stale.map(|(step, fault, since)| status::Stale {
                 step: step.as_str(),
+                over_limit: fault.is_over_limit,
                 problem: problem(fault),
                 since_unix_ms: unix_ms(since),
             }),

@@ -20,7 +20,7 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
         | Done::Verified(result) => result.as_mut().err(),
         Done::Replaced(result) => result.as_mut().err(),
         Done::RenderedOlder(_, fault) => Some(fault),
-        Done::Started => None,
+        Done::Started | Done::Superseded => None,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
@@ -257,16 +257,21 @@ fn read(path: &Path) -> Option<SavedKeys> {
 type Version = (Origin, Scope, Snapshot);
 
 /// A thread that writes the newest version, so that no pass waits for the disk. Dropping it waits for the last write.
-struct Writer(Option<(mpsc::Sender<Version>, JoinHandle<()>)>);
+struct Writer {
+    newest: Arc<Mutex<Option<Version>>>,
+    thread: Option<(mpsc::SyncSender<()>, JoinHandle<()>)>,
+}
 
 impl Writer {
     fn start(path: PathBuf) -> Option<Self> {
-        // Holds at most one version for each pass during one write.
-        let (sender, versions) = mpsc::channel::<Version>();
+        // Capacity 1: one signal is enough to have the newest version written.
+        let (sender, signals) = mpsc::sync_channel(1);
+        let newest = Arc::new(Mutex::new(None::<Version>));
+        let shared = newest.clone();
         let work = move || {
             let mut has_failed = false;
-            while let Ok(next) = versions.recv() {
-                let (origin, scope, keys) = versions.try_iter().last().unwrap_or(next);
+            let take = |()| shared.lock().unwrap_or_else(PoisonError::into_inner).take();
+            for (origin, scope, keys) in signals.iter().filter_map(take) {
                 let is_wanted =
                     |key: &[u8]| scope.path(key).is_some() || key.starts_with(OWN_PREFIX);
                 let written = write(&path, &SavedKeys::new(origin, &keys, is_wanted));
@@ -281,20 +286,24 @@ impl Writer {
             }
         };
         let thread = std::thread::Builder::new().name("saved keys".to_owned());
-        Some(Self(Some((sender, thread.spawn(work).ok()?))))
+        Some(Self {
+            newest,
+            thread: Some((sender, thread.spawn(work).ok()?)),
+        })
     }
 
     fn send(&self, version: Version) {
-        if let Some((sender, _)) = &self.0 {
-            // Fails only if the thread has panicked.
-            let _ = sender.send(version);
+        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(version);
+        if let Some((sender, _)) = &self.thread {
+            // Fails if a signal is pending.
+            let _ = sender.try_send(());
         }
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        if let Some((sender, thread)) = self.0.take() {
+        if let Some((sender, thread)) = self.thread.take() {
             drop(sender);
             // Fails only if the thread has panicked.
             let _ = thread.join();

@@ -38,7 +38,10 @@ impl TemplateTimes {
         let last = self.lock().get(name).cloned();
         if let Some((rendered_at, text)) = last {
             let output = render(rendered_at);
-            if !output.reads.depends_on_time() || output.result.as_ref() == Ok(&text) {
+            if !output.reads.depends_on_time()
+                || output.is_over_limit()
+                || output.result.as_ref() == Ok(&text)
+            {
                 return output;
             }
         }

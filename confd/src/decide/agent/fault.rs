@@ -13,6 +13,8 @@ pub struct Fault {
     pub location: Option<Box<Location>>,
     /// The step timed out or could not run, so the failure says nothing about the content.
     pub is_inconclusive: bool,
+    /// A render exceeded a limit or was cancelled.
+    pub is_over_limit: bool,
 }
 
 impl Fault {
@@ -22,6 +24,7 @@ impl Fault {
             hint: None,
             location: None,
             is_inconclusive: false,
+            is_over_limit: false,
         }
     }
 

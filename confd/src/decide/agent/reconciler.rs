@@ -8,6 +8,7 @@ mod rollback;
 mod schedule;
 mod search;
 mod service;
+mod slow_render;
 mod status;
 mod version;
 
@@ -81,6 +82,7 @@ pub(super) struct Reconciler {
 enum PassState {
     Idle,
     Rendering {
+        since: Duration,
         /// A newer version of the resource that this render tries first.
         candidate: Option<LoadedResource>,
         /// Changes that arrived during the render. They are matched against its reads when it ends.
@@ -211,6 +213,7 @@ impl Reconciler {
         self.pass = pass;
         self.revision = revision;
         self.state = PassState::Rendering {
+            since: now,
             candidate: self.versions.pending.clone(),
             buffered: Vec::new(),
         };
@@ -233,6 +236,7 @@ impl Reconciler {
                 Rendering {
                     candidate,
                     buffered,
+                    ..
                 },
                 Done::Rendered(output),
             ) => {
@@ -247,6 +251,10 @@ impl Reconciler {
                     self.schedule.retry_slowly(now);
                 }
                 self.on_rendered(now, output, &buffered, manifest)
+            }
+            (Rendering { .. }, Done::Superseded) => {
+                self.schedule.debounce(now);
+                Next::Nothing
             }
             (Comparing, Done::Compared(Ok(differs))) => {
                 self.status.would_change = differs;

@@ -5,10 +5,12 @@
     reason = "Tera passes arguments by value"
 )]
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use template_runtime::limits;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use super::functions::{check, decode_json, error_with_hint};
@@ -128,7 +130,12 @@ pub(super) fn register(tera: &mut Tera) {
     for (name, quote) in QUOTES {
         tera.register_filter(*name, move |value: Value, kwargs: Kwargs, _: &State| {
             check(name, &kwargs, &[])?;
-            quote(&value.to_string()).map_err(invalid_value)
+            let text = value
+                .as_str()
+                .map_or_else(|| Cow::Owned(value.to_string()), Cow::Borrowed);
+            // Quoting can double a text, and a chain of filters repeats that.
+            limits::reserve(text.len())?;
+            quote(&text).map_err(invalid_value)
         });
         // `{% if s.name is host %}` tests what `{{ s.name | must_host }}` enforces, so a template can skip an invalid
         // record.
@@ -193,6 +200,7 @@ fn join(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<String> {
 
 fn parse_json(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("parse_json", &kwargs, &[])?;
+    limits::reserve_json(text.as_bytes())?;
     decode_json("the value", text)
 }
 
@@ -208,6 +216,7 @@ fn parse_bool(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<bool> {
 
 fn json_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("json_encode", &kwargs, &["pretty"])?;
+    limits::reserve(value.as_str().map_or(0, str::len))?;
     let pretty = kwargs.get::<bool>("pretty")?.unwrap_or(false);
     let text = if pretty {
         serde_json::to_string_pretty(value)
@@ -219,6 +228,7 @@ fn json_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
 
 fn b64_encode(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("b64_encode", &kwargs, &[])?;
+    limits::reserve(text.len())?;
     Ok(BASE64.encode(text))
 }
 
@@ -289,7 +299,7 @@ fn regex_find(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
 fn regex_replace(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("regex_replace", &kwargs, &["pat", "to"])?;
     let to: &str = kwargs.must_get("to")?;
-    Ok(pattern(&kwargs)?.replace_all(text, to).into_owned())
+    Ok(text::regex_replace(&pattern(&kwargs)?, text, to)?)
 }
 
 fn is_matching(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<bool> {

@@ -7,16 +7,17 @@ mod arguments;
 mod functions;
 mod json;
 mod quotes;
-mod time;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use gotemplate::{Failure, Fault, Function, Functions, Type, Value};
+use template_runtime::limits::GoMeter;
 
 use self::arguments::{Arguments, no_frame_error};
 use super::frame::FrameGuard;
+use super::limits::limited;
 use super::{
     CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError,
 };
@@ -178,14 +179,14 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
 
 fn execute(files: &Files, name: &str, data: Value) -> Result<Vec<u8>, Fault> {
     match files.get(name) {
-        Some(file) => file.render(data),
+        Some(file) => file.render_metered(data, &GoMeter),
         // Unreachable: callers pass only names of compiled files.
         None => Ok(Vec::new()),
     }
 }
 
-impl Template for Compiled {
-    fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
+impl Compiled {
+    fn execute(&self, reader: Reader, globals: &Globals) -> Rendered {
         let slot = FrameGuard::enter(reader, globals.clone());
         INCLUDES.set(Some(IncludeState {
             files: self.files.clone(),
@@ -197,6 +198,12 @@ impl Template for Compiled {
         let seen = slot.empty();
         let result = result.map_err(|fault| to_template_error(failed.unwrap_or(fault)));
         Rendered::new(result, seen)
+    }
+}
+
+impl Template for Compiled {
+    fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
+        limited(globals, || self.execute(reader, globals))
     }
 
     fn files(&self) -> &BTreeSet<String> {

@@ -4,6 +4,8 @@
 //! its indentation and line break before compilation. Lines with other text or `{{ … }}` are unchanged. The cuts are
 //! recorded so that errors point to the original position. A resource can set `trim_blocks: false`.
 
+use template_runtime::tags::{Kind, tokenize};
+
 /// A trimmed source that can map positions back to the original.
 #[derive(Debug, Clone)]
 pub(super) struct Trimmed {
@@ -11,17 +13,6 @@ pub(super) struct Trimmed {
     original: String,
     /// For each cut, in order: its offset in `text` and the total number of bytes cut so far.
     cuts: Vec<(usize, usize)>,
-}
-
-/// A piece of a template source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Text that is copied to the output.
-    Text,
-    /// `{% … %}` or `{# … #}`.
-    Statement,
-    /// `{{ … }}`.
-    Expression,
 }
 
 impl Trimmed {
@@ -123,86 +114,6 @@ fn cuts(source: &str) -> Vec<std::ops::Range<usize>> {
         cuts.append(&mut blanks);
     }
     cuts
-}
-
-/// Splits a source into text and tags. An unclosed tag extends to the end; the compiler reports it.
-fn tokenize(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
-    let mut pieces = Vec::new();
-    let mut at = 0;
-    while at < source.len() {
-        let rest = &source[at..];
-        let open = ["{%", "{{", "{#"]
-            .iter()
-            .filter_map(|tag| rest.find(tag))
-            .min()
-            .unwrap_or(rest.len());
-        if open > 0 {
-            pieces.push((Kind::Text, at..at + open));
-            at += open;
-            continue;
-        }
-        let (kind, length) = match &rest[..2] {
-            "{#" => (
-                Kind::Statement,
-                rest.find("#}").map_or(rest.len(), |end| end + 2),
-            ),
-            "{{" => (Kind::Expression, tag_length(rest, "}}")),
-            _ => (Kind::Statement, tag_length(rest, "%}")),
-        };
-        pieces.push((kind, at..at + length));
-        let tag = &rest[..length];
-        at += length;
-        if kind == Kind::Statement && tag_name(tag) == Some("raw") {
-            // Everything up to `endraw` is text.
-            let rest = &source[at..];
-            let mut end = 0;
-            while let Some(next) = rest[end..].find("{%") {
-                end += next;
-                if tag_name(&rest[end..]) == Some("endraw") {
-                    break;
-                }
-                end += 2;
-            }
-            let end = if tag_name(&rest[end..]) == Some("endraw") {
-                end
-            } else {
-                rest.len()
-            };
-            pieces.push((Kind::Text, at..at + end));
-            at += end;
-        }
-    }
-    pieces
-}
-
-/// The first word of a block tag.
-fn tag_name(tag: &str) -> Option<&str> {
-    let inner = tag.strip_prefix("{%")?;
-    let inner = inner.strip_prefix('-').unwrap_or(inner).trim_start();
-    inner
-        .split(|char: char| !char.is_alphanumeric() && char != '_')
-        .next()
-}
-
-/// The length of a tag including `close`. A `close` inside a quoted string is skipped.
-fn tag_length(rest: &str, close: &str) -> usize {
-    let mut quote = None;
-    let mut chars = rest.char_indices().skip(2);
-    while let Some((at, char)) = chars.next() {
-        match quote {
-            Some(open) => {
-                if char == '\\' {
-                    chars.next();
-                } else if char == open {
-                    quote = None;
-                }
-            }
-            None if matches!(char, '"' | '\'' | '`') => quote = Some(char),
-            None if rest[at..].starts_with(close) => return at + close.len(),
-            None => {}
-        }
-    }
-    rest.len()
 }
 
 #[cfg(test)]

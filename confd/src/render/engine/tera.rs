@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use template_runtime::Insertions;
 use tera::{Context, ErrorKind, Value};
 
 use super::frame::{self, Frame, FrameGuard};
+use super::limits::limited;
 use super::lines::Trimmed;
 use super::{
     CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError, filters,
@@ -23,6 +25,8 @@ struct Compiled {
     tera: tera::Tera,
     name: String,
     sources: Vec<(String, Trimmed)>,
+    /// What the limits have added to each source.
+    insertions: Vec<Insertions>,
     files: BTreeSet<String>,
 }
 
@@ -43,13 +47,14 @@ impl Engine for Tera {
             .iter()
             .map(|(name, source)| (name.as_str(), source.text.as_str()))
             .collect();
-        tera.add_raw_templates(texts)
-            .map_err(|error| fault(name, &used, &error))?;
+        let insertions = template_runtime::compile(&mut tera, &texts)
+            .map_err(|error| fault(name, &used, &[], &error))?;
         let files = used.iter().map(|(name, _)| name.clone()).collect();
         Ok(Box::new(Compiled {
             tera,
             name: name.to_owned(),
             sources: used,
+            insertions,
             files,
         }))
     }
@@ -92,6 +97,11 @@ fn collect_sources(
     } else {
         Trimmed::unchanged(&source)
     };
+    template_runtime::check_nesting(&trimmed.text).map_err(|(at, message)| TemplateError {
+        location: Location::new(name, Some(trimmed.original_position(at))),
+        message,
+        hint: None,
+    })?;
     let inner = referenced_templates(&trimmed.text);
     used.push((name.to_owned(), trimmed));
     for inner in inner {
@@ -128,13 +138,12 @@ impl Template for Compiled {
         let mut context = Context::new();
         let vars = Value::try_from_serializable(&globals.vars).unwrap_or_else(|_| Value::none());
         context.insert_value("vars", vars);
-        let slot = FrameGuard::enter(reader, globals.clone());
-        let result = self.tera.render(&self.name, &context);
-        let seen = slot.empty();
-        let result = result
-            .map(String::into_bytes)
-            .map_err(|error| fault(&self.name, &self.sources, &error));
-        Rendered::new(result, seen)
+        limited(globals, || {
+            let slot = FrameGuard::enter(reader, globals.clone());
+            let result = template_runtime::render(&self.tera, &self.name, &context)
+                .map_err(|error| fault(&self.name, &self.sources, &self.insertions, &error));
+            Rendered::new(result, slot.empty())
+        })
     }
 
     fn files(&self) -> &BTreeSet<String> {
@@ -167,12 +176,21 @@ pub(super) fn with_frame<T>(
 }
 
 /// Converts Tera's report into a one-line error with its position in the original source.
-fn fault(name: &str, sources: &[(String, Trimmed)], error: &tera::Error) -> TemplateError {
+fn fault(
+    name: &str,
+    sources: &[(String, Trimmed)],
+    insertions: &[Insertions],
+    error: &tera::Error,
+) -> TemplateError {
     match error.kind() {
         ErrorKind::SyntaxError(report) | ErrorKind::RenderingError(report) => {
             let (message, hint) = split_hint(report.message());
+            let mut files = sources.iter().zip(insertions);
+            let file = files.find(|((name, _), _)| name == report.filename());
+            let at = report.span().range.start;
+            let at = file.map_or(at, |(_, insertions)| insertions.original_offset(at));
             let location = format_location(sources, report.filename(), |source| {
-                Some(report.span().range.start).map(|at| source.original_position(at))
+                Some(source.original_position(at))
             });
             TemplateError {
                 location,

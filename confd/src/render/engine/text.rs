@@ -1,6 +1,7 @@
 //! Pure: String functions shared by both engines. Paths and booleans follow the rules of Go's standard library.
 
 use regex::Regex;
+use template_runtime::limits::{self, Exceeded};
 
 use crate::render::hash::ContentHash;
 
@@ -69,6 +70,20 @@ pub(super) fn regex(pattern: &str) -> Result<Regex, String> {
         let reason = reason.lines().last().unwrap_or_default();
         format!("error parsing regexp {pattern:?}: {reason}")
     })
+}
+
+/// Replaces every match; `$1` refers to the first group.
+pub(super) fn regex_replace(regex: &Regex, text: &str, to: &str) -> Result<String, Exceeded> {
+    let references = to.matches('$').count();
+    let (mut replaced, mut copied) = (String::new(), 0);
+    for groups in regex.captures_iter(text) {
+        let Some(whole) = groups.get(0) else { continue };
+        replaced.push_str(&text[copied..whole.start()]);
+        limits::reserve_repeated(replaced.len(), references, whole.len())?;
+        groups.expand(to, &mut replaced);
+        copied = whole.end();
+    }
+    Ok(replaced + &text[copied..])
 }
 
 /// Repeats a string. A count below one gives an empty string.

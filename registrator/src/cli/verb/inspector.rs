@@ -31,7 +31,7 @@ pub(super) struct Inspector {
 impl Inspector {
     /// Connects to the engine.
     pub(super) async fn new(config: &Config) -> Result<Self, String> {
-        let (inputs, _) = tokio::sync::mpsc::unbounded_channel();
+        let (inputs, _) = tokio::sync::mpsc::channel(1);
         let engine = Engine::new(config, inputs);
         let name = engine
             .connect_once()

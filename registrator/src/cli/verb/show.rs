@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::record::eq_ignoring_time;
 use serde_json::json;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
 use super::inspector::{Inspector, override_store, store, stored_keys, values};
@@ -143,7 +143,7 @@ pub(super) async fn events(config: &Config, json: bool) -> VerbResult {
     let engines = config.per_engine();
     let several = engines.len() > 1;
     let follow = engines.iter().map(|config| {
-        let (inputs, inbox) = tokio::sync::mpsc::unbounded_channel();
+        let (inputs, inbox) = tokio::sync::mpsc::channel(1);
         let engine = Engine::new(config, inputs);
         let host = config.docker_host.as_str();
         let show = show_events(inbox, several.then_some(host), json);
@@ -164,7 +164,7 @@ pub(super) async fn events(config: &Config, json: bool) -> VerbResult {
 }
 
 /// Prints an engine's events, followed by `host` if given.
-async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, json: bool) {
+async fn show_events(mut inbox: Receiver<Input>, host: Option<&str>, json: bool) {
     let suffix = host.map(|host| format!(" {host}")).unwrap_or_default();
     while let Some(input) = inbox.recv().await {
         match input {
@@ -268,7 +268,7 @@ fn print_checks(lines: &[Line], json: bool) -> VerbResult {
 /// Checks one engine and returns its node's name.
 async fn check_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> {
     let result = Inspector::new(config).await;
-    let (inputs, _) = tokio::sync::mpsc::unbounded_channel();
+    let (inputs, _) = tokio::sync::mpsc::channel(1);
     let version = Engine::new(config, inputs).version().await;
     lines.push((
         "engine",

@@ -4,13 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use bollard::models::{
-    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary,
-    ContainerSummaryStateEnum, EndpointSettings, EventMessage, EventMessageTypeEnum,
-    HealthStatusEnum, PortBinding,
-};
 use catalog::timestamp;
 
+use super::wire::{Endpoint, EventMessage, Inspection, ListEntry, PortBinding, State};
 use crate::decide::agent::{Action, Event, Summary};
 use crate::rules::container::{
     Binding, Container, Health, Network, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT,
@@ -25,7 +21,7 @@ fn non_empty(id: Option<String>) -> Option<String> {
 
 /// Returns the image of a container in a Podman pod. For those, Podman 4.3 omits the exposed ports and reports only the
 /// pod's published ones.
-pub(super) fn image_of_pod_member(response: &ContainerInspectResponse) -> Option<String> {
+pub(super) fn image_of_pod_member(response: &Inspection) -> Option<String> {
     let config = response.config.as_ref()?;
     let mode = response.host_config.as_ref()?.network_mode.as_ref()?;
     // Podman sets it in every container (podman-run(1), "Environment").
@@ -34,13 +30,13 @@ pub(super) fn image_of_pod_member(response: &ContainerInspectResponse) -> Option
         .iter()
         .flatten()
         .any(|pair| pair == "container=podman");
-    let is_silent = config.exposed_ports.as_ref().is_none_or(Vec::is_empty);
+    let is_silent = config.exposed_ports.as_ref().is_none_or(BTreeMap::is_empty);
     let is_member = is_podman && is_silent && mode.starts_with("container:");
     response.image.clone().filter(|_| is_member)
 }
 
 /// Converts an inspected container; `None` when the engine left out its id.
-pub(super) fn container(response: ContainerInspectResponse) -> Option<Container> {
+pub(super) fn container(response: Inspection) -> Option<Container> {
     let config = response.config.unwrap_or_default();
     let host = response.host_config.unwrap_or_default();
     let network = response.network_settings.unwrap_or_default();
@@ -79,18 +75,18 @@ pub(super) fn container(response: ContainerInspectResponse) -> Option<Container>
             .trim_start_matches('/')
             .to_owned(),
         image: config.image.unwrap_or_default(),
-        labels: config.labels.unwrap_or_default().into_iter().collect(),
+        labels: config.labels.unwrap_or_default(),
         env,
         run: run(&state),
         health: state
             .health
-            .and_then(|health| health_status(health.status?)),
+            .and_then(|health| health_status(&health.status?)),
         started_nanos: timestamp::parse_nanos(&started_at),
         started_at,
         exposed: config
             .exposed_ports
             .unwrap_or_default()
-            .iter()
+            .keys()
             .filter_map(|text| Port::parse(text))
             .collect(),
         published,
@@ -112,28 +108,43 @@ pub(super) fn container(response: ContainerInspectResponse) -> Option<Container>
 }
 
 /// "Running" is true while a restart is awaited, so the status decides (engine docs, ContainerState).
-fn run(state: &ContainerState) -> Run {
+fn run(state: &State) -> Run {
     if state.paused == Some(true) {
         return Run::Paused;
     }
     if state.restarting == Some(true) {
         return Run::Restarting;
     }
-    match state.status {
-        Some(ContainerStateStatusEnum::RUNNING) => Run::Running,
-        Some(ContainerStateStatusEnum::PAUSED) => Run::Paused,
-        Some(ContainerStateStatusEnum::RESTARTING) => Run::Restarting,
-        None | Some(ContainerStateStatusEnum::EMPTY) if state.running == Some(true) => Run::Running,
+    let by_flag = match state.running {
+        Some(true) => Run::Running,
         _ => Run::Stopped,
+    };
+    state
+        .status
+        .as_deref()
+        .and_then(known_state)
+        .unwrap_or(by_flag)
+}
+
+/// The states of Docker and Podman; `None` for any other.
+fn known_state(status: &str) -> Option<Run> {
+    match status {
+        "running" => Some(Run::Running),
+        "paused" => Some(Run::Paused),
+        "restarting" => Some(Run::Restarting),
+        "created" | "configured" | "initialized" | "stopping" | "stopped" | "exited"
+        | "removing" | "dead" => Some(Run::Stopped),
+        _ => None,
     }
 }
 
-fn health_status(status: HealthStatusEnum) -> Option<Health> {
+fn health_status(status: &str) -> Option<Health> {
     match status {
-        HealthStatusEnum::STARTING => Some(Health::Starting),
-        HealthStatusEnum::HEALTHY => Some(Health::Healthy),
-        HealthStatusEnum::UNHEALTHY => Some(Health::Unhealthy),
-        HealthStatusEnum::NONE | HealthStatusEnum::EMPTY => None,
+        "" | "none" => None,
+        "healthy" => Some(Health::Healthy),
+        "unhealthy" => Some(Health::Unhealthy),
+        // Also Podman's `reset` and `stopped`: the check has neither passed nor failed.
+        _ => Some(Health::Starting),
     }
 }
 
@@ -153,7 +164,7 @@ fn binding(binding: &PortBinding) -> Option<Binding> {
 }
 
 /// The engine's own preference: highest gateway priority, then name (API 1.48).
-fn networks(all: impl IntoIterator<Item = (String, EndpointSettings)>) -> Vec<Network> {
+fn networks(all: impl IntoIterator<Item = (String, Endpoint)>) -> Vec<Network> {
     let mut ranked: Vec<(i64, Network)> = all
         .into_iter()
         .map(|(name, endpoint)| {
@@ -172,7 +183,7 @@ fn networks(all: impl IntoIterator<Item = (String, EndpointSettings)>) -> Vec<Ne
 }
 
 /// Converts a list entry; `None` when the engine left out its id.
-pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
+pub(super) fn summary(entry: ListEntry) -> Option<Summary> {
     let names = entry.names.unwrap_or_default();
     // Links add names with a second slash; the container's own has one.
     let own = names
@@ -188,8 +199,8 @@ pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
                 "{}:{}->{}/{:?}",
                 port.ip.unwrap_or_default(),
                 port.public_port.unwrap_or(0),
-                port.private_port,
-                port.typ
+                port.private_port.unwrap_or(0),
+                port.kind
             )
         })
         .collect();
@@ -215,7 +226,9 @@ pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
         name: own
             .map(|name| name.trim_start_matches('/').to_owned())
             .unwrap_or_default(),
-        running: entry.state == Some(ContainerSummaryStateEnum::RUNNING),
+        running: entry
+            .state
+            .is_some_and(|state| known_state(&state).is_none_or(|run| run == Run::Running)),
         fingerprint: format!("{ports:?}{networks:?}{health}"),
     })
 }
@@ -228,7 +241,7 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
     let time_nanos = message
         .time_nano
         .unwrap_or_else(|| message.time.unwrap_or(0).saturating_mul(1_000_000_000));
-    if message.typ == Some(EventMessageTypeEnum::NETWORK) {
+    if message.kind.as_deref() == Some("network") {
         return Some(Event {
             time_nanos,
             id: non_empty(attributes.get("container").cloned())?,

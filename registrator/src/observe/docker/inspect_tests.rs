@@ -119,6 +119,8 @@ fn health_checks() {
         (json!({"Status": "none"}), None),
         (json!({"Status": "", "Log": null}), None),
         (json!({"Status": "starting"}), Some(Health::Starting)),
+        (json!({"Status": "reset"}), Some(Health::Starting)),
+        (json!({"Status": "stopped"}), Some(Health::Starting)),
         (
             json!({"Status": "healthy", "FailingStreak": 0, "Log": []}),
             Some(Health::Healthy),
@@ -273,7 +275,7 @@ fn a_pod_of_podman() {
         "HostConfig": {"NetworkMode": "container:ced298ffb825134d7700797bd43f8f299e3892e225f8c47720ccd06cec945347"},
         "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "", "HostPort": "8090"}]}}
     });
-    let answer: ContainerInspectResponse = serde_json::from_value(member.clone()).unwrap();
+    let answer: Inspection = serde_json::from_value(member.clone()).unwrap();
     assert_eq!(
         image_of_pod_member(&answer).as_deref(),
         Some("sha256:814bb6ecc108")
@@ -283,4 +285,30 @@ fn a_pod_of_podman() {
     assert_eq!(member.network_mode, NetworkMode::Container(infra.id));
     // No time was named.
     assert_eq!(member.stop_timeout_seconds, STOP_TIMEOUT_SECONDS_DEFAULT);
+}
+
+#[test]
+fn unknown_states_and_kinds_are_tolerated() {
+    let mut answer = of_20_10();
+    answer["State"]["Status"] = json!("new");
+    answer["HostConfig"] =
+        json!({"Isolation": "new", "CgroupnsMode": "new", "RestartPolicy": {"Name": "new"}});
+    answer["Mounts"] = json!([{"Type": "new"}]);
+    assert_eq!(inspected(answer.clone()).run, Run::Running);
+    answer["State"]["Running"] = json!(false);
+    assert_eq!(inspected(answer).run, Run::Stopped);
+    let entry = json!({"Id": "x", "State": "new", "Health": {"Status": "reset"}, "Ports": [{"Type": "new"}]});
+    assert!(
+        summary(serde_json::from_value(entry).unwrap())
+            .unwrap()
+            .running
+    );
+    let message =
+        json!({"Type": "container", "scope": "new", "Action": "start", "Actor": {"ID": "x"}});
+    assert_eq!(
+        event(serde_json::from_value(message).unwrap())
+            .unwrap()
+            .action,
+        Action::Start
+    );
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::errors::Error;
-use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
 use futures::FutureExt as _;
-use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::UnixStream;
+
+use super::client::Client;
 
 /// 1 s: far below the idle timeout of any engine or socket proxy, so a request never races with their close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,27 +20,22 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 const BUFFER_BYTES_MAX: usize = 32 << 10;
 
 /// Creates a client for the socket at `path`. Connects only when a request is sent.
-pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Docker, Error> {
+pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Client, Error> {
     let path: Arc<Path> = path.into();
     let connector = tower::service_fn(move |_| {
         let path = Arc::clone(&path);
         async move { UnixStream::connect(path).await.map(TokioIo::new) }.boxed()
     });
-    let client = Client::builder(TokioExecutor::new())
+    let client = legacy::Client::builder(TokioExecutor::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_timer(TokioTimer::new())
         .http1_max_buf_size(BUFFER_BYTES_MAX)
         .build(connector);
     // The URL only supplies the `Host` header.
-    Docker::connect_with_custom_transport(
-        move |request: BollardRequest| {
-            let response = client.request(request);
-            async move { Ok(response.await?) }
-        },
-        Some("http://docker"),
-        response_timeout.as_secs(),
-        API_DEFAULT_VERSION,
-    )
+    Client::new("http://docker", response_timeout, move |request| {
+        let response = client.request(request);
+        async move { Ok(response.await?) }
+    })
 }
 
 #[cfg(test)]

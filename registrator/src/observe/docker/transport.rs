@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bollard::errors::Error;
-use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
-use hyper_util::rt::TokioIo;
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::process::Command;
 use tokio::sync::Semaphore;
@@ -25,6 +25,7 @@ use transport::dial::{self, Target};
 use transport::tls::rustls::ClientConfig;
 use transport::tls::{CertificateFiles, Material, Settings};
 
+use super::client::Client;
 use crate::settings::config::EngineTls;
 
 /// 120 s: the client library's default timeout for response headers.
@@ -42,7 +43,7 @@ pub(super) fn client(
     host: &str,
     tls: Option<&EngineTls>,
     ssh_config: Option<&Path>,
-) -> Result<Docker, String> {
+) -> Result<Client, String> {
     let invalid = |reason| format!("{host}: {reason}");
     let transport = if let Some(destination) = host.strip_prefix("ssh://") {
         Transport::Command {
@@ -59,26 +60,38 @@ pub(super) fn client(
     } else {
         let client = match host.strip_prefix("unix://") {
             Some(path) => super::socket::client(Path::new(path), RESPONSE_TIMEOUT),
-            None => Docker::connect_with_host(host),
+            None => plain_client(host),
         };
         return client.map_err(|error| super::errors::with_hint(host, &error));
     };
     client_with_transport(transport)
 }
 
+/// Creates a client for TCP without TLS. Each request has its own connection, because socket proxies close idle ones.
+fn plain_client(host: &str) -> Result<Client, Error> {
+    let Some(("tcp" | "http", address)) = host.split_once("://") else {
+        return Err(Error::UnsupportedURISchemeError {
+            uri: host.to_owned(),
+        });
+    };
+    let origin = format!("http://{}", address.split('/').next().unwrap_or_default());
+    let client = legacy::Client::builder(TokioExecutor::new())
+        .pool_max_idle_per_host(0)
+        .build_http();
+    Client::new(&origin, RESPONSE_TIMEOUT, move |request| {
+        let response = client.request(request);
+        async move { Ok(response.await?) }
+    })
+}
+
 /// Creates a client that uses a custom transport.
-fn client_with_transport(transport: Transport) -> Result<Docker, String> {
+fn client_with_transport(transport: Transport) -> Result<Client, String> {
     let pool = Arc::new(Pool::new(transport));
     // The URL is a placeholder; the transport determines the destination.
-    let created = Docker::connect_with_custom_transport(
-        move |request: BollardRequest| {
-            let pool = Arc::clone(&pool);
-            async move { pool.send(request).await }
-        },
-        Some("http://engine"),
-        RESPONSE_TIMEOUT.as_secs(),
-        API_DEFAULT_VERSION,
-    );
+    let created = Client::new("http://engine", RESPONSE_TIMEOUT, move |request| {
+        let pool = Arc::clone(&pool);
+        async move { pool.send(request).await }
+    });
     created.map_err(|error| super::one_line(&error))
 }
 
@@ -332,7 +345,7 @@ mod tests {
     }
 
     /// A client through a shell on this machine.
-    fn by(script: &str) -> Docker {
+    fn by(script: &str) -> Client {
         let args = ["-c", script].map(str::to_owned).into();
         client_with_transport(Transport::Command {
             program: "sh",

@@ -15,7 +15,7 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use syntax::percent;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::Sender;
 
 use super::api::Api;
 use super::override_store::ConsulOverrides;
@@ -544,7 +544,7 @@ impl Session for KvSession {
     fn keep_alive<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        inputs: &'a UnboundedSender<Input>,
+        inputs: &'a Sender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
         let alive = renew_until_expired(
             self.ttl,

@@ -5,7 +5,7 @@ use catalog::overrides::{self, Overrides};
 use etcd_client::Client;
 use store_client::mirror::{Event, Follow};
 use tokio::sync::Mutex;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::Sender;
 use tokio::time::sleep;
 
 use super::DENIED_RETRY;
@@ -60,11 +60,7 @@ impl Watched {
     }
 
     /// Sends the content after each change. Returns why the watch failed.
-    pub(super) async fn run(
-        &self,
-        client: &Client,
-        inputs: &UnboundedSender<Input>,
-    ) -> RegistryError {
+    pub(super) async fn run(&self, client: &Client, inputs: &Sender<Input>) -> RegistryError {
         let mut changes = self.changes.lock().await;
         loop {
             let event = match &mut *changes {
@@ -88,7 +84,7 @@ impl Watched {
                 }
             };
             // Fails only during shutdown.
-            drop(inputs.send((self.input)(&event)));
+            drop(inputs.send((self.input)(&event)).await);
         }
     }
 }

@@ -406,3 +406,24 @@ fn the_network_label_of_another_proxy_selects_the_address() {
         );
     }
 }
+
+#[test]
+fn consul_gets_two_named_ports_with_one_number_and_an_id_with_a_slash() {
+    let mut container = base();
+    container
+        .published
+        .insert(port("80"), vec![binding("0.0.0.0:1080")]);
+    let mut rules = rules(&["10.0.0.1"], &[]);
+    rules.layouts = vec![Layout::new(Kind::Consul, "")];
+    let ids = |labels: &[(&str, &str)]| -> Vec<String> {
+        let evaluation = evaluate(&labelled(&container, labels), &rules, State::Up, "now");
+        evaluation.wanted.keys().cloned().collect()
+    };
+    let ports = [
+        ("muster.ports.api.port", "80"),
+        ("muster.ports.web.port", "80"),
+    ];
+    assert_eq!(ids(&ports), ["h1:front:80", "h1:front:80-web"]);
+    assert_eq!(ids(&[("SERVICE_ID", "team/shop")]), ["team/shop"]);
+    assert_eq!(ids(&[("SERVICE_ID", "team/../shop")]), [""; 0]);
+}

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::{Job, Jobs};
+use super::{INLINE_RENDER_TIMEOUT, Job, Jobs, run_timed};
 use crate::daemon::run::preview::print_diff;
+use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::{copies, services, staging, versions};
 use crate::decide::agent::{Done, Fault, Output, Replaced};
 use crate::decide::plan::Manifest;
@@ -45,16 +46,30 @@ impl Jobs {
         let (globals, times) = (self.globals_with(left_out), self.times.clone());
         let older = self.versions.older(&name).cloned();
         let disk = self.storage.disk.clone();
-        let render = move || {
+        let render = move |timer: PassTimer| {
+            let globals = Globals {
+                timer: Some(Arc::new(timer.clone())),
+                ..Globals::clone(&globals)
+            };
             let versions = (&compiled, older.as_ref());
             let done = versions::render(&*disk, &times, versions, &snapshot, &globals);
-            (done, Vec::new())
+            match timer.is_cancelled() {
+                true => (Done::Superseded, Vec::new()),
+                false => (done, Vec::new()),
+            }
         };
         if self.renders_inline.contains(&name) {
-            self.run_inline(name, pass, render);
-        } else {
-            self.spawn_blocking(name, pass, render);
+            let timer = PassTimer::new(INLINE_RENDER_TIMEOUT);
+            timer.mark_outdated();
+            let result = run_timed(name.clone(), pass, || render(timer.clone()));
+            if !timer.is_cancelled() {
+                self.running_steps += 1;
+                return self.ready.push_back(result);
+            }
         }
+        let timer = PassTimer::new(self.grace.get(&name).copied().unwrap_or(GRACE_MIN));
+        self.timers.insert(name.clone(), timer.clone());
+        self.spawn_blocking(name, pass, move || render(timer));
     }
 
     fn globals_with(&self, left_out: Arc<LeftOut>) -> Arc<Globals> {

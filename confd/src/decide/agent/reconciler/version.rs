@@ -24,7 +24,7 @@ pub(super) struct Versions {
     /// The newest version's backends have not been read yet, so no pass can start.
     pub(super) waits_for_keys: bool,
     /// The resource was deleted. Its reconciler is dropped when the current pass ends.
-    removed: bool,
+    pub(super) removed: bool,
 }
 
 impl Versions {

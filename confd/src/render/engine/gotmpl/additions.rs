@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use gotemplate::{Failure, List, Type, Value, print_value, quote};
 use regex::Regex;
+use template_runtime::limits;
 
 use super::super::frame::with_frame;
 use super::super::routes::{AuthSupport, Selection, TemplateRoute, routes};
@@ -55,7 +56,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("toPrettyJson", ANY, |args| {
         json::encode(args.value(0), true).map(string)
     }),
-    function("fromJson", STRING, |args| json::parse_json(args.bytes(0)?)),
+    function("fromJson", STRING, |args| {
+        limits::reserve_json(args.bytes(0)?)?;
+        json::parse_json(args.bytes(0)?)
+    }),
     function("indent", NUMBER_AND_STRING, |args| {
         indent(args.int(0)?, &args.text(1)?).map(string)
     }),
@@ -83,7 +87,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         &[Type::String, Type::String, Type::String],
         |args| {
             let (regex, text) = (regex(&args.text(0)?)?, args.text(1)?);
-            Ok(string(regex.replace_all(&text, &*args.text(2)?)))
+            Ok(string(text::regex_replace(&regex, &text, &args.text(2)?)?))
         },
     ),
     function("trimPrefix", STRINGS, |args| {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use gotemplate::{Failure, Layout, List, Map, Struct, Type, Value, Width, print_value, quote};
+use template_runtime::{limits, time};
 
 use super::super::frame::with_frame;
 use super::super::host::{SrvRecord, sorted_services, srv_name};
@@ -14,7 +15,7 @@ use super::super::text;
 use super::arguments::{
     Arguments, Function, error_with_hint, function, no_frame_error, string, strings, variadic,
 };
-use super::{json, time};
+use super::json;
 use crate::render::tree::{Pair, ReadError, Reader};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
@@ -100,10 +101,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     function("dir", STRING, |args| Ok(string(text::dir(&args.text(0)?)))),
     function("split", STRINGS, |args| {
-        Ok(strings(text::split(&args.text(0)?, &args.text(1)?)))
+        let (text, separator) = (args.text(0)?, args.text(1)?);
+        limits::reserve_split(&text, &separator)?;
+        Ok(strings(text::split(&text, &separator)))
     }),
     function("join", &[Type::Any, Type::String], |args| {
         let list = args.list(0)?;
+        limits::reserve_repeated(0, list.items().len(), args.bytes(1)?.len())?;
         let texts: Vec<Vec<u8>> = list.items().iter().map(print_value).collect();
         Ok(texts.join(args.bytes(1)?).into())
     }),
@@ -299,14 +303,14 @@ fn decrypt_pair(pair: Pair) -> Result<Pair> {
 
 fn replace(args: &Arguments<'_>) -> Result {
     let (text, old, new, count) = (args.text(0)?, args.text(1)?, args.text(2)?, args.int(3)?);
-    Ok(string(match usize::try_from(count) {
-        Ok(count) => text.replacen(&*old, &new, count),
-        Err(_) => text.replace(&*old, &new),
-    }))
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    limits::reserve_replace(&text, &old, &new, count)?;
+    Ok(string(text.replacen(&*old, &new, count)))
 }
 
 /// Parses JSON of the same kind as `empty`. `null` yields `empty`, like Go's typed nil.
 fn parse_json(text: &[u8], empty: Value, go_type: &str) -> Result {
+    limits::reserve_json(text)?;
     let value = json::parse_json(text)?;
     let kind = json::kind(&value);
     match (&value, &empty) {

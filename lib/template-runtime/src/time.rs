@@ -1,4 +1,5 @@
-//! Pure: `datetime` of Go templates: a time with the methods of Go's `time.Time`, and its layouts.
+//! A time in Go templates, with the methods of Go's `time.Time` and its layouts.
+//! It has no clock: the caller supplies the time.
 
 use std::sync::Arc;
 
@@ -35,8 +36,14 @@ const DAYS: [&str; 7] = [
 struct Time(ZonedDateTime);
 
 /// Wraps a time as a template value.
-pub(super) fn value(time: ZonedDateTime) -> Value {
+pub fn value(time: ZonedDateTime) -> Value {
     Value::Object(Arc::new(Time(time)))
+}
+
+/// Reads an RFC 3339 time as UTC; `None` if it is invalid.
+pub fn parse(text: &str) -> Option<Value> {
+    let time: Timestamp = text.parse().ok()?;
+    Some(value(time.to_zoned_datetime(TimeZone::UTC)))
 }
 
 impl Object for Time {

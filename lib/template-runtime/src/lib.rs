@@ -1,0 +1,14 @@
+//! What the templates of confd and of the registrator share: the limits of a render in both languages, and Go's time
+//! values.
+//!
+//! `limits.rs` keeps the account of the current render. The Go engine reports to it directly. Tera has no such
+//! interface, so `instrument.rs` inserts calls of the filters in `hooks.rs` into a template's source.
+
+mod hooks;
+mod instrument;
+pub mod limits;
+pub mod tags;
+pub mod time;
+
+pub use hooks::{compile, render};
+pub use instrument::{Insertions, check_nesting};

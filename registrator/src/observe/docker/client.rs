@@ -1,0 +1,134 @@
+//! A client for one engine over any transport. It reads containers and events as plain JSON, because the client library
+//! rejects a whole response for one unknown state, and drops the fields that only templates read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bollard::errors::Error;
+use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use serde::de::DeserializeOwned;
+
+/// 256 MiB for a response or one event: a listing of 10,000 containers takes about 20. A longer one is an error.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+type Transport =
+    dyn Fn(BollardRequest) -> BoxFuture<'static, Result<Response<Incoming>, Error>> + Send + Sync;
+
+#[derive(Clone)]
+pub(super) struct Client {
+    /// For the calls whose responses have no enumerations.
+    pub(super) library: Docker,
+    transport: Arc<Transport>,
+    /// Scheme and authority of all requests.
+    origin: Arc<str>,
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Client({})", self.origin)
+    }
+}
+
+impl Client {
+    pub(super) fn new<F>(
+        origin: &str,
+        response_timeout: Duration,
+        send: impl Fn(BollardRequest) -> F + Send + Sync + 'static,
+    ) -> Result<Self, Error>
+    where
+        F: Future<Output = Result<Response<Incoming>, Error>> + Send + 'static,
+    {
+        let transport: Arc<Transport> = Arc::new(move |request| send(request).boxed());
+        let shared = Arc::clone(&transport);
+        let library = Docker::connect_with_custom_transport(
+            move |request: BollardRequest| shared(request),
+            Some(origin),
+            response_timeout.as_secs(),
+            API_DEFAULT_VERSION,
+        )?;
+        Ok(Self {
+            library,
+            transport,
+            origin: origin.into(),
+        })
+    }
+
+    pub(super) async fn ping(&self) -> Result<String, Error> {
+        self.library.ping().await
+    }
+
+    /// Has no timeout. A path without a version gets the engine's own.
+    async fn open(&self, path: &str) -> Result<Incoming, Error> {
+        let request = Request::get(format!("{}{path}", self.origin));
+        let response = (self.transport)(request.body(bollard::body_full(Bytes::new()))?).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response.into_body());
+        }
+        let body = collect(response.into_body()).await?;
+        let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let message = json["message"].as_str().map(str::to_owned);
+        Err(Error::DockerResponseServerError {
+            status_code: status.as_u16(),
+            message: message.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned()),
+        })
+    }
+
+    pub(super) async fn get(&self, path: &str) -> Result<Bytes, Error> {
+        collect(self.open(path).await?).await
+    }
+
+    pub(super) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        Ok(serde_json::from_slice(&self.get(path).await?)?)
+    }
+
+    /// Streams one JSON value per line, and skips those of another shape. The first poll sends the request.
+    pub(super) fn json_lines<'a, T: DeserializeOwned + Send + 'a>(
+        &'a self,
+        path: &'a str,
+    ) -> BoxStream<'a, Result<T, Error>> {
+        let lines = |body| stream::try_unfold((body, Vec::new()), next_line);
+        stream::once(self.open(path))
+            .map_ok(lines)
+            .try_flatten()
+            .boxed()
+    }
+}
+
+async fn collect(body: Incoming) -> Result<Bytes, Error> {
+    let collected = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+    Ok(collected.map_err(std::io::Error::other)?.to_bytes())
+}
+
+/// A response, and its bytes that are not parsed yet.
+type Lines = (Incoming, Vec<u8>);
+
+async fn next_line<T: DeserializeOwned>(
+    (mut body, mut buffer): Lines,
+) -> Result<Option<(T, Lines)>, Error> {
+    loop {
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let parsed = serde_json::from_slice(&buffer[..end]);
+            buffer.drain(..=end);
+            match parsed {
+                Ok(value) => return Ok(Some((value, (body, buffer)))),
+                Err(error) if error.is_syntax() => return Err(error.into()),
+                Err(error) => tracing::debug!(%error, "skipped an event of the engine"),
+            }
+        }
+        if buffer.len() > RESPONSE_BYTES_MAX {
+            return Err(std::io::Error::other("an event is too long").into());
+        }
+        let Some(frame) = body.frame().await else {
+            return Ok(None);
+        };
+        buffer.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+}

@@ -1,0 +1,151 @@
+//! [pure] The fields that the agent reads in the engine's responses. Each is optional, and states and kinds are plain text:
+//! engines add new ones. `inspect.rs` interprets them.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+/// `GET /containers/{id}/json`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Inspection {
+    pub(super) id: Option<String>,
+    pub(super) name: Option<String>,
+    pub(super) image: Option<String>,
+    pub(super) state: Option<State>,
+    pub(super) config: Option<Config>,
+    pub(super) host_config: Option<HostConfig>,
+    pub(super) network_settings: Option<NetworkSettings>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct State {
+    pub(super) status: Option<String>,
+    pub(super) running: Option<bool>,
+    pub(super) paused: Option<bool>,
+    pub(super) restarting: Option<bool>,
+    pub(super) pid: Option<i64>,
+    pub(super) started_at: Option<String>,
+    pub(super) health: Option<Health>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Health {
+    pub(super) status: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Config {
+    pub(super) image: Option<String>,
+    pub(super) env: Option<Vec<String>>,
+    pub(super) cmd: Option<Vec<String>>,
+    pub(super) labels: Option<BTreeMap<String, String>>,
+    pub(super) exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
+    pub(super) stop_signal: Option<String>,
+    pub(super) stop_timeout: Option<i64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct HostConfig {
+    pub(super) network_mode: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct NetworkSettings {
+    pub(super) ports: Option<BTreeMap<String, Option<Vec<PortBinding>>>>,
+    pub(super) networks: Option<BTreeMap<String, Endpoint>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct PortBinding {
+    pub(super) host_ip: Option<String>,
+    pub(super) host_port: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Endpoint {
+    #[serde(rename = "IPAddress")]
+    pub(super) ip_address: Option<String>,
+    #[serde(rename = "GlobalIPv6Address")]
+    pub(super) global_ipv6_address: Option<String>,
+    pub(super) gw_priority: Option<i64>,
+}
+
+/// An element of `GET /containers/json`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListEntry {
+    pub(super) id: Option<String>,
+    pub(super) names: Option<Vec<String>>,
+    pub(super) state: Option<String>,
+    pub(super) status: Option<String>,
+    pub(super) ports: Option<Vec<ListedPort>>,
+    pub(super) network_settings: Option<ListedNetworks>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListedNetworks {
+    pub(super) networks: Option<BTreeMap<String, Endpoint>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListedPort {
+    #[serde(rename = "IP")]
+    pub(super) ip: Option<String>,
+    pub(super) private_port: Option<i64>,
+    pub(super) public_port: Option<i64>,
+    #[serde(rename = "Type")]
+    pub(super) kind: Option<String>,
+}
+
+/// A line of `GET /events`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct EventMessage {
+    #[serde(rename = "Type")]
+    pub(super) kind: Option<String>,
+    pub(super) action: Option<String>,
+    pub(super) actor: Option<Actor>,
+    #[serde(rename = "time")]
+    pub(super) time: Option<i64>,
+    #[serde(rename = "timeNano")]
+    pub(super) time_nano: Option<i64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Actor {
+    #[serde(rename = "ID")]
+    pub(super) id: Option<String>,
+    pub(super) attributes: Option<BTreeMap<String, String>>,
+}
+
+/// `GET /images/{name}/json`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Image {
+    pub(super) config: Option<ImageConfig>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ImageConfig {
+    pub(super) exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+/// `GET /info`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Info {
+    pub(super) name: Option<String>,
+}
