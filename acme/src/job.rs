@@ -294,7 +294,7 @@ impl Job {
                     &name,
                     answer.as_str(),
                 )
-                .await;
+                .await?;
             } else if let Some(provider) = &config.options.dns {
                 self.pending().txt = Some(answer.dns_value());
                 self.save(Vec::new()).await?;

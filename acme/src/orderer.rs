@@ -11,6 +11,7 @@ use catalog::certificate::order::{
 };
 use catalog::certificate::{CHALLENGE_KEY, Challenge, ORDERED_PREFIX, PREFIX, VERSION};
 use catalog::hash::fnv_1a;
+use certs::sealing::SealError;
 use futures::FutureExt as _;
 use store_client::channel::Connection;
 use store_client::error::Error;
@@ -184,6 +185,7 @@ impl Term<'_> {
             directory: config.options.directory.clone(),
             ..Account::default()
         });
+        self.check_key()?;
         // New flags may have mended the cause, so only the CA's own wait is kept.
         self.account.retry_at = schedule::pause(&self.account, true, now());
         let mut upkeep_at = Instant::now();
@@ -192,6 +194,12 @@ impl Term<'_> {
                 self.read_folder().await;
                 self.announce_challenge().await?;
                 upkeep_at = Instant::now() + UPKEEP_INTERVAL;
+            }
+            if let Some(error) = self.view.unusable.take() {
+                tracing::warn!(
+                    hint = "restore the sealing key to keep them",
+                    "stored certificates are unusable, so their names are ordered again: {error}"
+                );
             }
             let wait = Box::pin(self.act()).await?;
             tokio::select! {
@@ -205,6 +213,33 @@ impl Term<'_> {
             while let Some(update) = feed.next().now_or_never() {
                 self.take(update)?;
             }
+        }
+    }
+
+    /// Fails if a running front end has the key that sealed the account, and this process has another. It would replace
+    /// every certificate with one that this front end cannot open.
+    fn check_key(&self) -> Result<(), Error> {
+        let opened = self
+            .account
+            .credentials
+            .as_ref()
+            .map(|sealed| self.context.config.key.open(sealed));
+        let Some(Err(SealError::OtherKey { sealed, own })) = opened else {
+            return Ok(());
+        };
+        let has_key = |one: &&FrontEnd| {
+            one.proxy
+                .authority
+                .as_ref()
+                .is_some_and(|pem| certs::authority::is_of_key(pem, &sealed))
+        };
+        match self.view.front_ends().iter().find(has_key) {
+            Some(one) => Err(Error::failed(format!(
+                "it has the sealing key {own}, and {} has {sealed}",
+                one.name
+            ))
+            .hint("give all front ends the same --sealing-key")),
+            None => Ok(()),
         }
     }
 

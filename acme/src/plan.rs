@@ -97,6 +97,10 @@ impl State {
             forget: self.obsolete(running, now),
             ..Plan::default()
         };
+        // Nothing is due during a pause, which must not end the reasons and have them reported again.
+        if schedule::pause(account, false, now) > now {
+            plan.held_back.clone_from(&account.held_back);
+        }
         let mut usage = self.usage(running, now);
         let (unused, mut due) = (Order::default(), Vec::new());
         for name in self

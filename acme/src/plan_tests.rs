@@ -192,6 +192,10 @@ fn a_wrong_clock_or_window_does_not_exceed_five_certificates_a_week() {
         world.run(60 * DAY);
         assert!(most_within(&world.issued[SHOP], WEEK) <= 5, "{skew}");
         assert_eq!(world.state.orders[SHOP].error.is_some(), skew != 0);
+        assert!(skew == 0 || most_within(&world.issued[SHOP], DAY) == 1);
+        world.skew = 0;
+        world.run(HOUR);
+        assert_eq!(world.state.orders[SHOP].error, None);
     }
 }
 
@@ -314,5 +318,15 @@ fn a_covered_name_is_ordered_only_when_its_cover_is_due_or_fails() {
         world.run(10);
         assert_eq!(Vec::from_iter(world.issued.keys()), [expected]);
         assert_eq!(world.account.held_back.is_empty(), has_dns);
+    }
+}
+
+#[test]
+fn a_name_that_has_lost_its_second_certificate_is_ordered_at_once() {
+    let mut world = World::new(90 * DAY, &[SHOP]);
+    for count in 1..=3 {
+        world.state.own.clear();
+        world.run(1);
+        assert_eq!(world.issued[SHOP].len(), count);
     }
 }

@@ -47,6 +47,11 @@ impl Validity {
         (self.not_after - self.not_before).max(1)
     }
 
+    /// A CA's clock may be a little ahead.
+    fn is_plausible(self, now: i64) -> bool {
+        (self.not_before - HOUR..=self.not_after).contains(&now)
+    }
+
     /// The renewal time without a window from the CA. Names that were ordered together spread over 2 % of the lifetime.
     pub(crate) fn renewal(self, name: &str) -> i64 {
         let lifetime = self.lifetime();
@@ -93,7 +98,8 @@ pub(crate) fn next(order: &Order, facts: Facts<'_>, now: i64) -> (Step, i64) {
         return (step, allowed);
     }
     let recent = within(&order.issued_at, WEEK, now);
-    let lifetime = facts.own.map_or(WEEK, Validity::lifetime);
+    // A name that has lost its certificate does not rest.
+    let lifetime = facts.own.map_or(0, Validity::lifetime);
     let rested = recent.last().map_or(0, |last| {
         last + nth(&RENEWAL_GAPS, recent.len()).min(lifetime / 3)
     });
@@ -150,13 +156,13 @@ pub(crate) fn record_start(order: &mut Order, sealed_key: String, now: i64) {
 }
 
 pub(crate) fn record_certificate(order: &mut Order, validity: Validity, now: i64) {
-    // A CA's clock may be a little ahead.
-    let is_plausible = (validity.not_before - HOUR..=validity.not_after).contains(&now);
+    let is_plausible = validity.is_plausible(now);
     push(&mut order.issued_at, now);
     *order = Order {
         version: order.version,
         directory: std::mem::take(&mut order.directory),
         issued_at: std::mem::take(&mut order.issued_at),
+        retry_at: if is_plausible { 0 } else { now + DAY },
         error: (!is_plausible).then(|| {
             "the clock of the ordering host is wrong: by it, the new certificate is not valid"
                 .to_owned()
@@ -194,6 +200,10 @@ pub(crate) fn record_window(
     let latest = own.not_after - own.lifetime() / 10;
     order.renew_at = chosen.filter(|time| *time <= latest).or(order.renew_at);
     order.ask_at = now + wait.clamp(MINUTE, DAY);
+    // A wrong clock has been corrected.
+    if order.failures == 0 && own.is_plausible(now) {
+        (order.error, order.retry_at) = (None, 0);
+    }
 }
 
 /// Orders that run together fail together, which counts once.

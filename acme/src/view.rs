@@ -7,6 +7,7 @@ use catalog::certificate::order::{ORDER_PREFIX, Order, REQUEST_PREFIX};
 use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, Stored};
 use catalog::record::Record;
 use catalog::route::{Claim, Table};
+use certs::sealing::SealError;
 use certs::{Leaf, SealingKey};
 use store_client::mirror::KeyState;
 
@@ -33,6 +34,8 @@ pub(crate) struct View<'a> {
     front_ends: BTreeMap<String, Vec<FrontEnd>>,
     /// The certificates from this CA, by name.
     own: BTreeMap<String, Leaf>,
+    /// Why the last unusable certificate is, until that is reported.
+    pub(crate) unusable: Option<SealError>,
     are_names_stale: bool,
     are_others_stale: bool,
 }
@@ -48,6 +51,7 @@ impl<'a> View<'a> {
             files: Vec::new(),
             front_ends: BTreeMap::new(),
             own: BTreeMap::new(),
+            unusable: None,
             are_names_stale: false,
             are_others_stale: false,
         }
@@ -90,7 +94,7 @@ impl<'a> View<'a> {
         let usable = stored.and_then(|stored| match self.scope.key.open(&stored.key) {
             Ok(_) => Leaf::from_pem(&stored.chain),
             Err(error) => {
-                tracing::warn!("{key} is unusable, so its names are ordered again: {error}");
+                self.unusable = Some(error);
                 None
             }
         });
@@ -129,7 +133,7 @@ impl<'a> View<'a> {
         if std::mem::take(&mut self.are_others_stale) {
             self.state.others.clear();
             let all = self.stored.values().chain(&self.files);
-            for leaf in all.filter(|leaf| leaf.not_before <= now && !leaf.is_from_staging()) {
+            for leaf in all.filter(|leaf| leaf.not_before <= now && leaf.may_be_trusted()) {
                 for name in &leaf.names {
                     let until = self.state.others.entry(name.clone()).or_default();
                     *until = validity(leaf).renewal(name).max(*until);

@@ -25,6 +25,10 @@ pub const VERSION: u32 = 1;
 /// The value of a route's `certificate` option that orders nothing.
 pub const NONE: &str = "none";
 
+/// What to do for a route that requires TLS and has no certificate.
+pub const NO_CERTIFICATE_HINT: &str = "get one with --acme, --private-domains or `muster certs import`, which need an HTTPS port; \
+                                       or set muster.route.tls=optional, or --trusted-proxies behind a proxy that ends TLS";
+
 /// The domains that muster's own CA serves by default.
 pub const PRIVATE_DOMAINS: [&str; 4] = ["localhost", "internal", "test", "home.arpa"];
 

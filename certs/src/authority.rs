@@ -70,6 +70,13 @@ pub fn certificate(key: &SealingKey, further: &[String]) -> Result<String, SignE
     Ok(pem::encode(pem::CERTIFICATE, signed.map_err(failed)?.der()))
 }
 
+/// Whether a local CA's certificate belongs to the sealing key with this id.
+#[must_use]
+pub fn is_of_key(pem: &str, id: &str) -> bool {
+    crate::leaf::Leaf::from_pem(pem)
+        .is_some_and(|authority| authority.issuer == format!("{LOCAL_ISSUER} {id}"))
+}
+
 /// Signs leaves. They all have one key, which is not the CA's.
 pub(crate) struct Authority {
     issuer: Issuer<'static, Key>,

@@ -23,8 +23,8 @@ impl<'a> Index<'a> {
         index
     }
 
-    /// For each kind of key, the bundle that is valid at `now` and lasts longest; ECDSA first. One from a staging CA comes
-    /// after all others. If none is valid, the one that ends last: a client's clock may be right where ours is wrong.
+    /// For each kind of key, the bundle that is valid at `now` and lasts longest; ECDSA first. One that no client trusts
+    /// comes after all others. If none is valid, the one that ends last: a client's clock may be right where ours is wrong.
     #[must_use]
     pub fn choose(&self, host: &str, now: i64) -> Vec<&'a Bundle> {
         let names = names_for(host);
@@ -33,7 +33,7 @@ impl<'a> Index<'a> {
             .rev()
             .filter_map(|name| self.by_name.get(name.as_str()))
             .flatten();
-        let class = |one: &Bundle| (one.leaf.is_valid_at(now), !one.leaf.is_from_staging());
+        let class = |one: &Bundle| (one.leaf.is_valid_at(now), one.leaf.may_be_trusted());
         let mut ranked: Vec<&Bundle> = covering.copied().collect();
         ranked.sort_by_key(|one| (class(one), one.leaf.not_after));
         let Some(&best) = ranked.last() else {

@@ -205,6 +205,10 @@ fn an_unusable_file_is_named_with_its_cause_and_the_others_are_read() {
         "req -x509 -nodes -newkey rsa:1024 -subj /CN=weak.test -keyout weak.key -out weak.crt",
         "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-521 -subj /CN=large.test -keyout large.key -out large.crt",
         "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=java.test -keyout java.tmp -out java.crt",
+        "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:secp256k1 -subj /CN=odd.test -keyout odd.key -out odd.crt",
+        "req -x509 -key good.key -subj /CN=client.test -addext extendedKeyUsage=clientAuth -out client.crt",
+        "req -x509 -key good.key -subj /CN=old.test -sha1 -CA large.crt -CAkey large.key -out sha1.crt",
+        "req -x509 -key good.key -subj /CN=shop.example.com -days 36500 -out placeholder.crt",
         "ec -no_public -in java.tmp -out java.tmp2",
         "pkcs8 -topk8 -nocrypt -in java.tmp2 -out java.key",
         "pkey -in good.key -aes128 -passout pass:secret -out encrypted.key",
@@ -220,8 +224,16 @@ fn an_unusable_file_is_named_with_its_cause_and_the_others_are_read() {
             .map(|bundle| bundle.leaf.names.concat()),
     );
     names.sort();
-    assert_eq!(names, ["java.test", "large.test", HOST]);
+    assert_eq!(names, ["java.test", "large.test", HOST, HOST]);
+    let chosen = Index::new(&found.bundles).choose(HOST, NOW);
+    assert_eq!(
+        chosen[0].leaf.issuer, "R11",
+        "not the self-signed one that lasts longer"
+    );
     let expected = [
+        ("client.crt", "not for servers"),
+        ("odd.crt", "curve"),
+        ("sha1.crt", "SHA-1"),
         ("cut.pem", "cut off"),
         ("empty.pem", "no certificate or key"),
         ("encrypted.key", "encrypted"),

@@ -47,7 +47,7 @@ pub struct Leaf {
     pub is_authority: bool,
     /// The content of `subjectPublicKey`.
     pub(crate) public_key: Vec<u8>,
-    /// Why a proxy refuses it.
+    /// Why a proxy or its clients refuse it.
     pub(crate) weakness: Option<String>,
     subject: Party,
     signer: Party,
@@ -141,11 +141,13 @@ impl Leaf {
         (self.not_before..=self.not_after).contains(&now)
     }
 
+    /// Whether clients may trust its issuer: it is neither self-signed nor from a staging CA.
     #[must_use]
-    pub fn is_from_staging(&self) -> bool {
-        STAGING_ISSUERS
+    pub fn may_be_trusted(&self) -> bool {
+        !STAGING_ISSUERS
             .iter()
             .any(|mark| self.issuer.starts_with(mark))
+            && !self.is_issued_by(self)
     }
 
     /// The domains that a CA is limited to. `None` if it may also sign for other names or for addresses.
@@ -193,10 +195,32 @@ fn weakness(parsed: &X509Certificate<'_>) -> Option<String> {
             "its RSA key has {bits} bits, and proxies need {RSA_BITS_MIN}"
         ));
     }
+    let algorithm = &parsed.public_key().algorithm;
+    let curve = algorithm
+        .parameters
+        .as_ref()
+        .and_then(|one| one.as_oid().ok());
+    let curves = [
+        oid::OID_EC_P256,
+        oid::OID_NIST_EC_P384,
+        oid::OID_NIST_EC_P521,
+    ];
+    if algorithm.algorithm == oid::OID_KEY_TYPE_EC_PUBLIC_KEY
+        && !curve.is_some_and(|curve| curves.contains(&curve))
+    {
+        return Some("its curve is not P-256, P-384 or P-521, so clients refuse it".to_owned());
+    }
+    if let Ok(Some(usage)) = parsed.extended_key_usage()
+        && !(usage.value.server_auth || usage.value.any)
+    {
+        return Some("it is not for servers".to_owned());
+    }
+    // The last one is ECDSA with SHA-1.
     let weak = [
         oid::OID_PKCS1_MD5WITHRSAENC,
         oid::OID_PKCS1_SHA1WITHRSA,
         oid::OID_SHA1_WITH_RSA,
+        x509_parser::der_parser::oid!(1.2.840.10045.4.1),
     ];
     (parsed.subject() != parsed.issuer() && weak.contains(&parsed.signature_algorithm.algorithm))
         .then(|| "it is signed with MD5 or SHA-1, which proxies refuse".to_owned())

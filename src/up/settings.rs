@@ -86,6 +86,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FOLDER", default_value = CONFDIR_DEFAULT)]
     pub(crate) confdir: PathBuf,
 
+    /// Serve confd's /metrics, /readyz and /status on this address; they include the proxy's certificates
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) confd_listen: Option<String>,
+
     /// Run a proxy for the routes in container labels: nginx or haproxy [with no name: whichever is installed]; implies
     /// --internal unless --ip is given
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "any")]
@@ -414,6 +418,7 @@ fn confd(
     let flags = confd::Args {
         connection: connection.clone(),
         confdir: Some(args.confdir.clone()),
+        listen: args.confd_listen.clone(),
         state_dir: Some(data_dir.join("confd")),
         certificates: args.certificates.clone(),
         ..confd::Args::default()

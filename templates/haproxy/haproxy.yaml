@@ -2,7 +2,7 @@
 src: haproxy.cfg.tera
 dest: /etc/haproxy/haproxy.cfg
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # One address or several. Remove the second on a host without IPv6.
   listen: ["*:80", "[::]:80"]

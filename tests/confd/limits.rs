@@ -39,7 +39,7 @@ fn a_newer_key_ends_an_endless_render_and_other_resources_go_on() {
     let all_become = |text| {
         names
             .iter()
-            .for_each(|name| fixture.confdir.becomes(name, text))
+            .for_each(|name| fixture.confdir.becomes(name, text));
     };
     all_become("1");
     fixture.put("/n", "90000");

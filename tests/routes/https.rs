@@ -47,10 +47,11 @@ impl Issuer {
         self.authority.issue_for(name, &[host], -DAY..3 * DAY)
     }
 
-    /// A self-signed one. `kind` is the value of openssl's `-newkey`, with its options.
+    /// One from a CA of its own. `kind` is the value of openssl's `-newkey`, with its options.
     fn with_key(&self, name: &str, host: &str, kind: &str) -> Pair {
         let script = format!(
-            "openssl req -x509 -nodes -days 99 -newkey {kind} -subj /CN={name} \
+            "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=other -keyout other.tmp -out other.ca && \
+             openssl req -x509 -CA other.ca -CAkey other.tmp -nodes -days 99 -newkey {kind} -subj /CN={name} \
              -addext subjectAltName=DNS:{host} -keyout {name}.key -out {name}.pem"
         );
         let mut command = Command::new("sh");

@@ -27,7 +27,7 @@ const EXCEPTION_BYTES_MAX: usize = 800;
 pub struct Place<'a> {
     pub path: &'a str,
     pub exact: bool,
-    /// Whether its route has a password or is closed.
+    /// Whether its route has a password, is closed, or requires TLS where others do not.
     pub is_protected: bool,
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ANY_HOST, Route};
+use super::{ANY_HOST, Route, Tls};
 use crate::record::{Container, Record};
 
 /// A record, and when its key was created.
@@ -25,7 +25,8 @@ pub struct Table<'a> {
 /// A route with the service that owns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServedRoute<'a> {
-    /// The route with the options of its newest instance; instances with more kinds of protection come first.
+    /// The route with the options of its newest instance; instances with more kinds of protection come first, and then
+    /// those that require TLS.
     pub route: &'a Route,
     /// Name of the service.
     pub service: &'a str,
@@ -114,10 +115,13 @@ impl<'a> Table<'a> {
                     record: claim.record,
                     reason: conflict_reason(service),
                 }));
-            let latest = own
-                .iter()
-                .map(|(_, route)| *route)
-                .max_by_key(|route| (route.protection(), route.options.protections().count()));
+            let latest = own.iter().map(|(_, route)| *route).max_by_key(|route| {
+                (
+                    route.protection(),
+                    route.options.protections().count(),
+                    route.options.tls == Tls::Required,
+                )
+            });
             // One kind of protection does not stand in for another, or for the one that closed an instance.
             let is_served = |route: &Route| {
                 latest.is_some_and(|latest| latest.options.has_protections_of(&route.options))

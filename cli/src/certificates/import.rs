@@ -102,7 +102,7 @@ fn store_key(leaf: &Leaf) -> String {
     )
 }
 
-/// Refuses a key that no front end has. A local CA's name ends in the id of its sealing key.
+/// Refuses a key that no front end has.
 fn sealing_key(survey: &Survey, given: Option<PathBuf>) -> Result<SealingKey, Failure> {
     const HINT: &str = "name the front ends' sealing key with --sealing-key; `muster up` keeps it in its data folder";
     let file = given.unwrap_or_else(|| {
@@ -113,9 +113,7 @@ fn sealing_key(survey: &Survey, given: Option<PathBuf>) -> Result<SealingKey, Fa
     let key =
         SealingKey::read(&file).map_err(|error| Failure::error(agent::chain(&error)).hint(HINT))?;
     let authorities = survey.authorities();
-    let has_key = |pem: &&str| {
-        Leaf::from_pem(pem).is_some_and(|authority| authority.issuer.ends_with(key.id()))
-    };
+    let has_key = |pem: &&str| certs::authority::is_of_key(pem, key.id());
     if !authorities.is_empty() && !authorities.keys().any(has_key) {
         return Err(Failure::error(format!(
             "no front end has the sealing key {}",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::certificate::order::{Account, Order};
-use catalog::certificate::{ORDERED_PREFIX, names_for};
+use catalog::certificate::{NO_CERTIFICATE_HINT, ORDERED_PREFIX, names_for};
 use catalog::timestamp::format_millis;
 use certs::Leaf;
 use certs::authority::LOCAL_ISSUER;
@@ -18,12 +18,16 @@ const OVERDUE_DIVISOR: i64 = 4;
 pub(crate) struct Facts {
     /// The hosts of the routes. One that ACME orders for has its service.
     pub(crate) hosts: BTreeMap<String, Option<String>>,
+    /// The hosts with a route that requires TLS.
+    pub(crate) required: BTreeSet<String>,
     /// By key in the store.
     pub(crate) stored: BTreeMap<String, Leaf>,
     /// By name; empty unless ACME is in use.
     pub(crate) orders: BTreeMap<String, Order>,
     /// Present while an orderer runs.
     pub(crate) account: Option<Account>,
+    /// Whether muster runs a proxy, whose certificates are thus known.
+    pub(crate) has_built_in: bool,
     /// The front ends that accept HTTPS.
     pub(crate) front_ends: BTreeSet<String>,
     /// For each host, the certificate for it that each front end presented.
@@ -33,7 +37,7 @@ pub(crate) struct Facts {
 #[derive(Debug, Default)]
 pub(crate) struct Row {
     pub(crate) name: String,
-    /// `acme`, `imported`, `file` or `local`.
+    /// `acme`, `imported`, `file`, `local` or `none`.
     source: &'static str,
     leaf: Option<Leaf>,
     front_ends: BTreeSet<String>,
@@ -116,6 +120,14 @@ impl Facts {
                     });
                 }
             }
+            if self.required.contains(host) && self.has_built_in && !is_covered && !is_awaited {
+                others.entry((host, &[])).or_insert_with(|| Row {
+                    name: host.clone(),
+                    source: "none",
+                    is_routed: true,
+                    ..Row::default()
+                });
+            }
             // Without a front end that we can ask, every certificate for the host counts as in use.
             if seen.is_none() || !without.is_empty() {
                 for name in names {
@@ -165,6 +177,12 @@ impl Facts {
             ))
         };
         let ending = || match row.source {
+            "none" => Some(format!(
+                "its route requires TLS, and it has no certificate; {NO_CERTIFICATE_HINT}"
+            )),
+            _ if row.leaf.as_ref().is_some_and(|leaf| leaf.not_before > now) => {
+                Some("it is not valid yet".to_owned())
+            }
             _ if !is_overdue => None,
             _ if row.has_expired => Some("it has expired".to_owned()),
             "acme" if self.account.is_none() => {

@@ -9,7 +9,7 @@ use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
 use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed};
 use catalog::record::Record;
-use catalog::route::{ANY_HOST, Claim, Table};
+use catalog::route::{ANY_HOST, Claim, Table, Tls};
 use certs::Leaf;
 use futures::StreamExt as _;
 use store_client::dial::reachable;
@@ -76,6 +76,7 @@ impl Survey {
                 .filter_map(|pem| Leaf::from_pem(pem)?.permitted_domains())
                 .flatten(),
         );
+        survey.facts.has_built_in = survey.front_ends.iter().any(|one| one.proxy.http.is_some());
         let records = list(link, &registry).await?;
         let records = records
             .iter()
@@ -90,6 +91,9 @@ impl Survey {
             .iter()
             .filter(|served| served.route.host != ANY_HOST)
         {
+            if served.route.options.tls == Tls::Required {
+                survey.facts.required.insert(served.route.host.clone());
+            }
             let service = survey
                 .facts
                 .hosts

@@ -205,7 +205,18 @@ impl Claims {
         self.close_restricted();
         let mut routes: BTreeMap<Port, Vec<Route>> = BTreeMap::new();
         for claim in std::mem::take(&mut self.claims) {
-            let Claim { route, port, label } = claim;
+            let Claim {
+                mut route,
+                port,
+                label,
+            } = claim;
+            // A wildcard certificate is also valid for hosts that the container may not claim.
+            route.options.certificate.take_if(|name| {
+                name.starts_with('*')
+                    && allowed.is_some_and(|allowed| {
+                        !Route::new(name, "/").is_ok_and(|all| allowed.covers(&all))
+                    })
+            });
             let found = match allowed.is_none_or(|allowed| allowed.covers(&route)) {
                 true => port.select(registered),
                 false => Err("--routes of the agent does not allow it".to_owned()),

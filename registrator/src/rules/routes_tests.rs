@@ -713,3 +713,25 @@ fn tls_and_headers_from_labels_of_each_kind() {
         }
     }
 }
+
+#[test]
+fn the_routes_flag_limits_wildcard_certificates() {
+    for (allowed, expected) in [
+        ("one.example.com", None),
+        ("*.example.com", Some("*.example.com")),
+    ] {
+        let labels = [
+            ("muster.route", "one.example.com"),
+            ("muster.route.certificate", "*.example.com"),
+        ];
+        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let port = RegisteredPort {
+            name: None,
+            port: Port::parse("80").unwrap(),
+        };
+        let allowed = AllowedRoutes::parse(allowed).unwrap();
+        let routes = Claims::new(&labels.into(), &[]).assign(&[port], Some(&allowed));
+        let route = routes.values().flatten().next().unwrap();
+        assert_eq!(route.options.certificate.as_deref(), expected);
+    }
+}

@@ -174,6 +174,77 @@ fn certificates_are_ordered_again_after_the_sealing_key_is_lost() {
     host.row(SHOP, |row| {
         row["source"] == "acme" && row["front_ends"] != json!([])
     });
-    assert_eq!(host.running().lines_with("its names are ordered again"), 1);
+    assert_eq!(
+        host.running().lines_with("their names are ordered again"),
+        1
+    );
     assert_eq!(host.pebble.counts(), (2, 2));
+}
+
+#[test]
+fn a_process_with_another_sealing_key_than_a_front_end_orders_nothing() {
+    let mut host = Host::started(&json!({}), &[]);
+    claim(&host.store, "shop", &[SHOP]);
+    host.serves(SHOP);
+    host.start(&mut host.command());
+    let first = host.row(SHOP, |row| row["front_ends"] != json!([]));
+    std::fs::write(host.folder.path().join("sealing.key"), "9".repeat(64)).unwrap();
+    let flags = acme_flags(&host.pebble, &host.pebble.directory());
+    let mut odd = part(host.folder.path(), "odd", &host.store, &flags);
+    odd.0.wait_line(
+        "orders no certificates for now: it has the sealing key",
+        wait::LONG,
+    );
+    assert_eq!(
+        (host.row(SHOP, |_| true), host.pebble.counts()),
+        (first, (1, 1))
+    );
+}
+
+#[test]
+fn a_route_that_requires_tls_is_reported_without_a_certificate_and_never_served_in_the_clear() {
+    let mut host = Host::prepare(Release::Distribution, &json!({}));
+    let metrics = super::local();
+    host.start(host.command().arg(format!("--confd-listen={metrics}")));
+    let (port, required) = (super::echo::service("shop"), json!({"tls": "required"}));
+    let routes = [
+        json!({"host": SHOP, "options": required}),
+        json!({"host": "a.test", "path": "/admin", "options": required}),
+        json!({"host": "a.test"}),
+    ];
+    super::echo::put(&host.store, ("shop", "old"), port, &routes);
+    super::echo::put(
+        &host.store,
+        ("shop", "recent"),
+        port,
+        &[json!({"host": SHOP}), json!({"host": "last.test"})],
+    );
+    host.row("last.test", |row| row["source"] == "local");
+    host.problem(SHOP, "its route requires TLS, and it has no certificate");
+    assert_eq!(
+        host.running()
+            .lines_with("requires TLS and has no certificate"),
+        1
+    );
+    for (name, path, status) in [
+        (SHOP, "/", 301),
+        ("a.test", "/", 200),
+        ("a.test", "/admin", 301),
+        ("a.test", "/ADMIN", 400),
+        ("a.test", "/;x/admin", 400),
+    ] {
+        assert_eq!(
+            http::get_from(host.http, name, path).unwrap().status,
+            status,
+            "{name}{path}"
+        );
+    }
+    super::commands::import(&host, SHOP);
+    wait::until("the metric", wait::LONG, || {
+        let page = http::get(metrics, "/metrics")?.body;
+        let is_it = |line: &str| {
+            line.starts_with("confd_certificate_lifetime_left_ratio") && line.contains(SHOP)
+        };
+        page.lines().any(is_it).then_some(()).ok_or(page)
+    });
 }

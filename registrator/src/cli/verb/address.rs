@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::agent::{FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
-use catalog::certificate::{CHALLENGE_KEY, covers, names_for};
+use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
@@ -302,7 +302,7 @@ async fn response(
             return trace.fail(
                 "certificate",
                 "the route requires TLS, and its host has no certificate",
-                "order one with --acme EMAIL, or add one with `muster certs import`",
+                NO_CERTIFICATE_HINT,
             );
         }
         None => {

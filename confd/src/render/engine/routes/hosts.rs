@@ -89,6 +89,12 @@ pub(super) fn add_certified_hosts(
 
 /// Gives the first route of each host whose requests are divided by path the rules that keep that division safe.
 pub(super) fn add_path_rules(all: &mut [TemplateRoute]) {
+    // Another spelling of a path that requires TLS must not reach a route that does not.
+    let plain = all.iter().filter(|route| route.fields["tls"] != "required");
+    let plain = BTreeSet::from_iter(plain.map(|route| route.text("host")));
+    let patterns = Vec::from_iter(plain.iter().filter(|host| is_pattern(host)));
+    let has_plain =
+        |host: &str| plain.contains(host) || patterns.iter().any(|one| covers(one, host));
     let mut hosts: BTreeMap<&str, (usize, Vec<Place<'_>>)> = BTreeMap::new();
     for (at, TemplateRoute { fields, .. }) in all.iter().enumerate() {
         let host = fields["host"].as_str().unwrap_or_default();
@@ -98,7 +104,9 @@ pub(super) fn add_path_rules(all: &mut [TemplateRoute]) {
             path: place["path"].as_str().unwrap_or_default(),
             exact: place["exact"] == true,
             // A lock does not say whether its route has a password.
-            is_protected: fields["protected"] == true || fields["held"] == true,
+            is_protected: fields["protected"] == true
+                || fields["held"] == true
+                || (fields["tls"] == "required" && has_plain(host)),
         }));
     }
     let divided = hosts

@@ -122,6 +122,9 @@ impl<'a> Https<'a> {
         }
         let folder = self.setup.map_or("", |setup| setup.folder);
         self.set_fields(all, &choices, folder);
+        if let Some(setup) = self.setup {
+            note_uncertified(reader, all, setup);
+        }
         let default = match self.given.first() {
             Some(first) => Some(Choice::Given(&first.file)),
             None => most_used(&choices),
@@ -192,6 +195,25 @@ impl<'a> Https<'a> {
                 route.fields["thumbprint"] = thumbprint.as_str().into();
             }
         }
+    }
+}
+
+/// Names the hosts that require TLS, and that neither have a certificate nor get one by ACME.
+fn note_uncertified(reader: &mut Reader, all: &[TemplateRoute], setup: Setup<'_>) {
+    let is_local =
+        |host| setup.format.is_some() && is_private(host, setup.supply.private_domains());
+    let bare = all.iter().filter(|route| {
+        let fields = &route.fields;
+        fields["tls"] == "required"
+            && fields["certificate"].is_null()
+            && fields["thumbprint"].is_null()
+            && !is_local(route.text("host"))
+    });
+    for host in BTreeSet::from_iter(bare.map(|route| route.text("host"))) {
+        reader.note(format!(
+            "{host} requires TLS and has no certificate; {}",
+            certificate::NO_CERTIFICATE_HINT
+        ));
     }
 }
 
