@@ -121,6 +121,10 @@ fn register(tera: &mut Tera, sites: usize) {
     };
     hook(tera, "__step".to_owned(), step);
     hook(tera, "__write".to_owned(), write);
+    hook(tera, "__release".to_owned(), |account, value| {
+        account.release(value.as_str().map_or(0, str::len));
+        Ok(())
+    });
     tera.register_filter("__written", move |value: &Value, _: Kwargs, _: &State| {
         charge(|account| write(account, value))?;
         TeraResult::Ok("")

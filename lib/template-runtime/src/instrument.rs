@@ -148,7 +148,9 @@ impl Scanner {
             }
         }
         if text_bytes > 0 && self.counts_writes() {
-            self.insert(source.len(), format!("{{{{{text_bytes}|__text}}}}"));
+            // A last `{` would join the hook's braces.
+            let end = source.strip_suffix('{').unwrap_or(source).len();
+            self.insert(end, format!("{{{{{text_bytes}|__text}}}}"));
         }
         // The sort is stable, so insertions at one offset keep their order.
         self.insertions.sort_by_key(|(at, _)| *at);
@@ -219,6 +221,7 @@ impl Scanner {
             "set" | "set_global" => {
                 self.captures += 1;
                 self.expression(tag);
+                self.insert(end, "|__release ");
                 self.keep(end);
             }
             "filter" => {

@@ -84,6 +84,11 @@ impl Account {
         self.check_output(self.captured_bytes)
     }
 
+    /// A `set` block has ended, so its text now counts as a value.
+    pub(crate) const fn release(&mut self, bytes: usize) {
+        self.captured_bytes = self.captured_bytes.saturating_sub(bytes);
+    }
+
     pub(crate) fn check_value(&self, size: Size) -> Result<(), Exceeded> {
         if size.depth() > DEPTH_MAX {
             return Err(Exceeded::Depth);

@@ -186,3 +186,9 @@ fn the_deepest_allowed_nesting_fits_a_thread_s_stack_and_more_is_refused() {
     render_tera(&elifs(999)).0.unwrap();
     assert!(crate::check_nesting(&elifs(1_000)).is_err());
 }
+
+#[test]
+fn the_text_of_a_finished_set_block_no_longer_counts_as_output() {
+    let source = "{% for i in range(end=40) %}{% set a %}{{ big }}{% endset %}{% endfor %}ok";
+    assert_eq!(render_tera(source).0.unwrap(), b"ok");
+}

@@ -21,8 +21,8 @@ impl KeyValue {
     }
 }
 
-/// Sums the pairs in the response to a transaction, for its larger branch. Includes pairs that a sort or filter later
-/// removes, because they are loaded first. Ignores the transaction's own writes.
+/// Sums the pairs in the response to a transaction, for its larger branch. A pair that a sort or filter later
+/// removes is loaded first, but shares its value with the store. Ignores the transaction's own writes.
 #[derive(Debug)]
 pub(crate) struct Estimate {
     began: Readable,
@@ -32,8 +32,42 @@ pub(crate) struct Estimate {
     bytes: u64,
     /// Last first.
     tasks: Vec<Task>,
-    /// The range in progress, and how many of its pairs may still be loaded.
-    running: Option<(Walk, usize)>,
+    running: Option<Box<Running>>,
+}
+
+/// The range in progress.
+#[derive(Debug)]
+struct Running {
+    walk: Walk,
+    range: RangeRequest,
+    /// How many of its pairs may still be loaded.
+    left: usize,
+    values: Values,
+}
+
+/// The values that a range may return.
+#[derive(Debug, Default)]
+struct Values {
+    sum: u64,
+    largest: u64,
+}
+
+impl Values {
+    /// Returns by how much a loaded pair raises the estimate. A sort may keep any pairs up to the limit.
+    fn add(&mut self, range: &RangeRequest, kv: &KeyValue) -> u64 {
+        let kept = Some(range.limit).filter(|limit| *limit > 0);
+        let bound = |values: &Self| {
+            values
+                .sum
+                .min(values.largest.saturating_mul(kept.unwrap_or(u64::MAX)))
+        };
+        let (before, value) = (bound(self), kv.value.len() as u64);
+        if !range.keys_only && range.matches_filters(kv) {
+            self.sum += value;
+            self.largest = self.largest.max(value);
+        }
+        kv.weight() - value + bound(self) - before
+    }
 }
 
 #[derive(Debug)]
@@ -62,10 +96,16 @@ impl Estimate {
     /// Continues while `budget` lasts, and returns the sum once it is complete or has reached the limit.
     pub(crate) fn step(&mut self, keyspace: &Keyspace, budget: &mut usize) -> Option<u64> {
         loop {
-            if let Some((walk, left)) = &mut self.running {
+            if let Some(Running {
+                walk,
+                range,
+                left,
+                values,
+            }) = self.running.as_deref_mut()
+            {
                 let ended = walk.step(keyspace, budget, |kv| {
                     *left -= 1;
-                    self.bytes = self.bytes.saturating_add(kv.weight());
+                    self.bytes = self.bytes.saturating_add(values.add(range, &kv));
                     if *left == 0 || self.bytes >= self.limit {
                         ControlFlow::Break(())
                     } else {
@@ -115,7 +155,12 @@ impl Estimate {
         if pairs > 0 && self.began.check(range.revision).is_ok() {
             let mut walk = Walk::new(range.keys.clone(), range.revision_or(self.began.revision));
             walk.descends = range.descends();
-            self.running = Some((walk, pairs));
+            self.running = Some(Box::new(Running {
+                walk,
+                range,
+                left: pairs,
+                values: Values::default(),
+            }));
         }
     }
 

@@ -30,9 +30,10 @@ pub(crate) enum FollowUp {
 
 impl Member {
     pub(crate) fn apply(&mut self, now: Moment, committed: Vec<RaftEntry>, out: &mut Effects) {
-        if committed.is_empty() {
+        let Some(last) = committed.last() else {
             return;
-        }
+        };
+        self.backlog.handed = last.index;
         let mut entries = committed.into_iter();
         while self.backlog.is_empty()
             && let Some(entry) = entries.next()
@@ -45,8 +46,8 @@ impl Member {
                 self.capture(out);
             }
         }
-        if !entries.as_slice().is_empty() {
-            self.backlog.entries.extend(entries);
+        for entry in entries {
+            self.backlog.push(entry);
         }
         self.node.advance_apply_to(self.machine.applied().0);
     }

@@ -2,11 +2,14 @@
 //!
 //! Raft runs meanwhile, so heartbeats go on and the log grows. Reads of keys show the state before the command. Whatever
 //! needs the whole state waits for the end: snapshots, checks and linearizable reads. The turn in which the command ends
-//! applies nothing more, so that a series of such commands cannot starve them.
+//! applies nothing more, so that a series of such commands cannot starve them. A renewal waits only if one of the
+//! unapplied commands could change its result: clients give up on a lease whose renewals get no answer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use raft::eraftpb::Entry as RaftEntry;
+use raft::eraftpb::{Entry as RaftEntry, EntryType};
+use store_machine::command::Command;
+use store_machine::revision::LeaseId;
 use store_machine::steps::LongWrite;
 
 use crate::apply::FollowUp;
@@ -14,6 +17,7 @@ use crate::effects::Effects;
 use crate::input::Token;
 use crate::member::Member;
 use crate::moment::Moment;
+use crate::proposals;
 
 /// Budget spent on an entry that has waited: a put takes about a microsecond.
 const ENTRY_COST: usize = 16;
@@ -25,6 +29,11 @@ pub(crate) struct Backlog {
     pub(crate) entries: VecDeque<RaftEntry>,
     /// Budget spent in this turn.
     spent: usize,
+    /// The index of the last entry that raft has handed over.
+    pub(crate) handed: u64,
+    /// The leases that `entries` may revoke, and whether they may change a permission. Reset when they are all applied.
+    revoked: BTreeSet<LeaseId>,
+    changes_access: bool,
 }
 
 #[derive(Debug)]
@@ -35,6 +44,30 @@ struct Running {
 }
 
 impl Backlog {
+    /// Queues an entry behind the running command.
+    pub(crate) fn push(&mut self, entry: RaftEntry) {
+        if self.entries.is_empty() {
+            self.revoked.clear();
+            self.changes_access = false;
+        }
+        if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
+            let decoded = proposals::decode(entry.data.clone());
+            match decoded.as_ref().map(|(_, command)| command.without_actor()) {
+                Ok(Command::LeaseRevoke { id, .. }) => drop(self.revoked.insert(*id)),
+                Ok(Command::Auth(_)) | Err(_) => self.changes_access = true,
+                Ok(_) => {}
+            }
+        }
+        self.entries.push_back(entry);
+    }
+
+    /// Whether a command that is not fully applied could change the result of a renewal.
+    pub(crate) fn affects(&self, lease: LeaseId) -> bool {
+        let running = self.running.as_ref().map(|running| &running.follow_up);
+        matches!(running, Some(FollowUp::Revoked { id, .. }) if *id == lease)
+            || (!self.entries.is_empty() && (self.changes_access || self.revoked.contains(&lease)))
+    }
+
     /// Whether a command is partly applied.
     pub(crate) const fn is_running(&self) -> bool {
         self.running.is_some()

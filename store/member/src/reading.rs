@@ -51,7 +51,7 @@ impl Member {
     /// Serves the reads whose read index has been applied.
     pub(crate) fn serve_confirmed_reads(&mut self, now: Moment, out: &mut Effects) {
         if self.is_applying() {
-            return;
+            return self.serve_unaffected_renewals(now, out);
         }
         self.served = self.machine.applied().0;
         while let Some(reads) = self.reads.pop_readable(self.served) {
@@ -65,6 +65,26 @@ impl Member {
                     self.forwarding.add(token, read, waiting.deadline);
                 }
             }
+        }
+    }
+
+    /// Serves the confirmed renewals whose result the unapplied commands cannot change; see `backlog.rs`.
+    fn serve_unaffected_renewals(&mut self, now: Moment, out: &mut Effects) {
+        // Only a leader knows the time of a lease, and only once it has applied the grant.
+        if !self.is_leader() {
+            return;
+        }
+        let is_unaffected = |read: &Read| match read.without_actor() {
+            Read::KeepAlive(id) => {
+                self.expiry.remaining_ms(now, *id).is_some() && !self.backlog.affects(*id)
+            }
+            _ => false,
+        };
+        for waiting in self
+            .reads
+            .take_confirmed(self.backlog.handed, is_unaffected)
+        {
+            self.serve_read(now, waiting.requester, waiting.read, out);
         }
     }
 

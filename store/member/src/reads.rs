@@ -157,6 +157,21 @@ impl Reads {
         Some(reads)
     }
 
+    /// Removes and returns the confirmed reads that `is_ready` accepts, of those whose read index is at most `index`.
+    pub(crate) fn take_confirmed(
+        &mut self,
+        index: u64,
+        is_ready: impl Fn(&Read) -> bool,
+    ) -> Vec<PendingRead> {
+        let batches = self.confirmed.iter_mut().take_while(|(at, _)| *at <= index);
+        let mut taken = Vec::new();
+        for (_, reads) in batches {
+            taken.extend(reads.extract_if(.., |waiting| is_ready(&waiting.read)));
+        }
+        self.pending -= taken.len();
+        taken
+    }
+
     /// Cancels the round if the term or leader has changed or `retry_ms` has passed. Its reads join the next round.
     pub(crate) fn check(&mut self, now: Moment, term_and_leader: (u64, u64), retry_ms: u64) {
         let Some(mut round) = self.round.take_if(|round| {

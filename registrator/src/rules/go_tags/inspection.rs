@@ -47,6 +47,8 @@ pub(super) fn value(inspected: &Json) -> Value {
     ] {
         zero["NetworkSettings"][name] = bridge[name].as_str().unwrap_or_default().into();
     }
+    // A method in the original.
+    zero["State"]["StateString"] = inspected["State"]["Status"].clone();
     complete(&mut inspected, zero);
     convert("", &inspected)
 }

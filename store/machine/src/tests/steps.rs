@@ -52,7 +52,19 @@ fn size(machine: &Machine, txn: &TxnRequest) -> u64 {
             kvs.reverse();
         }
         let kvs = kvs.iter().take(range.walk_limit(false));
-        kvs.map(crate::reply::KeyValue::weight).sum()
+        let kept = kvs
+            .clone()
+            .filter(|kv| !range.keys_only && range.matches_filters(kv));
+        let values = kept.map(|kv| kv.value.len() as u64);
+        let limit = Some(range.limit).filter(|limit| *limit > 0);
+        let most = values
+            .clone()
+            .max()
+            .unwrap_or(0)
+            .saturating_mul(limit.unwrap_or(u64::MAX));
+        kvs.map(|kv| kv.weight() - kv.value.len() as u64)
+            .sum::<u64>()
+            + values.sum::<u64>().min(most)
     };
     let op = |op: &TxnOp| match op {
         TxnOp::Range(range) => loaded(range),

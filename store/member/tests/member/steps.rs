@@ -212,3 +212,41 @@ fn a_long_command_keeps_the_leader_and_a_renewed_lease() {
         assert_eq!(world.member(id).machine().running_checksum(), checksum);
     }
 }
+
+#[test]
+fn a_renewal_is_answered_during_a_long_command_unless_its_lease_is_being_revoked() {
+    let (mut world, leader) = filled(3);
+    let (kept, revoked) = (LeaseId(2), LeaseId(3));
+    for id in [kept, revoked] {
+        world.propose(
+            leader,
+            Command::LeaseGrant {
+                id,
+                ttl_seconds: 60,
+            },
+        );
+    }
+    world.run_until_idle();
+    let mut txn = comparison();
+    txn.success = vec![TxnOp::Delete(delete_all())];
+    let token = world.propose(leader, Command::Txn(txn));
+    world.propose(
+        leader,
+        Command::LeaseRevoke {
+            id: revoked,
+            term: 0,
+        },
+    );
+    for _ in 0..10 {
+        slow_turn(&mut world);
+    }
+    let [kept, revoked] = [kept, revoked]
+        .map(|id| world.read(leader, Read::KeepAlive(id), Consistency::Linearizable));
+    while world.outcome(kept).is_none() {
+        slow_turn(&mut world);
+    }
+    assert_eq!(world.outcome(kept), Some(&Ok(Body::KeepAlive(60))));
+    assert_eq!((world.outcome(token), world.outcome(revoked)), (None, None));
+    world.run_until_idle();
+    assert_eq!(world.outcome(revoked), Some(&Ok(Body::KeepAlive(0))));
+}

@@ -41,8 +41,8 @@ impl Stalls {
 pub(crate) enum Awaited {
     /// The client must send or read.
     Transfer,
-    /// The client must read a gRPC watch or its renewals. It is cut off only for the sake of waiting calls, because
-    /// etcd's Go client does not resume a watch that was reset.
+    /// The client must read a gRPC watch or its renewals. It is cut off only for the sake of waiting calls, and by closing
+    /// the connection: etcd's Go client resumes a watch after that, but not after a reset.
     Subscription,
     /// The client must read what the HTTP library has buffered for finished calls, which only closing the connection
     /// releases. That happens only for the sake of waiting calls, and after the stalled calls have been reset.

@@ -17,7 +17,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::task::unconstrained;
 
 use crate::clients::budget::Account;
-use crate::clients::stall::StallTimer;
+use crate::clients::stall::{Awaited, StallTimer};
 
 /// Rounds before the task yields to other connections. A request that is answered inline takes about four.
 const ROUNDS_MAX: usize = 8;
@@ -58,13 +58,15 @@ async fn until_stalled(stream: impl Future, account: Arc<Account>) -> Finished {
             awaited = offer;
         }
         match awaited {
-            _ if ended => Poll::Ready(()),
-            Some(awaited) => timer.poll(cx, &account, awaited).map(drop),
+            _ if ended => Poll::Ready(Finished::Stream),
+            Some(awaited) => timer.poll(cx, &account, awaited).map(|_| match awaited {
+                Awaited::Subscription => Finished::Connection,
+                Awaited::Transfer | Awaited::Buffered => Finished::Stream,
+            }),
             None => Poll::Pending,
         }
     })
-    .await;
-    Finished::Stream
+    .await
 }
 
 impl StreamExecutor {
