@@ -37,6 +37,8 @@ pub struct Unconfirmed {
     /// Whether the start is over, so that the store's records count as confirmed.
     is_settled: bool,
     is_cut_off: bool,
+    /// Whether confirmed records are checked too; see [`Unconfirmed::track`].
+    tracks_all: bool,
     records: BTreeMap<Vec<u8>, Entry>,
 }
 
@@ -84,6 +86,7 @@ impl Unconfirmed {
             has_rebooted,
             is_settled: false,
             is_cut_off: false,
+            tracks_all: false,
             records: BTreeMap::new(),
         }
     }
@@ -135,6 +138,19 @@ impl Unconfirmed {
         }
     }
 
+    /// Takes in the current keys, whose processes are checked from now on. A registrator that has stopped, or whose engine
+    /// or store hangs, looks like one that confirms them.
+    pub fn track<'a>(&mut self, keys: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
+        self.tracks_all = true;
+        for (key, value) in keys {
+            // Saves parsing the records of other hosts at every change.
+            let is_local = |text: &str| text.contains(&self.boots.boot);
+            if !self.records.contains_key(key) && str::from_utf8(value).is_ok_and(is_local) {
+                self.insert(key, value, false);
+            }
+        }
+    }
+
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.is_cut_off
@@ -153,7 +169,8 @@ impl Unconfirmed {
     /// Whether [`Self::check`] should run after [`CHECK_INTERVAL`].
     #[must_use]
     pub fn is_watching(&self) -> bool {
-        (self.is_cut_off || !self.is_settled) && self.records.values().any(|one| !one.has_ended)
+        (self.is_cut_off || !self.is_settled || self.tracks_all)
+            && self.records.values().any(|one| !one.has_ended)
     }
 
     /// Looks at the processes, and returns the keys that must be served with another value than before. `is_running`
@@ -173,7 +190,7 @@ impl Unconfirmed {
                 changes.push((key.clone(), entry.served()));
             }
         }
-        if self.is_settled && !self.is_cut_off {
+        if self.is_settled && !self.is_cut_off && !self.tracks_all {
             self.records.retain(|_, entry| entry.has_ended);
         }
         changes

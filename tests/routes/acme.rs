@@ -371,7 +371,12 @@ fn an_account_is_bound_to_an_external_one() {
     let mut host = Host::started(&settings, &[]);
     claim(&host.store, "shop", &[SHOP]);
     host.problem(SHOP, "the CA needs --acme-eab");
-    assert_eq!(http::get_from(host.http, SHOP, "/").unwrap().status, 200);
+    wait::until("plain HTTP", wait::LONG, || {
+        match http::get_from(host.http, SHOP, "/")?.status {
+            200 => Ok(()),
+            status => Err(status.to_string()),
+        }
+    });
     host.start(
         host.with_acme(&host.pebble.directory())
             .env("MUSTER_ACME_EAB", format!("kid-1:{HMAC}")),

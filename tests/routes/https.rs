@@ -50,7 +50,7 @@ impl Issuer {
     /// One from a CA of its own. `kind` is the value of openssl's `-newkey`, with its options.
     fn with_key(&self, name: &str, host: &str, kind: &str) -> Pair {
         let script = format!(
-            "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=other -keyout other.tmp -out other.ca && \
+            "openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=other -keyout other.tmp -out other.ca && \
              openssl req -x509 -CA other.ca -CAkey other.tmp -nodes -days 99 -newkey {kind} -subj /CN={name} \
              -addext subjectAltName=DNS:{host} -keyout {name}.key -out {name}.pem"
         );

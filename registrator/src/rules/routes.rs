@@ -281,6 +281,9 @@ impl Claims {
         }
         options.auth = options.auth.take().or_else(|| self.default_auth.clone());
         options::inherit(options, &self.defaults);
+        if let Some(reason) = options::narrow(options, &self.defaults.allow) {
+            options.auth = Some(Auth::closed(reason));
+        }
         // A proxy redirects before it asks for a password.
         if options.is_closed() {
             options.redirect = None;

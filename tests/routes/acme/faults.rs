@@ -233,11 +233,10 @@ fn a_route_that_requires_tls_is_reported_without_a_certificate_and_never_served_
         ("a.test", "/ADMIN", 400),
         ("a.test", "/;x/admin", 400),
     ] {
-        assert_eq!(
-            http::get_from(host.http, name, path).unwrap().status,
-            status,
-            "{name}{path}"
-        );
+        wait::until(&format!("{status} for {name}{path}"), wait::LONG, || {
+            let found = http::get_from(host.http, name, path)?.status;
+            (found == status).then_some(()).ok_or(found.to_string())
+        });
     }
     super::commands::import(&host, SHOP);
     wait::until("the metric", wait::LONG, || {

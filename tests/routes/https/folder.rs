@@ -10,8 +10,8 @@ use serde_json::json;
 use super::{DAY, Issuer, claim, read};
 use crate::routes::fronts::{Front, Kind};
 
-/// muster reads such a key, and OpenSSL refuses it as too small.
-const TINY: &str = "ec -pkeyopt ec_paramgen_curve:secp128r1";
+/// muster accepts such a certificate, and OpenSSL refuses its signature as too weak.
+const WEAK: &str = "ec -pkeyopt ec_paramgen_curve:P-256 -sha1 -sigopt rsa_padding_mode:pss";
 
 fn start(proxy: &'static str, hosts: &[&str]) -> Front {
     Front::start(Kind::BuiltIn(proxy), false, |endpoint| {
@@ -32,21 +32,21 @@ fn skips_bad_files(proxy: &'static str) {
     front.end();
     put(&folder.join("good.pem"), &issuer.ecdsa("good", good));
     put(
-        &folder.join("tiny.pem"),
-        &issuer.with_key("tiny", bad, TINY),
+        &folder.join("weak.pem"),
+        &issuer.with_key("weak", bad, WEAK),
     );
     let short = issuer.with_key("short", bad, "rsa:1024");
     put(&folder.join("short.pem"), &short);
     front.start_again();
     let logs = |front: &mut Front, text: &str| front.process.wait_line(text, wait::LONG);
     logs(&mut front, "short.pem: its RSA key has 1024 bits");
-    logs(&mut front, "tiny.pem for bad.example.com is left out");
+    logs(&mut front, "weak.pem for bad.example.com is left out");
     assert_eq!(front.presents(good, &[]), "good");
     let answer = front.curl("http://bad.example.com/", &[]);
     assert_eq!(answer.summary(), "web GET /");
 
     // A file that turns bad keeps its last good certificate.
-    put(&folder.join("good.pem"), &issuer.with_key("no", good, TINY));
+    put(&folder.join("good.pem"), &issuer.with_key("no", good, WEAK));
     logs(&mut front, "good.pem for good.example.com is left out");
     front.follows("one");
     assert_eq!(front.presents(good, &[]), "good");
@@ -59,7 +59,7 @@ fn skips_bad_files(proxy: &'static str) {
     logs(&mut front, "keeping the last certificates");
     front.follows("two");
     assert_eq!(front.presents(good, &[]), "renewed");
-    assert_eq!(front.lines_with("tiny.pem for"), 1);
+    assert_eq!(front.lines_with("weak.pem for"), 1);
 
     put(&folder.join("bad.pem"), &issuer.ecdsa("mended", bad));
     front.comes_to_present(bad, "mended");

@@ -174,3 +174,26 @@ fn without_the_engine_a_hidden_process_is_served_only_by_a_proxy_that_has_kept_s
         assert_eq!(first_status(&site, HOST), 503);
     }
 }
+
+#[test]
+fn a_container_that_ends_while_its_registrator_stands_still_is_not_served() {
+    let mut site = Site::new(Shape::Confd, "nginx");
+    site.run_container("gone");
+    site.start(&[]);
+    site.answers("gone.test", 200);
+    site.registrator.as_mut().expect("a registrator").kill();
+    site.end_container("gone");
+    site.answers("gone.test", 503);
+    // Not because its lease has ended.
+    let keys = site
+        .store
+        .as_ref()
+        .expect("a store")
+        .client()
+        .pairs("/services/");
+    assert!(
+        keys.expect("the records")
+            .iter()
+            .any(|(_, record)| record.contains("gone.test"))
+    );
+}

@@ -100,7 +100,10 @@ impl Saved {
             (None, Phase::Alone) => {}
             (None, _) => return None,
         }
-        self.check();
+        // Later, a change of keys does not wait for a look at every process.
+        if self.phase != Phase::Settled || self.checks_at <= Instant::now() {
+            self.check();
+        }
         self.stand_in.keys(live)
     }
 
@@ -124,6 +127,7 @@ impl Saved {
             self.phase = Phase::Listed(end.or(wait.map(|wait| now + wait)));
         }
         self.stand_in.follow(live, registered.is_some());
+        self.stand_in.local.track(live.values());
     }
 
     /// False while the registrator of this process cannot confirm records.

@@ -36,6 +36,8 @@ pub(crate) const ROUTE_LABELS: [&str; 18] = [
 pub(crate) const HEADER_LABELS: [&str; 2] = ["request-header.", "response-header."];
 /// The route labels that may protect a route.
 const PROTECTIONS: [&str; 4] = ["auth", "allow", "forward-auth", "policy"];
+/// What people write instead of `route` before a protection.
+const MISSPELLINGS: [&str; 5] = ["", "rout", "router", "routers", "routes"];
 
 /// Returns false if the labels disable all routes of the container.
 pub(super) fn read(labels: &Fields, definitions: &Definitions, found: &mut Claims) -> bool {
@@ -58,6 +60,11 @@ pub(super) fn read(labels: &Fields, definitions: &Definitions, found: &mut Claim
             && !labels.contains_key(&format!("{PREFIX}ports.{name}.route"))
         {
             found.defaults.auth = Some(found.closed(label, "its port has no route label"));
+        }
+        let (group, option) = key.split_once('.').unwrap_or(("", key));
+        if MISSPELLINGS.contains(&group) && PROTECTIONS.contains(&option) {
+            let reason = format!("it may be a misspelled {PREFIX}route.{option}");
+            found.defaults.auth = Some(found.closed(label, reason));
         }
         if key != "route" {
             continue;
@@ -117,6 +124,11 @@ fn claim(
         let mut route = match Route::parse(text) {
             Ok(route) => route,
             Err(reason) => {
+                let meant = nearest(text).filter(|_| effects.options.is_protected());
+                found.restricted.extend(meant.map(|route| Route {
+                    options: effects.options.clone(),
+                    ..route
+                }));
                 found.reject(label, format!("{text:?} {reason}"));
                 continue;
             }
@@ -148,6 +160,17 @@ fn claim(
     for route in all {
         found.claim(route, port.clone(), label);
     }
+}
+
+/// A route that covers what an invalid one may mean; `None` if its host is invalid.
+fn nearest(text: &str) -> Option<Route> {
+    let text = text.trim().trim_matches(['"', '\'', '`']);
+    let text = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    let host = host.split(':').next()?;
+    let mut starts = (2..=path.len()).rev().filter_map(|end| path.get(..end));
+    let longest = starts.find_map(|start| Route::new(host, start.trim_end_matches('/')).ok());
+    longest.or_else(|| Route::new(host, "/").ok())
 }
 
 /// Applies the options below a route label or of a policy. An invalid option that may restrict access closes the route;

@@ -150,3 +150,57 @@ fn a_running_traefik_closes_the_routers_of_a_protected_entry_point_until_its_pol
         );
     }
 }
+
+#[test]
+fn a_redirect_to_https_requires_tls_of_the_routes_that_it_outranks() {
+    let redirect = "R.g.rule=Host(`a.test`); R.g.entrypoints=web; R.g.middlewares=m; M.m.redirectscheme.scheme=https";
+    let own = "R.a.rule=Host(`a.test`) && PathPrefix(`/p`); R.b.rule=Host(`a.test`); R.b.tls=true";
+    for (priority, is_required) in [(900, true), (1, false)] {
+        let redirect = format!("{redirect}; R.g.priority={priority}");
+        let own = own.replace(
+            "R.b.rule=Host(`a.test`)",
+            "R.b.rule=Host(`a.test`,`b.test`)",
+        );
+        for (own, other) in [
+            (format!("{own}; {redirect}"), None),
+            (own, Some(labels(&redirect))),
+        ] {
+            let mut context = Context::default();
+            context.share("other", other.as_ref(), &[]);
+            let found = Claims::read(&labels(&own), &[], &[], &context);
+            let narrow = found.claims.iter().find(|claim| claim.route.path == "/p");
+            let tls = narrow.unwrap().route.options.tls;
+            assert_eq!(tls == catalog::route::Tls::Required, is_required, "{own}");
+        }
+    }
+}
+
+#[test]
+fn a_protection_is_kept_beside_another_address_list_or_a_mistyped_label() {
+    let list = "R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.ipallowlist.sourcerange=10.0.0.0/8";
+    let path = "muster.ports.w.route=a.test; muster.ports.a.route.auth=USER; muster.ports.a.route";
+    for (settings, address) in [
+        (format!("{list}; muster.route.allow=192.168.0.0/16"), "/"),
+        (format!("{path}=a.test/admin/*"), "/admin"),
+        (format!("{path}=https://a.test:8443/admin"), "/admin"),
+        (
+            "muster.route=a.test; muster.routes.allow=10.0.0.0/8".to_owned(),
+            "/",
+        ),
+    ] {
+        let ports = [("w", "80"), ("a", "81")].map(|(name, port)| RegisteredPort {
+            name: Some(name),
+            port: Port::parse(port).unwrap(),
+        });
+        let count = if address == "/" { 1 } else { 2 };
+        let routes = Claims::new(&labels(&settings), &[]).assign(&ports[..count], None);
+        let route = routes
+            .values()
+            .flatten()
+            .find(|route| route.path == address);
+        assert!(
+            route.is_some_and(|route| route.options.is_closed()),
+            "{settings}: {routes:?}"
+        );
+    }
+}

@@ -18,17 +18,7 @@ impl Claims {
         if let Some(auth) = more.auth {
             self.require(&mut options.auth, auth, label);
         }
-        let mut conflict = None;
-        if options.allow.is_empty() {
-            options.allow = more.allow;
-        } else if !more.allow.is_empty() {
-            match intersection(&options.allow, &more.allow) {
-                common if common.is_empty() => {
-                    conflict = Some("its address lists have no address in common");
-                }
-                common => options.allow = common,
-            }
-        }
+        let mut conflict = narrow(options, &more.allow);
         match (&options.forward_auth, more.forward_auth) {
             (None, login) => options.forward_auth = login,
             (Some(known), Some(login)) if *known != login => {
@@ -54,6 +44,21 @@ impl Claims {
             self.require(&mut options.auth, closed, label);
         }
     }
+}
+
+/// Limits the clients to those that `allow` has too. Returns why the route must be closed instead.
+pub(super) fn narrow(options: &mut Options, allow: &[String]) -> Option<&'static str> {
+    if options.allow.is_empty() {
+        options.allow = allow.to_vec();
+    } else if !allow.is_empty() && options.allow != allow {
+        match intersection(&options.allow, allow) {
+            common if common.is_empty() => {
+                return Some("its address lists have no address in common");
+            }
+            common => options.allow = common,
+        }
+    }
+    None
 }
 
 /// Copies the kinds of protection that `options` lacks, and the rate limit.

@@ -100,7 +100,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         _ => {}
     }
     let earlier = found.claims.len();
-    let guards = neighbours::guards(&settings, context, found);
+    let guards = neighbours::guards(labels, context, found);
     for name in &routers {
         found.notes.insert(NOTE.to_owned());
         let router = Router {

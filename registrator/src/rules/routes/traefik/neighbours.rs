@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use catalog::route::{ANY_HOST, Auth, Route, covers};
+use catalog::certificate;
+use catalog::route::{ANY_HOST, Auth, Route, Tls, covers};
 
 use super::{PREFIX, Router, is_enabled, settings};
 use crate::rules::routes::entry_points::Kind;
@@ -114,10 +115,13 @@ pub(super) struct Guard {
     schemes: &'static [&'static str],
     /// Whether none of its entry points is known to be public.
     is_private: bool,
+    /// Whether it stands only for the router's redirect to HTTPS.
+    upgrades: bool,
 }
 
-/// The guards that may overlap the routers in `own`.
-pub(super) fn guards(own: &Settings<'_>, context: &Context, found: &mut Claims) -> Vec<Guard> {
+/// The guards that may overlap the routers in `labels`, and the redirects to HTTPS among those routers.
+pub(super) fn guards(labels: &Fields, context: &Context, found: &mut Claims) -> Vec<Guard> {
+    let own = &settings(labels);
     let rule_of = |name: &str| own.peek(&format!("http.routers.{name}.rule"));
     let rules = own.groups("http.routers.").into_iter().filter_map(rule_of);
     let routes = rules.flat_map(|rule| rule::routes(rule).unwrap_or_default());
@@ -125,6 +129,17 @@ pub(super) fn guards(own: &Settings<'_>, context: &Context, found: &mut Claims) 
     let mut all = Vec::new();
     if hosts.is_empty() {
         return all;
+    }
+    let (names, mut scratch) = (own.groups("http.routers."), Claims::default());
+    for name in &names {
+        let router = Router {
+            name,
+            all: &names,
+            settings: own,
+            context,
+        };
+        let guards = router.guards(own, &hosts, &mut scratch);
+        all.extend(guards.into_iter().filter(|guard| guard.upgrades));
     }
     for routers in context.definitions.routers_for(&hosts, found) {
         let (settings, mut scratch) = (settings(&routers.labels), Claims::default());
@@ -185,7 +200,13 @@ impl Router<'_> {
             }
         };
         let places = rule::widened(self.peek("rule").unwrap_or_default(), hosts).into_iter();
-        let guard = |place| Guard {
+        let upgrades = |place: &Route| {
+            !is_private
+                && schemes.contains(&"http")
+                && (effects.upgrades || effects.upgrades(place))
+        };
+        let guard = |place, upgrades| Guard {
+            upgrades,
             place: Route {
                 options: effects.options.clone(),
                 ..place
@@ -195,7 +216,15 @@ impl Router<'_> {
             schemes,
             is_private,
         };
-        places.filter(is_guard).map(guard).collect()
+        let redirects = places
+            .clone()
+            .filter(upgrades)
+            .map(|place| guard(place, true));
+        places
+            .filter(is_guard)
+            .map(|place| guard(place, false))
+            .chain(redirects)
+            .collect()
     }
 
     /// Closes the requests of one of its routes that Traefik gives to a guard.
@@ -208,6 +237,19 @@ impl Router<'_> {
     ) {
         for guard in guards {
             let Guard { place, router, .. } = guard;
+            if guard.upgrades {
+                if guard.priority > self.rank()
+                    && self.schemes().contains(&"http")
+                    && place.contains(route)
+                {
+                    route.options.tls = Tls::Required;
+                    route
+                        .options
+                        .certificate
+                        .take_if(|name| name == certificate::NONE);
+                }
+                continue;
+            }
             // Between equal rules, Traefik's choice is arbitrary, and the owner decides here.
             let outranks = match place.match_key() == route.match_key() {
                 true => guard.priority > self.rank() && router != self.name,
