@@ -31,5 +31,5 @@ services:
   wiki:
     <<: *web
     labels:
-      caddy: "*.wiki.test"
+      caddy: "http://*.wiki.test"
       caddy.reverse_proxy: "{{upstreams 8080}}"
