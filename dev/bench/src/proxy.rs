@@ -237,7 +237,11 @@ impl Setup {
     fn muster(&self, command: &mut Command, proxy: &str) {
         command.args(["up", "--without=registrator", "--proxy", proxy]);
         command.arg(format!("--listen-client-urls=http://{}", self.control));
-        command.arg(format!("--proxy-listen={},{}", self.http, self.https));
+        // Like the peers, it has no HTTPS port in the cases for plain HTTP.
+        command.arg(match self.certificate.is_some() || self.pebble.is_some() {
+            true => format!("--proxy-listen={},{}", self.http, self.https),
+            false => format!("--proxy-listen={}", self.http),
+        });
         command.arg("--data-dir").arg(self.path("data"));
         if self.certificate.is_some() {
             command.arg("--proxy-certs").arg(self.path("certs"));
