@@ -143,7 +143,7 @@ fn fallbacks<'a>(
     found
 }
 
-/// A route that gets all requests for `route`, and is narrower than its `fallbacks`; `None` if there are none.
+/// Returns a route that covers `route` and is narrower than its fallbacks. Returns `None` if `fallbacks` is empty.
 fn shortened(route: &Route, fallbacks: &[&Route]) -> Option<Route> {
     let lengths = fallbacks.iter();
     let longest = lengths

@@ -325,7 +325,7 @@ impl Value {
         }
     }
 
-    /// Identifies the memory that clones of this value share; 0 if there is none.
+    /// Returns the address of the data that clones of this value share. Other kinds of value return 0.
     pub(crate) fn address(&self) -> usize {
         match self {
             Self::String(text) => text.as_ptr().addr(),

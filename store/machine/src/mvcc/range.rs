@@ -199,7 +199,7 @@ impl Keyspace {
 }
 
 impl RangeRequest {
-    /// Returns the explicit revision, or `latest` if there is none.
+    /// Returns the requested revision. A request without a revision reads at `latest`.
     pub(crate) const fn revision_or(&self, latest: Revision) -> Revision {
         if self.revision.0 > 0 {
             self.revision
