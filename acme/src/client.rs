@@ -11,6 +11,7 @@ use certs::SealingKey;
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use instant_acme::{Account, BodyWrapper, BytesResponse, Error, HttpClient, NewAccount, Problem};
+use store_client::failure::TlsProblem;
 
 use crate::fault::{Fault, Scope};
 use crate::flags::Options;
@@ -142,14 +143,14 @@ pub(crate) fn fault(name: &str, error: &Error) -> Fault {
     };
     match outage {
         Some(Outage::Unreachable(detail)) => {
-            let summary = match store_client::connect::clock_hint(detail) {
-                Some(_) => {
+            let summary = match TlsProblem::of(detail) {
+                Some(TlsProblem::Expired | TlsProblem::NotValidYet) => {
                     "the CA's own certificate is not valid at this time; check this host's clock"
                 }
-                None if detail.contains("UnknownIssuer") => {
+                Some(TlsProblem::UnknownIssuer) => {
                     "the CA's own certificate is not trusted; name its root with --acme-ca"
                 }
-                None => "the CA cannot be reached",
+                _ => "the CA cannot be reached",
             };
             Fault::new(Scope::Authority, summary, detail)
         }

@@ -1,14 +1,14 @@
 //! An agent's status in the store: one small JSON value under a lease. It shows which agents are alive, their versions
 //! and their progress. Agents write it; `muster agents` reads it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
 use crate::instance::{LABEL_BYTES_MAX, label};
 
-/// Keys are `<PREFIX>registrator/<node id>` and `<PREFIX>confd/<node>/<confdir>`.
+/// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
 pub const PREFIX: &str = "/muster/status/";
 
 pub const CONFD_PREFIX: &str = "/muster/status/confd/";
@@ -32,6 +32,28 @@ pub enum Agent {
     Registrator(Registrator),
     /// Keeps files of a host rendered.
     Confd(Confd),
+    /// Answers DNS queries.
+    Dns(Dns),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dns {
+    /// Format version; writers set [`VERSION`].
+    pub version: u32,
+    /// Name of its host.
+    pub node: String,
+    /// Version of the program.
+    pub program: String,
+    /// When it started, RFC 3339.
+    pub since: String,
+    /// The store revision that its answers reflect.
+    pub revision: i64,
+    pub domains: Vec<String>,
+    /// Services in its table.
+    pub services: usize,
+    /// Why it cannot read the registry, in one line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +156,9 @@ pub struct Proxy {
     /// The routes that it rejects, by [`crate::route::lock::name`], each with the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, String>,
+    /// For other hosts, the networks in which it leaves out their containers; see [`crate::reach`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreachable: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A proxy with the state of its configuration.
@@ -218,6 +243,12 @@ pub fn registrator_key(node_id: &str) -> String {
 pub fn confd_key(node: &str, confdir: &str) -> String {
     let location = label(confdir, LABEL_BYTES_MAX);
     format!("{CONFD_PREFIX}{node}/{location}")
+}
+
+/// Status key of a DNS server. It includes an address because a host may run several.
+#[must_use]
+pub fn dns_key(node: &str, listen: &str) -> String {
+    format!("{PREFIX}dns/{node}/{}", label(listen, LABEL_BYTES_MAX))
 }
 
 /// The first line of a message, truncated to fit a status value.

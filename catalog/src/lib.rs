@@ -8,6 +8,7 @@ pub mod instance;
 pub mod layout;
 pub mod overrides;
 pub mod prometheus;
+pub mod reach;
 pub mod record;
 pub mod route;
 pub mod timestamp;

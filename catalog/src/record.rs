@@ -172,6 +172,10 @@ pub struct Container {
     /// [`crate::unconfirmed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
+    /// The engine's host, if the address is the container's own or loopback: the boot id and, if the registrator sees
+    /// it, a slash and the engine's network namespace. See [`crate::reach`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub engine: Option<String>,
 }
 
 impl Record {

@@ -30,6 +30,7 @@ pub(crate) fn example() -> Record {
             service: None,
             started_at: "2026-11-20T04:48:44.123456789Z".into(),
             process: None,
+            engine: None,
         }),
         updated_at: "2026-11-20T04:48:44.200Z".into(),
     }
@@ -165,6 +166,7 @@ pub(crate) fn any_record() -> impl Strategy<Value = Record> {
                 service: Some("s".into()),
                 started_at: timestamp::format_millis(millis / 2),
                 process: None,
+                engine: None,
             }),
             updated_at: timestamp::format_millis(millis),
         }

@@ -17,13 +17,13 @@ export const account = { name: null, readable: [], writable: [], isKnown: false 
 /** The server's session.json. `muster ui` can query every member and may supply a login. */
 export let session = {};
 
-/** Restores this tab's login, or uses the fresh token that `muster ui` supplies for its own user. */
+/** Restores this tab's login, or uses the user of `muster ui`, which has a fresh token or a certificate. */
 export const begin = async () => {
   session = await (await fetch("session.json", { cache: "no-store" })).json();
   const { user: name, token } = session;
   const kept = JSON.parse(sessionStorage.getItem(STORAGE_KEY));
   if (kept && kept.name !== name) await adopt(kept);
-  else if (token) await adopt({ name, token });
+  else if (token || name) await adopt({ name, token });
 };
 
 export const logIn = async (name, password) => {

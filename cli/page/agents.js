@@ -1,4 +1,4 @@
-// The Agents view: registrators and confds by host, their progress, and the revision and errors of each file.
+// The Agents view: the agents by host, their progress, and the revision and errors of each file.
 
 import { columns, h, show } from "./dom.js";
 import { Mirror } from "./mirror.js";
@@ -52,7 +52,7 @@ export class Agents {
             h("h2", node),
             agents
               .sort((a, b) => (a.key < b.key ? 1 : -1))
-              .map((agent) => (agent.agent === "confd" ? confd(agent) : registrator(agent))),
+              .map((agent) => ({ confd, dns, registrator })[agent.agent](agent)),
           ),
         ),
     );
@@ -82,6 +82,14 @@ const registrator = (agent) =>
       `last change at revision ${number(agent.revision)}`,
     ),
     agent.pending > 0 && h("p.error", `${plural(agent.pending, "container")} waiting to be synced`),
+    errorLine(agent),
+  );
+
+const dns = (agent) =>
+  h(
+    "div",
+    { "data-key": agent.key },
+    head(agent, plural(agent.services, "service"), `synced to revision ${number(agent.revision)}`),
     errorLine(agent),
   );
 

@@ -94,7 +94,7 @@ export const differences = (before, after) => {
 /** Parses an agent's status; returns null for any other value. */
 export const agentOf = ({ key, value }) => {
   const input = coerce(AGENT, json(value));
-  return input?.node && /^(registrator|confd)$/.test(input.agent) ? { ...input, key } : null;
+  return input?.node && /^(registrator|confd|dns)$/.test(input.agent) ? { ...input, key } : null;
 };
 
 /** Whether an instance matches the search. */

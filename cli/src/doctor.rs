@@ -4,7 +4,7 @@
 
 mod addresses;
 mod browsers;
-mod certificates;
+pub(crate) mod certificates;
 mod clock;
 mod disk;
 mod engine;
@@ -17,7 +17,7 @@ mod prefixes;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use store_client::connect::clock_hint;
+use store_client::connect::certificate_hint;
 use store_ctl::connect::{connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
@@ -238,7 +238,7 @@ async fn probe_members(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProb
 async fn members_or_finding(globals: &Globals) -> Result<Vec<Member>, Finding> {
     list_members(globals).await.map_err(|failure| {
         let detail = format!("{}: {}", globals.endpoints.join(", "), failure.one_line());
-        let advice = clock_hint(&detail).unwrap_or(
+        let advice = certificate_hint(&detail).unwrap_or(
             "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication",
         );
         Finding::error("store", detail, advice)

@@ -3,6 +3,7 @@
 
 mod forward;
 mod gate;
+mod grpc;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{Either, Full};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue, SET_COOKIE};
 use hyper::service::service_fn;
@@ -35,7 +37,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[command(
     after_help = "Exit statuses:\n  1  the store refused or cannot be reached, or the port is in use\n  2  login \
                   failed, or invalid usage\n\nPrints the address to open and serves until it is stopped. The address \
-                  contains an access key that keeps out other users of this machine. With --user the page acts as \
+                  contains an access key that keeps out other users of this machine. With --user or --cert the page acts as \
                   that user. The global flags and their ETCDCTL_… variables are those of `muster ctl`. A muster \
                   store also serves this page itself, at /ui/ on its client port.\n\nExamples:\n  muster ui\n  \
                   muster ui --endpoints https://10.0.0.5:2379 --cacert ca.pem --user me",
@@ -99,7 +101,14 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     })
 }
 
-type PageResponse = Response<Either<Full<Bytes>, Incoming>>;
+type Body = UnsyncBoxBody<Bytes, hyper::Error>;
+type PageResponse = Response<Body>;
+
+fn full(bytes: impl Into<Bytes>) -> Body {
+    Full::new(bytes.into())
+        .map_err(|never| match never {})
+        .boxed_unsync()
+}
 
 async fn handle(gate: &Gate, members: &Members, request: Request<Incoming>) -> PageResponse {
     let cookie = match gate.authorize(&request) {
@@ -116,16 +125,16 @@ async fn handle(gate: &Gate, members: &Members, request: Request<Incoming>) -> P
         if let Some(cookie) = cookie {
             response.headers_mut().insert(SET_COOKIE, cookie);
         }
-        return response.map(|body| Either::Left(Full::new(body)));
+        return response.map(full);
     }
     match members.forward(request).await {
-        Ok(response) => response.map(Either::Right),
+        Ok(response) => response,
         Err((status, reason)) => text_response(status, &reason),
     }
 }
 
 fn text_response(status: StatusCode, line: &str) -> PageResponse {
-    let mut response = Response::new(Either::Left(Full::new(format!("{line}\n").into())));
+    let mut response = Response::new(full(format!("{line}\n")));
     *response.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, kind);

@@ -7,6 +7,7 @@ pub mod glob;
 pub mod hash;
 pub mod left_out;
 pub(crate) mod octets;
+pub(crate) mod reach;
 pub mod reads;
 pub mod redact;
 pub mod tree;

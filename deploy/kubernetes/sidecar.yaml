@@ -10,7 +10,7 @@ data:
   nginx.yaml: |
     src: nginx.conf.tera
     dest: /config/nginx.conf
-    keys: [/services]
+    keys: [/services/]
     vars:
       listen: 0.0.0.0:8080
     # On HUP nginx reloads its configuration. If that is invalid, it logs the error and keeps the old one.

@@ -1,5 +1,5 @@
-# Prometheus configuration: the alert rules, and three jobs with the names that the alerts and dashboards expect.
-# Replace the addresses. Agents serve /metrics on `--listen`, the store on its client port.
+# Prometheus configuration: the alert rules, and four jobs with the names that the alerts and dashboards expect.
+# Replace the addresses. Agents serve /metrics on `--listen` (dns: `--status-listen`), the store on its client port.
 global:
   scrape_interval: 15s
 rule_files:
@@ -14,3 +14,6 @@ scrape_configs:
   - job_name: muster-confd
     static_configs:
       - targets: [10.0.0.1:9102, 10.0.0.2:9102]
+  - job_name: muster-dns
+    static_configs:
+      - targets: [10.0.0.1:9105, 10.0.0.2:9105]

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use catalog::overrides;
 use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};
@@ -26,24 +25,21 @@ pub(crate) async fn follow(
     mut local: Local,
 ) {
     let mut registrations = Feed::start(options(&connect, KeyRange::tree(&format!("{prefix}/"))));
-    // The override and host keys sort close together, so one watch covers both.
-    let range = KeyRange {
-        start: Bytes::from_static(overrides::PREFIX.as_bytes()),
-        end: KeyRange::prefix(HOSTS.as_bytes()).end,
-    };
-    let mut others = Feed::start(options(&connect, range));
+    // A feed for each, because the user may be allowed to read only one of them.
+    let [mut overrides, mut hosts] = [overrides::PREFIX, HOSTS]
+        .map(|prefix| Feed::start(options(&connect, KeyRange::prefix(prefix.as_bytes()))));
     let mut status = registrations.status();
     let mut next_ms = handler.table_mut().apply_pending(now_ms());
-    // The latest snapshots of the two feeds.
-    let (mut registered, mut other) = (None::<Snapshot>, Snapshot::default());
+    // The latest snapshots of the feeds.
+    let (mut registered, mut other) = (None::<Snapshot>, <[Snapshot; 2]>::default());
     loop {
         let mut has_changed = false;
         tokio::select! {
-            // Cancel-safe: neither feed loses an event.
+            // Cancel-safe: no feed loses an event.
             Some(event) = registrations.next() => {
                 has_changed = registered.is_none() || !event.changes().is_empty();
                 let mut gone = std::mem::take(&mut local.restored);
-                gone.retain(|key| other.get(key.as_bytes()).is_none());
+                gone.retain(|key| other.iter().all(|one| one.get(key.as_bytes()).is_none()));
                 next_ms = apply(&handler, &event, Some(&mut local), &gone);
                 registered = Some(event.snapshot().clone());
                 handler.freshness.read();
@@ -52,10 +48,15 @@ pub(crate) async fn follow(
                 handler.freshness.connected(is_connected);
                 local.connected(is_connected, event.snapshot());
             }
-            Some(event) = others.next() => {
+            Some(event) = overrides.next() => {
                 has_changed = !event.changes().is_empty();
                 next_ms = apply(&handler, &event, None, &[]);
-                other = event.snapshot().clone();
+                other[0] = event.snapshot().clone();
+            }
+            Some(event) = hosts.next() => {
+                has_changed = !event.changes().is_empty();
+                next_ms = apply(&handler, &event, None, &[]);
+                other[1] = event.snapshot().clone();
             }
             // Cancel-safe: a change stays pending until it is read.
             Ok(()) = status.changed() => {
@@ -80,7 +81,7 @@ pub(crate) async fn follow(
             else => return,
         }
         if let (true, Some(file), Some(registered)) = (has_changed, &file, &registered) {
-            file.update([registered.clone(), other.clone()]);
+            file.update([registered.clone(), other[0].clone(), other[1].clone()]);
         }
         handler.changed.notify_one();
     }

@@ -156,7 +156,12 @@ impl Handler {
             server: packet.server,
             records_max: request.records_max(transport),
         };
-        let answer = self.table().answer(question, rng);
+        let table = self.table();
+        let mut answer = table.answer(question, rng);
+        if let Some(answer) = &mut answer {
+            table.restrict(answer, client);
+        }
+        drop(table);
         match answer {
             Some(_) if !self.is_ready() => {
                 settled(Outcome::Failed);

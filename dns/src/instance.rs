@@ -27,6 +27,11 @@ pub(crate) struct Instance {
     pub(crate) label: String,
     pub(crate) node: String,
     pub(crate) zone: Option<String>,
+    /// The addresses of the registration.
+    pub(crate) registered: (Option<Ipv4Addr>, Option<Ipv6Addr>),
+    /// See [`catalog::record::Container::engine`].
+    pub(crate) engine: Option<String>,
+    /// The addresses to serve; `reach.rs` selects them.
     pub(crate) v4: Option<Ipv4Addr>,
     pub(crate) v6: Option<Ipv6Addr>,
     pub(crate) port: u16,
@@ -59,8 +64,13 @@ impl Instance {
         addresses.extend(record.addresses.iter().map(|one| one.address));
         let inside = record.container.as_ref().map_or(record.port, |c| c.port);
         Self {
-            v4: addresses.iter().find_map(|one| v4(*one)),
-            v6: addresses.iter().find_map(|one| v6(*one)),
+            registered: (
+                addresses.iter().find_map(|one| v4(*one)),
+                addresses.iter().find_map(|one| v6(*one)),
+            ),
+            engine: record.container.as_ref().and_then(|one| one.engine.clone()),
+            v4: None,
+            v6: None,
             ports: ports(&record.port_name, inside),
             tags: labels(&record.tags),
             zone: record.meta.get(ZONE).cloned(),
@@ -89,8 +99,10 @@ impl Instance {
         let inside = parts.next().and_then(|port| port.parse().ok());
         let inside = inside.unwrap_or(found.port);
         Self {
-            v4: v4(found.address),
-            v6: v6(found.address),
+            registered: (v4(found.address), v6(found.address)),
+            engine: None,
+            v4: None,
+            v6: None,
             ports: ports(&inside.to_string(), inside),
             tags: Vec::new(),
             zone: None,
@@ -132,10 +144,15 @@ impl Instance {
         self.addresses().filter(move |_| is_ours)
     }
 
-    /// At most one address per family.
+    /// Whether answers may contain this address.
+    pub(crate) fn is_served_at(&self, address: IpAddr) -> bool {
+        self.v4.map(IpAddr::V4) == Some(address) || self.v6.map(IpAddr::V6) == Some(address)
+    }
+
+    /// The registered addresses, at most one per family.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let v4 = self.v4.map(IpAddr::V4);
-        let v6 = self.v6.map(IpAddr::V6);
+        let v4 = self.registered.0.map(IpAddr::V4);
+        let v6 = self.registered.1.map(IpAddr::V6);
         v4.into_iter().chain(v6)
     }
 }

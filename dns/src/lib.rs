@@ -1,13 +1,15 @@
 //! Answers DNS queries from the registry.
 //!
 //! Pure: `table` holds the names, `lookup` answers from it through `selection`, `message` parses queries and encodes responses, `limiter`
-//! limits each client's rate. I/O: `sockets` passes queries to `handler`, `follow` syncs the table with the store,
+//! limits each client's rate, `reach` withholds other hosts' bridge addresses.
+//! I/O: `announce` publishes the status key, `sockets` passes queries to `handler`, `follow` syncs the table with the store,
 //! `copy_file` saves it for the next start, `local` restores it and checks this host's containers,
 //! `forward` and `upstream` query other servers for the clients that
 //! `isolation` permits, `host` reads the host's addresses, `api` serves the status, `run` starts them
 //! all, and `verb` implements `muster explain`.
 
 mod access;
+mod announce;
 mod api;
 mod args;
 mod config;
@@ -28,6 +30,7 @@ pub mod lookup;
 pub mod message;
 mod metrics;
 mod order;
+mod reach;
 pub mod reference;
 mod run;
 mod selection;

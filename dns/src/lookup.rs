@@ -112,6 +112,8 @@ impl Table {
             // Instances with published ports share the host's address. Return only the host.
             Owner::Instance(..) if is_host => None,
             Owner::Instance(service, instance) => {
+                let member = self.services.get(service)?.members.get(instance)?;
+                member.instance.is_served_at(network.addr()).then_some(())?;
                 prepend_labels(&[instance, &self.label_of(service)?], domain)
             }
         });

@@ -6,22 +6,24 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
+use agent::{Failure, systemd};
+use store_client::announce::Announcer;
 use store_client::mirror::FeedStatus;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
 use crate::access::Access;
+use crate::announce::Announcement;
 use crate::api;
 use crate::args::Args;
 use crate::config::Config;
 use crate::copy_file::CopyFile;
-use crate::follow::follow;
+use crate::follow::{follow, now_ms};
 use crate::forward::Forwarder;
 use crate::handler::Handler;
-use crate::host::Host;
+use crate::host::{Host, place};
 use crate::isolation::Isolation;
 use crate::local::Local;
 use crate::sockets::{BindError, Sockets};
@@ -41,6 +43,7 @@ pub struct Agent {
     tasks: JoinSet<()>,
     handler: Arc<Handler>,
     file: Option<Arc<CopyFile>>,
+    announcer: Announcer,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +74,8 @@ impl Agent {
     /// Binds the sockets and spawns the tasks on the current tokio runtime. Connects to the store in the background and
     /// retries forever.
     pub fn start(config: Config) -> Result<Self, StartError> {
-        let table = Table::new(config.settings.clone());
+        let mut table = Table::new(config.settings.clone());
+        table.reach.place = place(&config.settings.node);
         let forwarder = config.forward.clone().map(Forwarder::new);
         let access = Access::new(
             config.allow.clone(),
@@ -103,6 +107,7 @@ impl Agent {
                 listen(address).map_err(|source| StartError::Status { address, source })?;
             tasks.spawn(api::serve(listener, handler.clone(), status.clone()));
         }
+        let (announcement, announcer) = Announcement::start(&config);
         let (feed_sender, feed) = watch::channel(FeedStatus::default());
         let prefix = config.settings.prefix.trim_end_matches('/').to_owned();
         tasks.spawn(follow(
@@ -121,12 +126,13 @@ impl Agent {
                 }
             });
         }
-        tasks.spawn(listeners.run(feed, publish));
+        tasks.spawn(listeners.run(feed, publish, announcement));
         Ok(Self {
             status,
             tasks,
             handler,
             file,
+            announcer,
         })
     }
 
@@ -139,6 +145,7 @@ impl Agent {
     /// Returns when the server's tasks have stopped and the copy of the registry is saved.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
+        self.announcer.stop().await;
         if let Some(file) = &self.file {
             save(file, &self.handler, true).await;
         }
@@ -164,6 +171,11 @@ impl Listeners {
     fn refresh(&mut self) -> Result<(), StartError> {
         let host = Host::read().map_err(StartError::Host)?;
         self.handler.access.update(&host);
+        let bridges = host.engine_networks();
+        let mut table = self.handler.table_mut();
+        table.set_networks(bridges, host.clients.clone());
+        table.apply_pending(now_ms());
+        drop(table);
         self.sockets.refresh(&host, &self.handler)?;
         if let Some(forwarder) = &self.handler.forwarder {
             forwarder.refresh(|server| self.sockets.listens_on(server));
@@ -172,12 +184,18 @@ impl Listeners {
     }
 
     /// Polls the host and publishes the status, forever.
-    async fn run(mut self, feed: watch::Receiver<FeedStatus>, publish: watch::Sender<Status>) {
+    async fn run(
+        mut self,
+        feed: watch::Receiver<FeedStatus>,
+        publish: watch::Sender<Status>,
+        announcement: Announcement,
+    ) {
         let mut polls = interval(HOST_POLL_INTERVAL);
         // Skip the immediate first tick: `start` has just polled.
         polls.tick().await;
         loop {
             let status = self.status(&feed.borrow());
+            announcement.update(&status, self.handler.table().revision);
             publish.send_if_modified(|known| {
                 let changed = *known != status;
                 *known = status;
@@ -245,7 +263,24 @@ pub fn main(args: &Args) -> ExitCode {
             Ok(shutdown) => shutdown,
             Err(failure) => return failure.report(),
         };
-        shutdown.requested().await;
+        let line = |status: &Status| match &status.store.error {
+            Some(error) => error.clone(),
+            None => format!(
+                "{} services, {} instances",
+                status.services, status.instances
+            ),
+        };
+        // A query needs this lock, so the watchdog notices a server that cannot answer.
+        let is_alive = || {
+            drop(agent.handler.table());
+            std::future::ready(true)
+        };
+        tokio::select! {
+            // Both arms only observe.
+            () = shutdown.requested() => {}
+            () = systemd::run(agent.status(), line, is_alive) => {}
+        }
+        systemd::stopping();
         tracing::info!("stopping");
         tokio::select! {
             // Safe to cancel: the process ends right after.

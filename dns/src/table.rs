@@ -10,9 +10,11 @@ use catalog::agent::Agent;
 use catalog::overrides::{self, Overrides};
 use catalog::record::State;
 use hickory_proto::rr::Name;
+use ipnet::IpNet;
 
 use crate::instance::Instance;
 use crate::order::Distance;
+use crate::reach::Reach;
 use crate::selection::Cache;
 use crate::spelling::{MatchQuality, dns_labels};
 
@@ -37,6 +39,7 @@ pub struct Settings {
 #[derive(Debug)]
 pub struct Table {
     pub(crate) settings: Settings,
+    pub(crate) reach: Reach,
     /// The store revision that the table reflects; also the SOA serial of all domains.
     pub(crate) revision: i64,
     pub(crate) services: BTreeMap<String, Service>,
@@ -105,6 +108,7 @@ impl Table {
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
+            reach: Reach::default(),
             revision: 0,
             services: BTreeMap::new(),
             labels: BTreeMap::new(),
@@ -153,6 +157,7 @@ impl Table {
             self.zone_seen.clone_from(&instance.zone);
             self.all_are_stale = true;
         }
+        self.reach.add(key, &instance);
         let (name, label) = (instance.service.clone(), instance.label.clone());
         for address in instance.ptr_addresses() {
             let owner = Owner::Instance(name.clone(), label.clone());
@@ -190,6 +195,7 @@ impl Table {
             return;
         }
         if let Some(member) = service.members.remove(label) {
+            self.reach.remove(key, &member.instance);
             let owner = Owner::Instance(name.to_owned(), label.to_owned());
             for address in member.instance.ptr_addresses() {
                 remove_from_set(&mut self.owners, &address, &owner);
@@ -239,8 +245,10 @@ impl Table {
         let settings = &self.settings;
         let zone = settings.zone.as_ref().or(self.zone_seen.as_ref());
         let weigh = |member: &mut Member| {
+            let is_reachable = self.reach.apply(&mut member.instance);
             let instance = &member.instance;
             (member.state, member.weight) = instance.effective_state(&self.overrides);
+            member.weight *= u32::from(is_reachable);
             member.distance = if instance.node == settings.node {
                 Distance::Host
             } else if zone.is_some() && instance.zone.as_ref() == zone {
@@ -264,6 +272,12 @@ impl Table {
         }
         self.overrides_expire_ms
             .map(|end| end.saturating_sub(now_ms))
+    }
+
+    /// Records this host's container bridges and local clients. Call [`Table::apply_pending`] before the next lookup.
+    pub(crate) fn set_networks(&mut self, bridges: Vec<IpNet>, local_clients: Vec<IpNet>) {
+        self.all_are_stale |= self.reach.bridges != bridges;
+        (self.reach.bridges, self.reach.local_clients) = (bridges, local_clients);
     }
 
     /// Records the store revision that the table reflects.

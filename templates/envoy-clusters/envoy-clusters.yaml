@@ -3,6 +3,6 @@
 src: cds.yaml.tera
 dest: /etc/envoy/cds.yaml
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 output_format: yaml
 quiet_max: 2s

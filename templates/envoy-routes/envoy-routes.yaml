@@ -10,7 +10,7 @@
 src: rds.yaml.tera
 dest: /etc/envoy/rds.yaml
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # Idle timeout of a request, unless its route sets one.
   timeout_seconds: 60

@@ -5,7 +5,7 @@
 src: eds.json.tera
 dest: /etc/envoy/eds.json
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # Services to list. Each becomes the cluster of the same name.
   clusters: [web]

@@ -3,7 +3,7 @@
 src: haproxy-dns.cfg.tera
 dest: /etc/haproxy/haproxy.cfg
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # One address or several. Remove the second on a host without IPv6.
   listen: ["*:80", "[::]:80"]

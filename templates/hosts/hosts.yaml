@@ -3,7 +3,7 @@
 src: hosts.tera
 dest: /etc/muster/hosts
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # Domain appended to service names; may be empty.
   domain: service.muster

@@ -3,7 +3,7 @@
 src: nginx-dns.conf.tera
 dest: /etc/nginx/nginx.conf
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # One address or several. Remove the second on a host without IPv6.
   listen: [0.0.0.0:80, "[::]:80"]

@@ -3,7 +3,7 @@
 src: nginx-stream.conf.tera
 dest: /etc/nginx/nginx.conf
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # Modules to load; empty if the stream module is built in.
   modules: [/usr/lib/nginx/modules/ngx_stream_module.so]

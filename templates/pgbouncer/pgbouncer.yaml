@@ -4,7 +4,7 @@
 src: databases.ini.tera
 dest: /etc/pgbouncer/databases.ini
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # The name that clients use, the service, and the database name on it. A service "x-primary" that only the leader
   # registers (a check of Patroni's /primary does that) makes writes follow a failover.

@@ -4,7 +4,7 @@
 src: targets.json.tera
 dest: /etc/prometheus/muster.json
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # Services to scrape; empty for every service.
   only: []

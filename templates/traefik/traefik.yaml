@@ -4,7 +4,7 @@
 src: traefik.yaml.tera
 dest: /etc/traefik/dynamic/muster.yaml
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   # Maps Traefik rules to services; `entry_points` is optional.
   routes:

@@ -4,6 +4,7 @@ mod discovery;
 mod faults;
 mod lost_disks;
 mod members;
+mod minority;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

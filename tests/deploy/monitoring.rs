@@ -18,6 +18,8 @@ use crate::deploy::{MUSTER, TIMEOUT, shipped};
 
 /// The parts, each with a file of rules, tests of them, and a dashboard.
 pub(crate) const PARTS: [&str; 3] = ["store", "registrator", "confd"];
+/// The DNS server has rules, and no dashboard.
+const ALERTED: [&str; 4] = ["store", "registrator", "confd", "dns"];
 
 /// The series that the alerts of etcd's mixin use, with the labels that they read.
 const MIXIN: &[(&str, &[&str])] = &[
@@ -82,7 +84,7 @@ fn promtool(words: &[&str], files: &[PathBuf]) -> (bool, String) {
 
 fn files(folder: &str, ending: &str) -> Vec<PathBuf> {
     let file = |part: &str| shipped(&format!("monitoring/{folder}/{part}.{ending}"));
-    PARTS.map(file).to_vec()
+    ALERTED.map(file).to_vec()
 }
 
 #[test]
@@ -101,7 +103,7 @@ fn the_rules_fire_when_they_should() {
     for folder in ["rules", "tests"] {
         std::fs::create_dir(copy.path().join(folder)).unwrap();
     }
-    for part in PARTS {
+    for part in ALERTED {
         let file = |folder: &str| format!("{folder}/{part}.yaml");
         let [rules, tests] = ["rules", "tests"].map(|folder| {
             std::fs::read_to_string(shipped("monitoring").join(file(folder))).unwrap()
@@ -275,6 +277,24 @@ fn words_of_an_expression() {
     let page = "# TYPE a histogram\na_bucket{le=\"1\",To=\"x\"} 0\n";
     assert!(has(page, "a_bucket le To") && !has(page, "a_bucket From") && !has(page, "a"));
     assert!(announced(page).contains("a_count"));
+}
+
+#[test]
+fn a_dns_server_exports_the_metrics_of_its_rules() {
+    let [listen, store, status] = [0; 3].map(|_| SocketAddr::from(([127, 0, 0, 1], port::free())));
+    let _dns = Agent::dns(MUSTER, &listen.to_string(), &store.to_string(), "off")
+        .with(&["--status-listen", &status.to_string()])
+        .started();
+    let page = wait::until("its metrics", TIMEOUT, || http::get(status, "/metrics"));
+    let rules = std::fs::read_to_string(shipped("monitoring/rules/dns.yaml")).unwrap();
+    let rules: Value = serde_yaml::from_str(&rules).unwrap();
+    let mut all = Vec::new();
+    expressions(&rules, &mut all);
+    let names: BTreeSet<String> = all.into_iter().flat_map(asked_for).collect();
+    assert!(
+        !names.is_empty() && names.is_subset(&announced(&page.body)),
+        "{names:?}"
+    );
 }
 
 #[test]

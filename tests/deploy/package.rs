@@ -10,8 +10,9 @@ use end_to_end::programs;
 
 use crate::deploy::{MUSTER, shipped};
 
-const UNITS: [&str; 3] = [
+const UNITS: [&str; 4] = [
     "muster-confd.service",
+    "muster-dns.service",
     "muster-registrator.service",
     "muster-store.service",
 ];

@@ -13,7 +13,7 @@ use end_to_end::{port, wait};
 
 use crate::deploy::{MUSTER, TIMEOUT, shipped};
 
-const UNITS: [&str; 3] = ["store", "registrator", "confd"];
+const UNITS: [&str; 4] = ["store", "registrator", "confd", "dns"];
 
 /// systemd's end of the socket.
 struct Manager {
@@ -201,13 +201,24 @@ fn systemd_finds_no_fault_in_the_units() {
 #[test]
 fn the_units_stay_below_their_exposure_thresholds() {
     let (_folder, units) = units();
-    for (unit, exposure) in units.iter().zip(["15", "20", "35"]) {
+    for (unit, exposure) in units.iter().zip(["15", "20", "35", "20"]) {
         let threshold = format!("--threshold={exposure}");
         analyze(
             &["security", "--offline=true", "--no-pager", &threshold],
             unit,
         );
     }
+}
+
+#[test]
+fn a_dns_server_without_a_store_reports_its_start_and_feeds_the_watchdog() {
+    let mut manager = Manager::new();
+    let [listen, store] = [port::free(), port::free()].map(|port| format!("127.0.0.1:{port}"));
+    let flags = format!("dns --listen {listen} --endpoints {store} --forward off --state-dir off");
+    let mut dns = manager.start(&Vec::from_iter(flags.split(' ')));
+    manager.wait_for_line("READY=1", 1);
+    manager.wait_for_line("WATCHDOG=1", 2);
+    manager.stop(&mut dns);
 }
 
 /// The settings that the units name are ones that the programs take.

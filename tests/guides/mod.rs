@@ -5,6 +5,7 @@ mod book;
 mod migration;
 mod operations;
 mod quickstart;
+mod roles;
 mod script;
 mod security;
 mod words;

@@ -2,6 +2,7 @@
 
 mod acme;
 mod auth;
+mod bridges;
 mod chain;
 mod echo;
 mod fronts;

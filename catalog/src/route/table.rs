@@ -297,6 +297,7 @@ mod tests {
                     service: None,
                     started_at: String::new(),
                     process: None,
+                    engine: None,
                 }),
                 ..record(service, project, &["x.test"])
             });

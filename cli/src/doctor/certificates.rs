@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use transport::Stream;
 use transport::tls::certificate::Certificate;
 
-use super::finding::Finding;
+use super::finding::{Finding, Severity};
 use store_ctl::connect;
 use store_ctl::flags::Globals;
 
@@ -96,6 +96,25 @@ fn evaluate(name: &str, starts_in: i64, expires_in: i64) -> Finding {
     }
 }
 
+/// Checks this client's files and the chains presented at `urls`. Returns the findings that need attention.
+pub(crate) async fn expiring(urls: Vec<String>, globals: &Globals) -> Vec<Finding> {
+    let files = configured_paths([
+        ("of this client", globals.connection.cert.as_ref()),
+        (
+            "authorities of this client",
+            globals.connection.cacert.as_ref(),
+        ),
+    ]);
+    let mut found = Vec::from_iter(files.into_iter().map(|(kind, path)| check_file(kind, path)));
+    for url in urls {
+        if url.starts_with("https:") || url.starts_with("unixs:") {
+            found.push(check_url(&url, globals).await);
+        }
+    }
+    found.retain(|finding| finding.state >= Severity::Warning);
+    found
+}
+
 /// Keeps the paths that are set and not empty. A missing file is reported later, by [`check_file`].
 pub(super) fn configured_paths<'p>(
     named: impl IntoIterator<Item = (&'static str, Option<&'p PathBuf>)>,
@@ -111,7 +130,6 @@ pub(super) fn configured_paths<'p>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::Severity;
 
     #[test]
     fn certificates_near_or_outside_their_validity_limits_are_reported() {

@@ -1,7 +1,7 @@
 //! Pure: renders `muster agents` from the status records that the agents publish.
 //! One table lists the agents, and a second the files that confd manages.
 
-use catalog::agent::{Agent, Confd, PREFIX, Registrator, Resource};
+use catalog::agent::{Agent, Confd, Dns, PREFIX, Registrator, Resource};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
@@ -79,6 +79,19 @@ fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
     ]
 }
 
+fn dns(agent: &Dns, now: i64) -> Vec<Cell> {
+    let services = plural(agent.services, "service");
+    vec![
+        agent.node.as_str().into(),
+        "dns".into(),
+        agent.program.as_str().into(),
+        uptime(&agent.since, now),
+        agent.revision.to_string().into(),
+        format!("{services} in {}", agent.domains.join(", ")).into(),
+        error_cell(agent.error.as_ref()),
+    ]
+}
+
 fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
     let tone = match resource.state.as_str() {
         "current" => Tone::Good,
@@ -114,6 +127,7 @@ impl Row {
         match &self.agent {
             Agent::Registrator(agent) => &agent.node,
             Agent::Confd(agent) => &agent.node,
+            Agent::Dns(agent) => &agent.node,
         }
     }
 }
@@ -146,6 +160,7 @@ impl View for Agents {
         for row in sorted {
             match &row.agent {
                 Agent::Registrator(agent) => agents.push(registrator(agent, now)),
+                Agent::Dns(agent) => agents.push(dns(agent, now)),
                 Agent::Confd(agent) => {
                     agents.push(confd(agent, now));
                     let resources = agent.resources.iter();
@@ -177,6 +192,7 @@ impl View for Agents {
         let cells = match &row.agent {
             Agent::Registrator(agent) => registrator(agent, now),
             Agent::Confd(agent) => confd(agent, now),
+            Agent::Dns(agent) => dns(agent, now),
         };
         let mut texts: Vec<String> = cells.into_iter().map(|cell| cell.text).collect();
         texts.retain(|text| !text.is_empty());
@@ -198,6 +214,7 @@ impl View for Agents {
         let since = match &row.agent {
             Agent::Registrator(agent) => &agent.since,
             Agent::Confd(agent) => &agent.since,
+            Agent::Dns(agent) => &agent.since,
         };
         let mut value = json!(row.agent);
         if let Some(value) = value.as_object_mut() {

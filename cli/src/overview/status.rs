@@ -24,6 +24,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) compacted: Result<i64, String>,
     /// Sorted by name, unstarted members last.
     pub(crate) members: Vec<Member>,
+    /// A line for each certificate that expires soon or is not valid.
+    pub(crate) certificates: Vec<String>,
     /// Alarm type and member ID.
     pub(crate) alarms: Result<Vec<(String, u64)>, String>,
     pub(crate) leases: Result<Leases, String>,
@@ -189,6 +191,9 @@ impl ClusterStatus {
             }
             Err(reason) => line("leases", format!("not known: {reason}"), Tone::Warn),
         }
+        for text in &self.certificates {
+            line("certificate", text.clone(), Tone::Warn);
+        }
         // Drop the empty header line.
         let mut text = render_table(&["", ""], &lines, style).split_off(1);
         text.push('\n');
@@ -292,7 +297,7 @@ impl ClusterStatus {
                 "ending": expiring.collect::<Vec<_>>(),
             })
         });
-        json!({
+        let mut all = json!({
             "cluster": format!("{:x}", self.cluster),
             "well": self.is_healthy(),
             "revision": self.revision,
@@ -302,7 +307,11 @@ impl ClusterStatus {
             "members": members,
             "alarms": alarms.unwrap_or_default(),
             "leases": leases.unwrap_or(Value::Null),
-        })
+        });
+        if !self.certificates.is_empty() {
+            all["certificates"] = json!(self.certificates);
+        }
+        all
     }
 
     /// The values that `--watch` compares between polls, by name.
@@ -319,6 +328,9 @@ impl ClusterStatus {
         let alarms = self.alarms_text().unwrap_or_default();
         if !alarms.is_empty() {
             facts.insert("alarms".to_owned(), alarms);
+        }
+        if !self.certificates.is_empty() {
+            facts.insert("certificates".to_owned(), self.certificates.join(", "));
         }
         if self.leader == 0 {
             facts.insert("leader".to_owned(), "none".to_owned());

@@ -28,6 +28,7 @@ fn cluster_status() -> ClusterStatus {
             member(0xa2, "n2", Ok(reported(897))),
             member(0xa3, "n3", Err("connection refused".into())),
         ],
+        certificates: Vec::new(),
         alarms: Ok(vec![]),
         leases: Ok(Leases {
             count: 12,

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 
 use super::status::{ClusterStatus, Lease, Leases};
+use crate::doctor::certificates::expiring;
 use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
@@ -46,7 +47,15 @@ pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
             with_timeout(globals, client.member_list(local)).await?
         }
     };
-    let (members, statuses) = members(list.members, globals).await;
+    let (members, statuses) = members(list.members.clone(), globals).await;
+    let answers = |id| {
+        members
+            .iter()
+            .any(|one| one.id == id && one.reported.is_ok())
+    };
+    let answering = list.members.iter().filter(|member| answers(member.id));
+    let urls = Vec::from_iter(answering.flat_map(|member| member.client_ur_ls.clone()));
+    let certificates = Box::pin(expiring(urls, globals)).await;
     let freshest = statuses
         .iter()
         .max_by_key(|status| (status.raft_term, status.header.unwrap_or_default().revision));
@@ -61,6 +70,7 @@ pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
         leader,
         compacted: compacted_revision(&connection, globals).await,
         members,
+        certificates: certificates.into_iter().map(|one| one.detail).collect(),
         alarms: alarms(&connection, globals)
             .await
             .map_err(|failure| failure.to_string()),

@@ -1,7 +1,7 @@
 //! Forwards the page's requests to the first reachable member, or to the member they name, and streams the responses
 //! back. Only the paths that the page uses are forwarded, and writes require a login.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use store_ctl::web;
+
+use super::{Body, grpc};
 
 /// The API paths that the page uses.
 const ALLOWED_PATHS: [&str; 11] = [
@@ -49,6 +51,8 @@ pub(super) struct Members {
     globals: Globals,
     /// Index of the endpoint that responded last, which is tried first.
     preferred: AtomicUsize,
+    /// Whether the client certificate was a login when the page last asked for its session.
+    is_certified: AtomicBool,
 }
 
 impl Members {
@@ -56,6 +60,7 @@ impl Members {
         Self {
             globals,
             preferred: AtomicUsize::new(0),
+            is_certified: AtomicBool::new(false),
         }
     }
 
@@ -75,6 +80,12 @@ impl Members {
                 session["user"] = name.into();
                 session["token"] = token.into();
             }
+        } else {
+            let user = Box::pin(grpc::certified_user(&self.globals)).await;
+            self.is_certified.store(user.is_some(), Relaxed);
+            if let Some(user) = user {
+                session["user"] = user.into();
+            }
         }
         session.to_string().into()
     }
@@ -83,7 +94,7 @@ impl Members {
     pub(super) async fn forward(
         &self,
         request: Request<Incoming>,
-    ) -> Result<Response<Incoming>, ForwardError> {
+    ) -> Result<Response<Body>, ForwardError> {
         let (parts, body) = request.into_parts();
         let path = parts.uri.path();
         if parts.method != Method::POST || !ALLOWED_PATHS.contains(&path) {
@@ -93,7 +104,7 @@ impl Members {
             ));
         }
         let token = parts.headers.get(AUTHORIZATION);
-        if path == WRITE_PATH && token.is_none() {
+        if path == WRITE_PATH && !self.has_login(token) {
             let reason = "Log in to make changes.";
             return Err((StatusCode::FORBIDDEN, reason.into()));
         }
@@ -108,13 +119,17 @@ impl Members {
             .map(|(_, response)| response)
     }
 
+    fn has_login(&self, token: Option<&HeaderValue>) -> bool {
+        token.is_some() || self.is_certified.load(Relaxed)
+    }
+
     /// Sends a request to any configured endpoint.
     async fn send_to_any(
         &self,
         path: &str,
         body: &Bytes,
         token: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>, ForwardError> {
+    ) -> Result<Response<Body>, ForwardError> {
         let mut endpoints = self.globals.endpoints.clone();
         let count = endpoints.len().max(1);
         let preferred = self.preferred.load(Relaxed) % count;
@@ -131,7 +146,7 @@ impl Members {
         path: &str,
         body: &Bytes,
         token: Option<&HeaderValue>,
-    ) -> Result<(usize, Response<Incoming>), ForwardError> {
+    ) -> Result<(usize, Response<Body>), ForwardError> {
         let mut last_error = Failure::error("it has never started");
         for (at, endpoint) in endpoints.iter().enumerate() {
             let mut request = Request::new(Full::new(body.clone()));
@@ -144,7 +159,14 @@ impl Members {
             if let Some(token) = token {
                 headers.insert(AUTHORIZATION, token.clone());
             }
-            let call = web::send(endpoint, request, &self.globals);
+            let call = Box::pin(async {
+                if self.globals.connection.cert.is_some() {
+                    let login = (token, self.has_login(token));
+                    return grpc::send(endpoint, (path, &body[..]), login, &self.globals).await;
+                }
+                let response = web::send(endpoint, request, &self.globals).await?;
+                Ok(response.map(http_body_util::BodyExt::boxed_unsync))
+            });
             // No timeout for writes: a slow write may still be applied, so it must not be resent to another member.
             let reply = match path {
                 WRITE_PATH => call.await,

@@ -62,6 +62,7 @@ pub fn render(
     let render_with = |vars| {
         let reader =
             Reader::new(snapshot.clone(), scope.clone()).with_left_out(globals.left_out.clone());
+        let reader = reader.with_host(globals.host.clone());
         let globals = Globals {
             vars,
             ..globals.clone()

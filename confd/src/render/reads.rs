@@ -86,6 +86,8 @@ pub struct RoutesRead {
     pub registry: String,
     /// Instances that are draining or in maintenance.
     pub drained: BTreeSet<SocketAddr>,
+    /// See [`catalog::agent::Proxy::unreachable`].
+    pub unreachable: BTreeMap<String, BTreeSet<String>>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
     /// Whether the certificates in the store were read.

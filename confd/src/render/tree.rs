@@ -1,17 +1,22 @@
 //! Pure: A template's view of the keys: limited to the resource's `keys`, with its prefix stripped. Every read is
 //! recorded. The functions match those of confd's key store, including edge cases.
 
+mod registration;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::certificate::SERVED_PREFIX;
-use catalog::record::{Record, State};
+use catalog::record::Record;
 use catalog::route::{Route, Table, lock};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
+pub use self::registration::Registration;
+use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
 use crate::render::left_out::{self, LeftOut};
+use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
 
 /// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
@@ -198,23 +203,6 @@ pub enum Node {
     Directory(BTreeMap<String, Node>),
 }
 
-/// A registered instance and the key it was read from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Registration {
-    /// Path in the view.
-    pub key: String,
-    pub record: Record,
-    /// Revision at which the key was created.
-    pub created: i64,
-}
-
-impl Registration {
-    /// Formats the address like `10.0.0.1:80` or `[::1]:80`.
-    pub fn hostport(&self) -> String {
-        std::net::SocketAddr::new(self.record.address, self.record.port).to_string()
-    }
-}
-
 /// Why a read failed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ReadError {
@@ -245,6 +233,7 @@ pub struct Reader {
     /// The first key that was read, did not exist, and had no default.
     missing_key: Option<String>,
     left_out: Arc<LeftOut>,
+    reach: Reach,
 }
 
 /// The data that a [`Reader`] recorded during a render.
@@ -267,6 +256,7 @@ impl Reader {
             default: None,
             missing_key: None,
             left_out: Arc::default(),
+            reach: Reach::default(),
         }
     }
 
@@ -281,6 +271,13 @@ impl Reader {
     #[must_use]
     pub fn with_left_out(mut self, left_out: Arc<LeftOut>) -> Self {
         self.left_out = left_out;
+        self
+    }
+
+    /// Sets the host on which the instances must be reachable.
+    #[must_use]
+    pub fn with_host(mut self, host: Arc<dyn Host>) -> Self {
+        self.reach.host = Some(host);
         self
     }
 
@@ -318,14 +315,10 @@ impl Reader {
 
     /// Records that routes were built from these records below `root`.
     pub fn record_routes(&mut self, root: &str, found: &[Registration]) {
-        let records = found.iter().map(|one| &one.record);
-        let drained =
-            records.filter(|record| matches!(record.state, State::Draining | State::Maintenance));
         let routes = self.reads.routes.get_or_insert_default();
         routes.registry = format!("{}{}/", self.scope.prefix, clean(root));
-        routes.drained = drained
-            .map(|record| (record.address, record.port).into())
-            .collect();
+        routes.drained = self.reach.drained(found.iter().map(|one| &one.record));
+        routes.unreachable.clone_from(&self.reach.unreachable);
     }
 
     /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.
@@ -553,6 +546,7 @@ impl Reader {
                 Err(error) => notes.push(format!("{key} left out: {error}")),
             }
         }
+        notes.extend(self.reach.mark(found.iter_mut().map(|one| &mut one.record)));
         self.notes.extend(notes);
         found.sort_by(|a, b| {
             (&a.record.name, &a.record.instance, &a.key).cmp(&(

@@ -7,7 +7,10 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use catalog::reach::{Place, is_engine_bridge};
 use certs::Supply;
+use if_addrs::IfAddr;
+use ipnet::IpNet;
 use store_discovery::srv::{self, SrvEndpoint};
 
 use crate::render::engine::{Host, SrvRecord};
@@ -70,6 +73,34 @@ impl Host for OsHost {
             Some(keyring) => keyring::open(keyring, sealed),
             None => Err("cannot decrypt the value: no keyring is configured".to_owned()),
         }
+    }
+
+    fn place(&self) -> Place {
+        let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
+        Place {
+            node: rustix::system::uname()
+                .nodename()
+                .to_string_lossy()
+                .into_owned(),
+            boot: agent::process::boot_id().to_owned(),
+            namespace: namespace.display().to_string(),
+        }
+    }
+
+    fn bridges(&self) -> Vec<IpNet> {
+        let ports = |name: &str| {
+            let all = std::fs::read_dir(format!("/sys/class/net/{name}/brif"));
+            let all = all.into_iter().flatten().flatten();
+            all.map(|port| port.file_name().to_string_lossy().into_owned())
+                .collect()
+        };
+        let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
+        let bridges = all.filter(|one| is_engine_bridge(&one.name, || ports(&one.name)));
+        let networks = bridges.map(|bridge| match bridge.addr {
+            IfAddr::V4(v4) => IpNet::new(v4.ip.into(), v4.prefixlen),
+            IfAddr::V6(v6) => IpNet::new(v6.ip.into(), v6.prefixlen),
+        });
+        networks.flatten().collect()
     }
 
     fn interface(&self, name: &str) -> Vec<IpAddr> {

@@ -2,7 +2,7 @@
 src: haproxy.cfg.tera
 dest: /run/muster/haproxy.cfg
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   listen: "*:8080"
   # Maps hosts and paths to services; the first match wins. The host "_" matches every host.

@@ -2,7 +2,7 @@
 src: nginx.conf.tera
 dest: /run/muster/nginx.conf
 mode: "0644"
-keys: [/services]
+keys: [/services/]
 vars:
   listen: 0.0.0.0:8080
   # Maps hosts and paths to services. The host "_" matches all other hosts.

@@ -53,6 +53,7 @@ pub(crate) fn web(id: &str, started_ms: i64) -> Container {
         network_mode: NetworkMode::Own,
         listening: None,
         process: None,
+        engine: None,
         networks: vec![Network {
             name: "bridge".into(),
             v4: Some([10, 0, 0, id.as_bytes()[0]].into()),

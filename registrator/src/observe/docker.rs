@@ -74,6 +74,8 @@ const EVENTS: [&str; 14] = [
 #[derive(Clone, Debug)]
 pub(crate) struct Engine {
     host: Arc<str>,
+    /// Whether the engine runs on this host, or else readers on its host recognise its records by their node.
+    is_local: bool,
     tls: Option<Arc<EngineTls>>,
     /// ssh(1) configuration file, for `ssh://`.
     ssh_config: Option<Arc<Path>>,
@@ -104,6 +106,7 @@ impl Engine {
     pub(crate) fn new(config: &Config, inputs: Sender<Input>) -> Self {
         Self {
             host: config.docker_host.as_str().into(),
+            is_local: config.docker_host.starts_with("unix:") || config.node.is_none(),
             tls: config.docker_tls.clone().map(Arc::new),
             ssh_config: config.docker_ssh_config.as_deref().map(Into::into),
             client: Arc::new(Mutex::new(None)),
@@ -353,6 +356,10 @@ impl Engine {
             container.agent_tags_fault = (!faults.is_empty()).then(|| faults.join("; "));
         }
         container.process = container_process::name(pid.unwrap_or(0), &container);
+        let visible = pid.filter(|_| container.process.is_some());
+        if self.is_local || visible.is_some() {
+            container.engine = container_process::engine(visible);
+        }
         if container.network_mode == NetworkMode::Host {
             container.listening = listening::ports(pid.unwrap_or(0), &container.id);
         }

@@ -388,7 +388,10 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
             Ok(Input::Conflicted { token, actual })
         }
         Ok(Err(error)) => {
-            let reason = failure::describe(&error);
+            let mut reason = failure::describe(&error);
+            if failure::is_denial(&error) {
+                reason = format!("{reason}: {}", call::write_grant(&txn));
+            }
             match failure::classify(&error) {
                 Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(reason)),
                 Class::Busy | Class::Forbidden | Class::Refused => {

@@ -114,6 +114,8 @@ pub struct Endpoint {
     pub port: u16,
     /// True for every endpoint of a container port but the first; those need a distinct name.
     pub is_additional: bool,
+    /// Whether the addresses are those of the container on one of its networks.
+    pub is_own: bool,
     /// How the endpoint was chosen, for `explain`.
     pub origin: String,
 }
@@ -124,6 +126,7 @@ impl Endpoint {
             addresses,
             port,
             is_additional: false,
+            is_own: false,
             origin,
         }
     }
@@ -175,11 +178,14 @@ pub fn endpoints(
             .find(|(network, _)| matches_name(&network.name, name, container)),
     };
     let (network, addresses) = chosen.ok_or_else(|| match network {
-        None => "the container has no address on any network".to_owned(),
+        None => NO_OWN_ADDRESS.to_owned(),
         Some(name) => format!("the container has no address on network {name}"),
     })?;
     let origin = format!("its own address on network {}", network.name);
-    Ok(vec![Endpoint::new(addresses, port.number, origin)])
+    Ok(vec![Endpoint {
+        is_own: true,
+        ..Endpoint::new(addresses, port.number, origin)
+    }])
 }
 
 pub(crate) fn is_on_network(container: &Container, name: &str) -> bool {
@@ -235,6 +241,8 @@ fn published(
     }
 }
 
+const NO_OWN_ADDRESS: &str = "the container has no address on any network (with a rootless engine, publish the port \
+                              with -p and add the label muster.source=host)";
 const NO_HOST_ADDRESS: &str = "no address of this host is known (set one with --ip)";
 
 impl HostAddresses {

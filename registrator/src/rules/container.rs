@@ -43,6 +43,8 @@ pub struct Container {
     pub listening: Option<BTreeSet<Port>>,
     /// Names the process that holds its addresses; `None` if that is not visible.
     pub process: Option<String>,
+    /// Names the host of its engine; `None` if that may be another one than the agent's.
+    pub engine: Option<String>,
     /// Its addresses, one entry per network, in the order the engine prefers them: highest gateway
     /// priority first, then by name.
     pub networks: Vec<Network>,

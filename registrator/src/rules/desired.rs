@@ -275,13 +275,16 @@ pub fn evaluate_with_routes(
                 settings,
                 endpoints,
             }),
-            Err(reason) => evaluation.verdicts.push(Verdict {
-                port,
-                outcome: Outcome::Skipped(reason),
-                warnings: settings.warnings,
-                keys: Vec::new(),
-                reasons: Vec::new(),
-            }),
+            Err(reason) => {
+                claims.skip(name, port, &reason);
+                evaluation.verdicts.push(Verdict {
+                    port,
+                    outcome: Outcome::Skipped(reason),
+                    warnings: settings.warnings,
+                    keys: Vec::new(),
+                    reasons: Vec::new(),
+                });
+            }
         }
     }
     let registered = eligible.iter().map(|candidate| RegisteredPort {
@@ -564,6 +567,7 @@ fn endpoints_of(
         })?;
         for endpoint in &mut found {
             endpoint.addresses = vec![address];
+            endpoint.is_own = false;
             "the address from its label".clone_into(&mut endpoint.origin);
         }
     }

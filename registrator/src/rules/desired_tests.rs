@@ -46,6 +46,7 @@ fn base() -> Container {
         network_mode: NetworkMode::Own,
         listening: None,
         process: None,
+        engine: None,
         networks: vec![Network {
             name: "bridge".into(),
             v4: Some([172, 17, 0, 2].into()),
@@ -93,6 +94,38 @@ fn decide(container: &Container, rules: &Rules) -> String {
             .map(|why| format!("skipped: {why}")),
     );
     lines.join("\n")
+}
+
+#[test]
+fn a_route_without_a_registered_port_names_why_the_port_is_skipped() {
+    let mut container = base();
+    container.exposed.insert(port("80/tcp"));
+    container.networks.clear();
+    for (label, internal, advice) in [
+        ("muster.route", false, "publish it with -p"),
+        ("muster.route", true, "muster.source=host"),
+        ("caddy", false, "publish it with -p"),
+    ] {
+        container.labels = [
+            (label, "a.test"),
+            ("caddy.reverse_proxy", "{{upstreams 80}}"),
+        ]
+        .iter()
+        .take(if label == "caddy" { 2 } else { 1 })
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+        let rules = Rules {
+            internal,
+            ..rules(&["10.0.0.1"], &[])
+        };
+        let found = evaluate(&container, &rules, State::Up, "now");
+        let text = [found.warnings, found.unsupported].concat().join("\n");
+        assert!(
+            text.contains("a.test: port 80 is not registered: "),
+            "{text}"
+        );
+        assert!(text.contains(advice), "{text}");
+    }
 }
 
 #[test]
@@ -395,7 +428,7 @@ fn container_addresses() {
     container.networks.clear();
     assert_eq!(
         decide(&container, &configured),
-        "9000/tcp: the container has no address on any network"
+        "9000/tcp: the container has no address on any network (with a rootless engine, publish the port with -p and add the label muster.source=host)"
     );
 }
 

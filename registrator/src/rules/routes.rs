@@ -53,6 +53,8 @@ pub struct Claims {
     claims: Vec<Claim>,
     /// Skipped routes that may restrict access.
     restricted: Vec<Route>,
+    /// Ports that are not registered, with their names and the reasons.
+    skipped_ports: Vec<(Option<String>, Port, String)>,
     /// Applies to every route that has no authentication of its own.
     default_auth: Option<Auth>,
     /// The other protections of `muster.route.*`. Each applies to every route that has none of its kind.
@@ -189,6 +191,28 @@ impl Claims {
         })
     }
 
+    /// Notes a port that is not registered, so that a route for it can name the reason.
+    pub(crate) fn skip(&mut self, name: Option<String>, port: Port, reason: &impl ToString) {
+        self.skipped_ports.push((name, port, reason.to_string()));
+    }
+
+    /// Why the port that `selector` means is not registered, if it was skipped.
+    fn skip_reason(
+        &self,
+        selector: &PortSelector,
+        registered: &[RegisteredPort<'_>],
+    ) -> Option<String> {
+        let has_port = registered.iter().any(|one| one.port.proto == Proto::Tcp);
+        let is_meant = |name: &Option<String>, port: Port| match selector {
+            PortSelector::Named(own) => name.as_ref() == Some(own),
+            PortSelector::Number(number) => port == tcp(*number),
+            _ => !has_port && port.proto == Proto::Tcp,
+        };
+        let mut skipped = self.skipped_ports.iter();
+        let (_, port, reason) = skipped.find(|(name, port, _)| is_meant(name, *port))?;
+        Some(format!("port {} is not registered: {reason}", port.number))
+    }
+
     /// Assigns the routes to registered ports. Reports routes that match no port or are not allowed.
     pub fn assign(
         &mut self,
@@ -218,7 +242,9 @@ impl Claims {
                     })
             });
             let found = match allowed.is_none_or(|allowed| allowed.covers(&route)) {
-                true => port.select(registered),
+                true => port
+                    .select(registered)
+                    .map_err(|reason| self.skip_reason(&port, registered).unwrap_or(reason)),
                 false => Err("--routes of the agent does not allow it".to_owned()),
             };
             let other = routes

@@ -234,6 +234,7 @@ fn container(service: Service) -> Container {
         network_mode: NetworkMode::Own,
         listening: None,
         process: None,
+        engine: None,
         networks: Vec::new(),
         stop_signal: signal::TERM,
         stop_timeout_seconds: STOP_TIMEOUT_SECONDS_DEFAULT,

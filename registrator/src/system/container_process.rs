@@ -1,8 +1,9 @@
-//! Names the main process of a container, so that a reader of its record can tell whether that run still lasts.
+//! Names the main process of a container, so that a reader of its record can tell whether that run still lasts,
+//! and the host of its engine.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use agent::process::{Stat, run_name};
+use agent::process::{Stat, boot_id, run_name};
 
 use crate::rules::container::Container;
 
@@ -21,4 +22,17 @@ pub(crate) fn name(pid: i64, container: &Container) -> Option<String> {
         Some(gap.unwrap_or_else(|early| early.duration()) < START_GAP_MAX)
     };
     (group.contains(&container.id) || started_with_it() == Some(true)).then_some(name)
+}
+
+/// This host's boot id, with the network namespace of the runtime that started process `pid`, if that is visible.
+pub(crate) fn engine(pid: Option<i64>) -> Option<String> {
+    let namespace = pid.and_then(|pid| {
+        let runtime = Stat::of(pid.try_into().ok()?)?.parent;
+        std::fs::read_link(format!("/proc/{runtime}/ns/net")).ok()
+    });
+    let boot = Some(boot_id()).filter(|boot| !boot.is_empty())?;
+    Some(match namespace {
+        Some(namespace) => format!("{boot}/{}", namespace.display()),
+        None => boot.to_owned(),
+    })
 }

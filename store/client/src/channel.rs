@@ -2,7 +2,7 @@
 //! request timeout expires. `retry.rs` decides what may be retried. A write that may have been applied is
 //! never retried; its error reports that case. `login.rs` adds the credentials.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use crate::connect::Options;
 use crate::dial::{Target, tls_config};
 use crate::error::{DEADLINE_EXCEEDED, Error, Outcome};
 use crate::login::{AUTHENTICATE, Login};
+use crate::majority;
 use crate::retry::{Effect, FailureKind};
 
 /// Range responses often exceed tonic's default of 4 MiB. The store's own limits bound them.
@@ -204,8 +205,31 @@ impl Connection {
         Ok(send(self.current().channel, request).await?)
     }
 
-    /// Sends a request and retries it for as long as that is safe.
+    /// Sends a request. Once half of its time is over, also checks whether the store lacks a majority.
     async fn unary(self, request: Request<Body>) -> Result<Response<Body>, StdError> {
+        let no_majority = OnceLock::new();
+        let check = async {
+            sleep(self.0.options.request_timeout / 2).await;
+            if let Some(text) = Box::pin(majority::missing(&self.0.options)).await {
+                no_majority.get_or_init(|| text);
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            response = self.retry(request, &no_majority) => response,
+            // Safe to cancel: it only reads. It never ends.
+            never = check => never,
+        }
+    }
+
+    /// Sends a request and retries it for as long as that is safe. `no_majority` replaces the reason of a timeout.
+    async fn retry(
+        &self,
+        request: Request<Body>,
+        no_majority: &OnceLock<String>,
+    ) -> Result<Response<Body>, StdError> {
+        let reason = |last: LastFailure| no_majority.get().cloned().unwrap_or(last.reason);
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let path = parts.uri.path().to_owned();
@@ -227,7 +251,7 @@ impl Connection {
             let call = send(current.channel, build_request(parts, &body));
             // Safe to cancel: the outcome of a write is then reported as unknown.
             let (meaning, response) = match timeout_at(deadline, call).await {
-                Err(_) => return Err(timeout_error(effect, failure.reason)),
+                Err(_) => return Err(timeout_error(effect, reason(failure))),
                 Ok(Ok(response)) => match Status::from_header_map(response.headers()) {
                     None => return Ok(response),
                     Some(status) if status.code() == Code::Ok => return Ok(response),
@@ -256,14 +280,14 @@ impl Connection {
                 FailureKind::Unauthenticated | FailureKind::AuthOutdated
             ) && let Some(login) =
                 login.filter(|login| login.may_renew() && login.is_current(&sent_token))
-                && let Err(failure) = login.renew(&self).await
+                && let Err(failure) = login.renew(self).await
             {
                 // The user may have been deleted since.
                 return Err(status(Code::Unauthenticated, &failure.to_string(), None));
             }
             let pause = backoff.delay();
             if Instant::now() + pause >= last_try {
-                return Err(timeout_error(Effect::Repeatable, failure.reason));
+                return Err(timeout_error(Effect::Repeatable, reason(failure)));
             }
             sleep(pause).await;
             if meaning.needs_failover() {

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
+use store_proto::error::EtcdError;
 use tonic::transport::Channel;
 
 use crate::endpoint::Endpoint;
 use crate::failure::{self, Class, TlsProblem};
+use crate::majority;
 
 /// How to reach the store.
 #[derive(Clone)]
@@ -166,10 +168,11 @@ impl Connector {
     /// Call [`Connector::mark_failed`] when the connection breaks later.
     ///
     /// # Errors
-    /// The error of the last member tried, if all failed.
+    /// If all failed: the lack of a majority, else the first refusal, else the error of the last member tried.
     pub async fn connect(&mut self) -> Result<Connection, ConnectError> {
         let count = self.options.endpoints.len();
-        let mut last = None;
+        let mut last = None::<ConnectError>;
+        let mut may_lack_leader = false;
         for offset in 0..count {
             let index = (self.next + offset) % count;
             match self.try_endpoint(&self.options.endpoints[index]).await {
@@ -177,8 +180,19 @@ impl Connector {
                     self.next = index;
                     return Ok(connection);
                 }
-                Err(error) => last = Some(error),
+                Err(error) => {
+                    may_lack_leader |= match &error {
+                        ConnectError::Failed { reason, .. } => EtcdError::NoLeader.matches(reason),
+                        // A login waits for a leader.
+                        _ => self.options.user.is_some(),
+                    };
+                    let refusal = last.filter(|last| last.class() != Class::Unreachable);
+                    last = refusal.or(Some(error));
+                }
             }
+        }
+        if may_lack_leader && let Some(text) = Box::pin(majority::missing(&self.options)).await {
+            return Err(ConnectError::NoMajority(text));
         }
         Err(last.unwrap_or(ConnectError::NoEndpoint))
     }
@@ -203,15 +217,14 @@ impl Connector {
             } else {
                 Client::connect([endpoint.to_string()], options).await?
             };
-            // etcd's own health check reads this key. A permission error also proves that the member is up.
+            // etcd's own health check reads this key. A denial also proves that the member is up and accepts the login,
+            // by password or by certificate.
+            let has_password = self.options.user.is_some();
             match client.get("health", None).await {
                 Ok(_) => Ok(client),
-                Err(error) if failure::classify(&error) == Class::Forbidden => {
-                    if self.options.user.is_some() {
-                        Ok(client)
-                    } else {
-                        Err(error)
-                    }
+                Err(error) if failure::is_denial(&error) => Ok(client),
+                Err(error) if has_password && failure::classify(&error) == Class::Forbidden => {
+                    Ok(client)
                 }
                 Err(error) => Err(error),
             }
@@ -276,6 +289,8 @@ impl Connector {
 pub enum ConnectError {
     #[error("connect to the store: no endpoint is configured")]
     NoEndpoint,
+    #[error("connect to the store: {0}")]
+    NoMajority(String),
     /// The member rejected the request or closed the connection.
     #[error("connect to store {endpoint}: {reason}")]
     Failed {
@@ -295,19 +310,32 @@ pub enum ConnectError {
     },
 }
 
-/// A hint for a certificate that has expired or is not valid yet: the local clock may be wrong.
+/// A hint for an error about the dates or the format of a certificate.
 #[must_use]
-pub fn clock_hint(reason: &str) -> Option<&'static str> {
-    (TlsProblem::of(reason) == Some(TlsProblem::Validity))
-        .then_some("check the clock of this machine (date), then the certificate's dates")
+pub fn certificate_hint(reason: &str) -> Option<&'static str> {
+    match TlsProblem::of(reason)? {
+        TlsProblem::Expired => Some(
+            "renew the store's certificate; if its dates are right, check the clock of this machine (date)",
+        ),
+        TlsProblem::NotValidYet => {
+            Some("check the clock of this machine (date), then the certificate's dates")
+        }
+        TlsProblem::OwnExpired => Some(
+            "renew the certificate of --cert; if its dates are right, check the clock of the store's machine",
+        ),
+        TlsProblem::Version1 => Some(
+            "the certificate is X.509 version 1: issue it again with an extension, as with `openssl x509 -req -extfile FILE`",
+        ),
+        TlsProblem::UnknownIssuer | TlsProblem::CertificateRequired => None,
+    }
 }
 
 impl ConnectError {
-    /// The error in one line, with the clock hint if it applies.
+    /// The error in one line, with the hint about a certificate if it applies.
     #[must_use]
     pub fn full_message(&self) -> String {
         match self {
-            Self::Failed { reason, .. } => match clock_hint(reason) {
+            Self::Failed { reason, .. } => match certificate_hint(reason) {
                 Some(hint) => format!("{self}: {hint}"),
                 None => self.to_string(),
             },
@@ -319,7 +347,7 @@ impl ConnectError {
     pub fn class(&self) -> Class {
         match self {
             Self::Failed { class, .. } => *class,
-            Self::NoEndpoint | Self::TimedOut { .. } => Class::Unreachable,
+            Self::NoEndpoint | Self::NoMajority(_) | Self::TimedOut { .. } => Class::Unreachable,
         }
     }
 
@@ -327,14 +355,17 @@ impl ConnectError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::NoEndpoint => Some("set one with --endpoints http://host:2379".to_owned()),
+            Self::NoMajority(_) => {
+                Some("start the members that `muster status` shows as away".to_owned())
+            }
             Self::Failed {
                 class: Class::Forbidden,
                 ..
             } => Some(
                 "check --user and --password, and that the user may read the prefix".to_owned(),
             ),
-            Self::Failed { reason, .. } if clock_hint(reason).is_some() => {
-                clock_hint(reason).map(str::to_owned)
+            Self::Failed { reason, .. } if certificate_hint(reason).is_some() => {
+                certificate_hint(reason).map(str::to_owned)
             }
             Self::Failed { endpoint, .. } if endpoint.is_tls() => Some(
                 "check that the store runs there, and the certificates (--cacert, --cert, --key)"

@@ -17,7 +17,7 @@ use transport::tls::rustls::ClientConfig;
 use transport::tls::{CertificateFiles, Material, Settings};
 
 use self::first_read::FirstRead;
-use crate::connect::Options;
+use crate::connect::{Options, certificate_hint};
 use crate::error::{Error, Kind};
 
 /// A parsed endpoint.
@@ -126,8 +126,11 @@ pub(crate) fn tls_config(options: &Options) -> Result<Arc<ClientConfig>, Error> 
         outbound: true,
         ..Settings::default()
     };
-    let material = Material::load(&settings)
-        .map_err(|error| Error::failed(agent::chain(&error)).hint(error.hint()))?;
+    let material = Material::load(&settings).map_err(|error| {
+        let message = agent::chain(&error);
+        let hint = certificate_hint(&message).map_or_else(|| error.hint(), str::to_owned);
+        Error::failed(message).hint(hint)
+    })?;
     material
         .client
         .ok_or_else(|| Error::failed("no TLS client configuration is available"))

@@ -4,7 +4,7 @@
 use store_proto::error::EtcdError;
 use tonic::Status;
 
-use crate::connect::clock_hint;
+use crate::connect::certificate_hint;
 use crate::failure::TlsProblem;
 use crate::retry::FailureKind;
 
@@ -136,6 +136,6 @@ fn tls_advice(reason: &str) -> Option<&'static str> {
         TlsProblem::CertificateRequired => {
             Some("the store requires a client certificate: set --cert and --key")
         }
-        TlsProblem::Validity => clock_hint(reason),
+        _ => certificate_hint(reason),
     }
 }

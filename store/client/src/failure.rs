@@ -58,8 +58,12 @@ const VALIDITY_ERRORS: [&str; 2] = ["certificate not valid yet", "certificate ex
 /// A TLS error with a known fix. The libraries between rustls and us pass on only its text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsProblem {
-    /// The certificate has expired or is not valid yet.
-    Validity,
+    Expired,
+    NotValidYet,
+    /// The store finds the client's certificate expired, or not valid yet.
+    OwnExpired,
+    /// A certificate without extensions, which rustls does not accept.
+    Version1,
     UnknownIssuer,
     CertificateRequired,
 }
@@ -67,17 +71,23 @@ pub enum TlsProblem {
 impl TlsProblem {
     #[must_use]
     pub fn of(message: &str) -> Option<Self> {
-        if message.contains("UnknownIssuer") {
-            Some(Self::UnknownIssuer)
-        } else if message.contains("CertificateRequired") {
-            Some(Self::CertificateRequired)
-        } else {
-            VALIDITY_ERRORS
-                .iter()
-                .any(|text| message.contains(text))
-                .then_some(Self::Validity)
-        }
+        let texts = [
+            ("UnknownIssuer", Self::UnknownIssuer),
+            ("CertificateRequired", Self::CertificateRequired),
+            ("CertificateExpired", Self::OwnExpired),
+            ("UnsupportedCertVersion", Self::Version1),
+            (VALIDITY_ERRORS[0], Self::NotValidYet),
+            (VALIDITY_ERRORS[1], Self::Expired),
+        ];
+        let found = texts.into_iter().find(|(text, _)| message.contains(text));
+        found.map(|(_, problem)| problem)
     }
+}
+
+/// Whether the store knows the caller, who lacks a permission.
+#[must_use]
+pub fn is_denial(error: &Error) -> bool {
+    EtcdError::PermissionDenied.matches(&describe(error))
 }
 
 /// The store's error message as one line, without the client's wrappers.
@@ -98,6 +108,7 @@ fn error_line(error: &Error) -> String {
             // The transport's cause ("connection refused") is in the sources.
             agent::join(status.message().to_owned(), agent::causes(status))
         }
+        Error::TransportError(cause) => agent::chain(cause),
         other => other.to_string(),
     }
 }

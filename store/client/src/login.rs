@@ -88,8 +88,12 @@ impl Login {
             Ok(response) => Some(response.into_inner().token),
             Err(status) if EtcdError::AuthNotEnabled.matches(status.message()) => None,
             Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
-                return Err(Error::new(Kind::Login, DEADLINE_EXCEEDED)
-                    .hint("no member responded to the login request"));
+                let reason = Error::from(status).hint;
+                let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+                return Err(Error {
+                    hint: Some(format!("no member responded to the login request{reason}")),
+                    ..Error::new(Kind::Login, DEADLINE_EXCEEDED)
+                });
             }
             Err(status) => return Err(Error::new(Kind::Login, status.message())),
         };

@@ -59,6 +59,7 @@ impl Proxies {
                     _ => Proxy::default(),
                 });
             proxy.registry.clone_from(&routing.read.registry);
+            proxy.unreachable.clone_from(&routing.read.unreachable);
             let signs = routing.read.https.as_ref().is_some_and(|one| one.signs);
             let is_built_in = proxy.http.is_some();
             proxy.authority = self.authority.clone().filter(|_| signs || is_built_in);

@@ -3,6 +3,9 @@
 
 use std::net::IpAddr;
 
+use catalog::reach::Place;
+use ipnet::IpNet;
+
 /// Queries about the host. Results may differ between renders and are not recorded in the read set.
 pub trait Host: Send + Sync + std::fmt::Debug {
     /// Returns false only if the path certainly does not exist.
@@ -29,6 +32,16 @@ pub trait Host: Send + Sync + std::fmt::Debug {
     /// The certificates that a proxy on this host can get.
     fn certificates(&self) -> Option<&certs::Supply> {
         None
+    }
+
+    /// Tells this host from those of other hosts' records.
+    fn place(&self) -> Place {
+        Place::default()
+    }
+
+    /// The networks of this host's container bridges.
+    fn bridges(&self) -> Vec<IpNet> {
+        Vec::new()
     }
 
     /// The addresses of a local network interface, in the system's order.

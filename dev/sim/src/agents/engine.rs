@@ -455,6 +455,7 @@ fn blank(id: &str, site: usize, number: u16) -> Container {
         network_mode: NetworkMode::Own,
         listening: None,
         process: None,
+        engine: None,
         networks: vec![Network {
             name: "bridge".into(),
             v4: Some(Ipv4Addr::new(10, site, high, low)),

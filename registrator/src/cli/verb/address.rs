@@ -198,6 +198,7 @@ async fn trace_route(
     };
     for front_end in &front_ends {
         if trace.configuration(front_end, served.route).is_some()
+            && trace.reach(front_end, served).is_some()
             && trace.enforces(front_end, served.route).is_some()
         {
             let response = response(

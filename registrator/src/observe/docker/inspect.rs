@@ -101,6 +101,7 @@ pub(super) fn container(response: Inspection) -> Option<Container> {
         },
         listening: None,
         process: None,
+        engine: None,
         networks: networks(network.networks.unwrap_or_default()),
         stop_signal: stop_signal.unwrap_or(signal::TERM),
         stop_timeout_seconds: stop_timeout.unwrap_or(STOP_TIMEOUT_SECONDS_DEFAULT),

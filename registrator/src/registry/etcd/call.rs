@@ -29,10 +29,29 @@ pub(super) async fn follow(
     Ok((changes.next().await?, changes))
 }
 
+/// Names the top-level folders that a transaction writes to, and the command that grants one.
+pub(super) fn write_grant(txn: &crate::decide::plan::Txn) -> String {
+    let folders = txn.writes.iter().map(|write| {
+        let mut slashes = write.key.match_indices('/').filter(|(at, _)| *at > 0);
+        slashes
+            .next()
+            .map_or(&*write.key, |(at, _)| &write.key[..=at])
+    });
+    let mut folders: Vec<&str> = folders.collect();
+    folders.dedup();
+    format!(
+        "the keys are below {}: run `muster ctl role grant-permission ROLE readwrite FOLDER --prefix`",
+        folders.join(" and ")
+    )
+}
+
 impl From<Error> for RegistryError {
     fn from(error: Error) -> Self {
         match error.kind {
-            Kind::Forbidden => Self::Denied(error.message),
+            Kind::Forbidden => Self::Denied(match error.hint {
+                Some(hint) => format!("{}: {hint}", error.message),
+                None => error.message,
+            }),
             _ => Self::Failed(error.message),
         }
     }

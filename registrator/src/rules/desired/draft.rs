@@ -27,6 +27,17 @@ pub(super) struct Draft<'a> {
     pub(super) routes: Vec<Route>,
 }
 
+/// See [`record::Container::engine`].
+fn engine(container: &Container, endpoint: &Endpoint) -> Option<String> {
+    let engine = container.engine.as_deref()?;
+    if endpoint.is_own {
+        return Some(engine.to_owned());
+    }
+    // A rootless engine publishes ports outside its own namespace.
+    let boot = engine.split('/').next()?;
+    endpoint.addresses[0].is_loopback().then(|| boot.to_owned())
+}
+
 impl Draft<'_> {
     /// Returns the record of one endpoint, and a description of the override that applies to it.
     pub(super) fn record(
@@ -143,6 +154,7 @@ impl Draft<'_> {
                 service: compose("service"),
                 started_at: container.started_at.clone(),
                 process: container.process.clone(),
+                engine: engine(container, endpoint),
             }),
             updated_at: self.conditions.updated_at.to_owned(),
         };

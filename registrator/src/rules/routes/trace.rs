@@ -353,6 +353,36 @@ impl Trace {
         );
         Some(())
     }
+
+    /// Reports the instances that a front end leaves out because their addresses are local to its own host.
+    pub(crate) fn reach(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
+        let reason = |one: &&Record| {
+            one.container.as_ref()?.engine.as_ref()?;
+            let contains = |network: &&String| {
+                let network = network.parse::<ipnet::IpNet>();
+                network.is_ok_and(|network| network.contains(&one.address))
+            };
+            let networks = front_end.proxy.unreachable.get(&one.node)?;
+            Some(format!(
+                "{} leaves out {} on {}: {} is a local network of its own host",
+                front_end.name,
+                SocketAddr::new(one.address, one.port),
+                one.node,
+                networks.iter().find(contains)?
+            ))
+        };
+        let reasons: Vec<String> = served.instances.iter().filter_map(reason).collect();
+        let is_used = |one: &&Record| one.state == State::Up && reason(one).is_none();
+        let needs_none = served.route.options.redirect.is_some();
+        if !reasons.is_empty() && !needs_none && !served.instances.iter().any(is_used) {
+            let hint = "publish the port with -p and register it with --ip ADDRESS on that host, or use a network that spans the hosts";
+            return self.fail("reach", reasons.join("; "), hint);
+        }
+        for reason in reasons {
+            self.note("reach", reason);
+        }
+        Some(())
+    }
 }
 
 #[cfg(test)]

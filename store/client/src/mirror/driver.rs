@@ -97,6 +97,10 @@ impl Driver {
         }
     }
 
+    pub(super) fn ranges(&self) -> &[KeyRange] {
+        self.mirror.ranges()
+    }
+
     pub(super) fn stats(&self) -> &Stats {
         self.mirror.stats()
     }

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use super::driver::{Disconnect, Driver};
 use super::effect::Event;
 use super::machine::Stats;
+use super::permissions::denial;
 use super::ranges::KeyRange;
 use super::reason::Reason;
 use crate::backoff::Backoff;
@@ -76,6 +77,7 @@ impl Feed {
             driver: Driver::new(options.ranges, REQUEST_TIMEOUT, MESSAGES_AT_ONCE_MAX),
             updates,
             report,
+            denied: None,
         };
         Self {
             events,
@@ -112,6 +114,8 @@ struct Runner {
     driver: Driver,
     updates: mpsc::Sender<Update>,
     report: watch::Sender<FeedStatus>,
+    /// The denial that was logged; `None` once keys have been read.
+    denied: Option<String>,
 }
 
 impl Runner {
@@ -120,7 +124,9 @@ impl Runner {
             match self.connector.connect().await {
                 Ok(connection) => {
                     let endpoint = connection.endpoint.to_string();
-                    tracing::info!(%endpoint, "store connected");
+                    if self.denied.is_none() {
+                        tracing::info!(%endpoint, "store connected");
+                    }
                     self.report.send_modify(|status| {
                         status.endpoint = Some(endpoint);
                         status.error = None;
@@ -130,8 +136,8 @@ impl Runner {
                     let Err(lost) = self.serve(&connection.client).await;
                     self.driver.lost();
                     self.connector.mark_failed();
-                    tracing::warn!(reason = %lost, "store connection lost; keeping the last known state");
-                    self.report_disconnect(lost.to_string(), None, lost.reason());
+                    self.report_loss(&connection.client, &lost).await;
+                    self.await_permission(&connection.client).await;
                 }
                 Err(error) => {
                     let reason = Reason::from(error.class());
@@ -142,11 +148,41 @@ impl Runner {
         }
     }
 
+    async fn report_loss(&mut self, client: &Client, lost: &Disconnect) {
+        let denied = match lost.reason() {
+            Reason::Refused => Box::pin(denial(client, self.driver.ranges())).await,
+            _ => None,
+        };
+        match &denied {
+            Some(_) if denied == self.denied => {}
+            Some(text) => tracing::warn!("{lost}: {text}"),
+            None => {
+                tracing::warn!(reason = %lost, "store connection lost; keeping the last known state");
+            }
+        }
+        self.denied.clone_from(&denied);
+        self.publish_error(lost.to_string(), denied, lost.reason());
+    }
+
+    /// Returns when the denial has changed. Asks on the same connection, because each login costs the store a password hash.
+    async fn await_permission(&mut self, client: &Client) {
+        while self.denied.is_some() {
+            tokio::time::sleep(self.backoff.delay()).await;
+            if Box::pin(denial(client, self.driver.ranges())).await != self.denied {
+                return self.backoff.reset();
+            }
+        }
+    }
+
     fn report_disconnect(&self, error: String, hint: Option<String>, reason: Reason) {
         let repeated = self.report.borrow().error.as_ref() == Some(&error);
         if !repeated {
             tracing::warn!(%error, hint = hint.as_deref(), "store not reachable");
         }
+        self.publish_error(error, hint, reason);
+    }
+
+    fn publish_error(&self, error: String, hint: Option<String>, reason: Reason) {
         self.report.send_modify(|status| {
             status.endpoint = None;
             status.error = Some(error);
@@ -161,6 +197,7 @@ impl Runner {
         loop {
             let event = self.driver.next(client).await?;
             self.backoff.reset();
+            self.denied = None;
             let revision = event.snapshot().revision();
             if let Event::Listed { cause, changes, .. } = &event {
                 tracing::info!(revision, ?cause, changes = changes.len(), "keys read");

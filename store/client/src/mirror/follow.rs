@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::driver::{Disconnect, Driver};
 use super::effect::Event;
+use super::permissions::denial;
 use super::ranges::KeyRange;
 use crate::channel::backoff;
 use crate::error::{Error, Kind};
@@ -53,13 +54,16 @@ impl Follow {
             loop {
                 let connection = link.as_ref().map(Link::connection);
                 driver.connected();
-                let error = loop {
+                let mut error = loop {
                     match driver.next(&client).await {
                         Ok(event) => drop(sender.send(Ok(event)).await),
                         Err(lost) => break Error::from(lost),
                     }
                     backoff.reset();
                 };
+                if error.is(EtcdError::PermissionDenied) {
+                    error.hint = Box::pin(denial(&client, driver.ranges())).await;
+                }
                 let Some((connection, number)) =
                     connection.filter(|_| error.kind == Kind::Transient)
                 else {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_client::GetOptions;
+use etcd_client::{Client, Error, GetOptions};
 
 use super::ranges::KeyRange;
 use crate::connect::{self, Connector};
@@ -19,6 +19,45 @@ pub async fn may_read(
 ) -> Result<Vec<bool>, String> {
     let connection = Connector::new(options.clone()).connect().await;
     let client = connection.map_err(|error| error.to_string())?.client;
+    let is_forbidden = |error: &Error| failure::classify(error) == Class::Forbidden;
+    readable(&client, ranges, is_forbidden).await
+}
+
+/// Names the ranges that the user may not read, and the commands that grant them. `None` if it finds none.
+pub(super) async fn denial(client: &Client, ranges: &[KeyRange]) -> Option<String> {
+    let may = readable(client, ranges, failure::is_denial).await.ok()?;
+    let denied = ranges.iter().zip(may).filter(|(_, may)| !may);
+    let grants: Vec<String> = denied.map(|(range, _)| grant(range)).collect();
+    (!grants.is_empty()).then(|| grants.join("; "))
+}
+
+fn grant(range: &KeyRange) -> String {
+    let start = String::from_utf8_lossy(&range.start);
+    let (keys, arguments) = match &range.end {
+        _ if *range == KeyRange::key(&range.start) => (start.to_string(), String::new()),
+        None if start.is_empty() => ("all keys".to_owned(), "'' --prefix".to_owned()),
+        None => (
+            format!("the keys from {start} on"),
+            " --from-key".to_owned(),
+        ),
+        _ if *range == KeyRange::prefix(&range.start) => {
+            (start.to_string(), " --prefix".to_owned())
+        }
+        Some(end) => {
+            let end = String::from_utf8_lossy(end);
+            (format!("the keys from {start} to {end}"), format!(" {end}"))
+        }
+    };
+    format!(
+        "this user may not read {keys}: run `muster ctl role grant-permission ROLE read {start}{arguments}`"
+    )
+}
+
+async fn readable(
+    client: &Client,
+    ranges: &[KeyRange],
+    is_denied: fn(&Error) -> bool,
+) -> Result<Vec<bool>, String> {
     let mut found = Vec::with_capacity(ranges.len());
     for range in ranges {
         let (key, range_end) = range.to_wire();
@@ -29,10 +68,27 @@ pub async fn may_read(
         let mut reads = client.kv_client();
         match tokio::time::timeout(TIMEOUT, reads.get(key, Some(get))).await {
             Ok(Ok(_)) => found.push(true),
-            Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => found.push(false),
+            Ok(Err(error)) if is_denied(&error) => found.push(false),
             Ok(Err(error)) => return Err(failure::describe(&error)),
             Err(_) => return Err(format!("read a key: no response within {TIMEOUT:?}")),
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_covers_exactly_the_denied_range() {
+        for (range, end) in [
+            (KeyRange::key(b"/a"), "read /a`"),
+            (KeyRange::tree("/a/"), "read /a/ --prefix`"),
+            (KeyRange::tree("/a"), "read /a /a0`"),
+            (KeyRange::prefix(b""), "read '' --prefix`"),
+        ] {
+            assert!(grant(&range).ends_with(end), "{}", grant(&range));
+        }
+    }
 }
