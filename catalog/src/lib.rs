@@ -3,6 +3,7 @@
 
 pub mod agent;
 pub mod certificate;
+pub mod fleet;
 pub mod hash;
 pub mod instance;
 pub mod layout;

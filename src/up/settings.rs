@@ -66,6 +66,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     pub(crate) docker_host: Option<String>,
 
+    /// Name of this host in records and in a fleet [default: the host name]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node: Option<String>,
+
     /// Register containers at their own addresses and ports instead of published ones
     #[arg(long)]
     pub(crate) internal: bool,
@@ -349,6 +353,7 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
     let flags = registrator::Args {
         docker_host: args.docker_host.clone(),
         connection: connection.clone(),
+        node: args.node.clone(),
         ttl: args.ttl.clone(),
         layout: args.layout.iter().cloned().collect(),
         ip: args.ip.clone(),
@@ -423,9 +428,10 @@ fn confd(
         certificates: args.certificates.clone(),
         ..confd::Args::default()
     };
-    let config = flags
+    let mut config = flags
         .resolve()
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    config.node.clone_from(&args.node);
     Ok(Some(config))
 }
 
@@ -441,6 +447,7 @@ fn dns(
     let parsed = parsed.and_then(|parsed| dns::Args::from_arg_matches(&parsed));
     let mut flags = parsed.map_err(|error| Failure::usage_error(&error).maybe_hint(help()))?;
     flags.listen = Some(listen.to_owned());
+    flags.node = args.node.clone().or(flags.node);
     flags.state_dir.get_or_insert_with(|| data_dir.join("dns"));
     flags.registry = dns::RegistryArgs {
         connection: connection.clone(),

@@ -149,7 +149,7 @@ impl Agent {
                 let status = status_tx.subscribe();
                 let started = unix_time();
                 let announcement =
-                    Announcement::start(&config, hostname(), started, status, seed(started));
+                    Announcement::start(&config, hostname(&config), started, status, seed(started));
                 let mut runner = Runner::new(config, backend, status_tx, exec);
                 let mut effects = Vec::new();
                 runner.loaded(compiled_resources, &mut effects);

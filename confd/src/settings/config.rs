@@ -239,6 +239,8 @@ pub struct Config {
     pub child: Option<crate::decide::child::Settings>,
     /// The service whose resource the program generates; see [`Config::with_built_in`].
     pub built_in: Option<Arc<dyn BuiltIn>>,
+    /// This host's name in its status and for templates; `None` takes the kernel's.
+    pub node: Option<String>,
     /// Set if this process runs a registrator: its node's name, while it sees the engine and has registered its containers.
     pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
     /// Where the status is served.
@@ -288,6 +290,7 @@ impl Config {
             state_dir: None,
             child: None,
             built_in: None,
+            node: None,
             registered: None,
             listen: None,
             stale_max: None,
@@ -377,6 +380,7 @@ impl Args {
             state_dir: Some(state_dir.unwrap_or_else(|| STATE_DIR_DEFAULT.into())),
             child: self.exec.settings(&file)?,
             built_in: None,
+            node: None,
             registered: None,
             listen,
             stale_max: self.stale_max(&file)?,

@@ -141,7 +141,9 @@ impl Member {
             last_index: raft.raft_log.last_index(),
             matched,
             learners_max: self.config.learners_max,
-            strict: self.config.strict_reconfig,
+            strict: self.config.strict_reconfig
+                && (self.config.learners_checked
+                    || !matches!(change, MemberChange::Add(member) if member.learner)),
         }
     }
 

@@ -41,6 +41,8 @@ pub struct Config {
     pub check_at_start: bool,
     /// etcd's default 1.
     pub learners_max: usize,
+    /// Check an added learner as if it were a voter, as etcd does. That refuses a substitute while a voter is dead.
+    pub learners_checked: bool,
     /// Refuse membership changes that would leave no quorum of started, active voters. On by default, as in etcd. When
     /// off, only impossible changes are refused.
     pub strict_reconfig: bool,
@@ -88,6 +90,7 @@ impl Config {
             check_contents_ms: 10 * 60 * 1_000,
             check_at_start: false,
             learners_max: 1,
+            learners_checked: true,
             strict_reconfig: true,
             stable_elections: 5,
             snapshot_part_bytes: 256 << 10,

@@ -10,6 +10,7 @@ pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod connection;
 pub mod decoding;
+pub mod entrance;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod leader_loss;

@@ -6,4 +6,5 @@ pub(crate) mod delays;
 pub mod fatal;
 pub mod identity;
 pub mod logging;
+pub mod manager;
 pub mod version;

@@ -18,7 +18,7 @@ pub(crate) fn globals(config: &Config) -> Globals {
 pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) -> Globals {
     Globals {
         env: Arc::new(environment().collect()),
-        hostname: hostname(),
+        hostname: hostname(config),
         now: jiff::ZonedDateTime::now(),
         host: Arc::new(host::OsHost {
             keyring: config.secret_keyring.clone(),
@@ -35,11 +35,10 @@ pub(crate) fn time_limit() -> Arc<dyn Timer> {
     Arc::new(TimeLimit::default())
 }
 
-pub(super) fn hostname() -> String {
-    rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned()
+pub(super) fn hostname(config: &Config) -> String {
+    let system = rustix::system::uname();
+    let kernel = || system.nodename().to_string_lossy().into_owned();
+    config.node.clone().unwrap_or_else(kernel)
 }
 
 pub(crate) fn unix_time() -> Duration {

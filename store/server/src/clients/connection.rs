@@ -104,6 +104,12 @@ impl Settings {
             handshake_timeout: config.client_timeout,
         }
     }
+
+    /// Waits for a slot in the connection limit.
+    pub(crate) async fn permit(&self) -> Option<ConnectionPermit> {
+        let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;
+        Some(ConnectionPermit(Arc::new(permit)))
+    }
 }
 
 /// Accepts connections until the server shuts down, then waits for the open ones to finish.
@@ -211,40 +217,7 @@ impl Connection {
             secure: matches!(stream, Stream::Tls(_)),
             loopback,
         };
-        let (handle, account) = (api.handle.clone(), Arc::clone(&api.account));
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            if let Some(caller) = &caller {
-                request.extensions_mut().insert(Arc::clone(caller));
-            }
-            if plain::websocket::is_upgrade(&request) {
-                request.extensions_mut().insert(permit.clone());
-            }
-            let account = Arc::clone(&api.account);
-            admit(Arc::clone(&api), info, request).map(|response| {
-                Ok::<_, Infallible>(response.map(|body| Outgoing::new(body, account)))
-            })
-        });
-        let stream = AuthorityFilter::new(stream, settings.handshake_timeout);
-        let stream = ClientSocket::new(stream, Arc::clone(&account));
-        let executor = StreamExecutor::new(Arc::clone(&account));
-        let builder = settings.protocol.builder(executor.clone());
-        let connection = builder
-            .serve_connection_with_upgrades(TokioIo::new(stream), service)
-            .into_owned();
-        let connection = watcher.watch(connection).map(|result| {
-            if let Err(error) = result {
-                // Client disconnects and protocol errors are routine.
-                tracing::debug!(%error, "connection ended");
-            }
-        });
-        let read_credit = &account.flow.read_credit;
-        let round = || {
-            read_credit.store(ROUND_BYTES, Relaxed);
-            handle.batch()
-        };
-        executor.run(connection, round).await;
-        // A WebSocket continues in a task without rounds.
-        read_credit.store(isize::MAX, Relaxed);
+        serve(stream, caller, info, permit, api, &settings, watcher).await;
     }
 
     /// Waits for the first bytes and performs the TLS handshake, if any. Returns early on shutdown.
@@ -304,6 +277,51 @@ impl Connection {
         let caller = presented.map(|certificate| Arc::new(Caller::from_certificate(&certificate)));
         Ok((stream, caller))
     }
+}
+
+/// Serves the requests of an open connection.
+pub(crate) async fn serve(
+    stream: Stream,
+    caller: Option<Arc<Caller>>,
+    info: ConnectionInfo,
+    permit: ConnectionPermit,
+    api: Arc<Api>,
+    settings: &Settings,
+    watcher: Watcher,
+) {
+    let (handle, account) = (api.handle.clone(), Arc::clone(&api.account));
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        if let Some(caller) = &caller {
+            request.extensions_mut().insert(Arc::clone(caller));
+        }
+        if plain::websocket::is_upgrade(&request) {
+            request.extensions_mut().insert(permit.clone());
+        }
+        let account = Arc::clone(&api.account);
+        admit(Arc::clone(&api), info, request)
+            .map(|response| Ok::<_, Infallible>(response.map(|body| Outgoing::new(body, account))))
+    });
+    let stream = AuthorityFilter::new(stream, settings.handshake_timeout);
+    let stream = ClientSocket::new(stream, Arc::clone(&account));
+    let executor = StreamExecutor::new(Arc::clone(&account));
+    let builder = settings.protocol.builder(executor.clone());
+    let connection = builder
+        .serve_connection_with_upgrades(TokioIo::new(stream), service)
+        .into_owned();
+    let connection = watcher.watch(connection).map(|result| {
+        if let Err(error) = result {
+            // Client disconnects and protocol errors are routine.
+            tracing::debug!(%error, "connection ended");
+        }
+    });
+    let read_credit = &account.flow.read_credit;
+    let round = || {
+        read_credit.store(ROUND_BYTES, Relaxed);
+        handle.batch()
+    };
+    executor.run(connection, round).await;
+    // A WebSocket continues in a task without rounds.
+    read_credit.store(isize::MAX, Relaxed);
 }
 
 /// Properties of the connection on which a request arrived.

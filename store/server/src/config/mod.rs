@@ -36,6 +36,7 @@ use self::listen::{advertised, listen, listen_mixed_tls, listen_peer, own_urls};
 use self::security::Tls;
 use self::traces::Traces;
 use crate::process::logging::Logging;
+use crate::process::manager::Manager;
 
 /// etcd's allowance for gRPC overhead on top of `--max-request-bytes`.
 pub const RECEIVE_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -90,7 +91,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// A separate folder for the write-ahead log, if any.
     pub wal_dir: Option<PathBuf>,
-    /// Never empty. Two entries may share a port, one with TLS and one without.
+    /// Empty only if the embedding program accepts the clients. Two entries may share a port, one with TLS and one without.
     pub listen_client: Vec<Address>,
     pub advertise_client_urls: Vec<String>,
     /// Empty for a single member that accepts no peers.
@@ -105,6 +106,8 @@ pub struct Config {
     pub learners_max: usize,
     /// Source address for peer connections. `None` leaves the choice to the routing table.
     pub peer_source_ip: Option<IpAddr>,
+    /// Set by a program that embeds the store and manages its membership.
+    pub manager: Option<std::sync::Arc<dyn Manager>>,
     /// Sorted by name. Exactly one entry has this member's name.
     pub initial_cluster: Vec<InitialMember>,
     /// Whether the members were listed explicitly. If so, a data folder that contradicts them is rejected.
@@ -324,6 +327,7 @@ impl Config {
             v2: args.enable_v2,
             ui: args.enable_ui && args.enable_grpc_gateway,
             page: None,
+            manager: None,
             reflection: args.enable_grpc_reflection,
             slow_call: args.warning_unary_request_duration,
             slow_apply: args.warning_apply_duration,

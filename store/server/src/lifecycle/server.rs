@@ -17,6 +17,7 @@ use crate::clients::api::{Api, Limits, Shared};
 use crate::clients::auth::{Authenticator, JwtError};
 use crate::clients::budget::Budget;
 use crate::clients::connection::{self, ClientListener, Settings};
+use crate::clients::entrance::Entrance;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::grpc::snapshot;
 use crate::clients::grpc::stats::CallStats;
@@ -142,6 +143,7 @@ impl StartError {
 /// A running server. Dropping it without [`Server::stop`] aborts client connections.
 pub struct Server {
     api: Arc<Api>,
+    settings: Settings,
     addresses: Vec<SocketAddr>,
     /// Timeout for the leadership transfer. Waiting longer than an election would gain nothing.
     election: Duration,
@@ -177,6 +179,7 @@ impl Server {
             dialer: Dialer {
                 tls: peer_tls.clone(),
                 source_ip: config.peer_source_ip,
+                manager: config.manager.clone(),
             },
             ..store_config(&config, &addresses)
         };
@@ -263,6 +266,7 @@ impl Server {
         ));
         Ok(Self {
             api,
+            settings,
             addresses: addresses
                 .into_iter()
                 .filter_map(|(_, bound)| bound)
@@ -301,6 +305,14 @@ impl Server {
     #[must_use]
     pub fn client_addrs(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    #[must_use]
+    pub fn entrance(&self) -> Entrance {
+        Entrance {
+            api: Arc::clone(&self.api),
+            settings: self.settings.clone(),
+        }
     }
 
     /// Direct access to the store, for programs that embed one.

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use crate::process::counters::Counters;
 use crate::process::delays::Cause;
 use crate::process::fatal::Exit;
+use crate::process::manager::Manager;
 use crate::replica::auth_view::AuthView;
 use crate::replica::disk::{DiskQueue, DiskTask};
 use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
@@ -54,6 +55,9 @@ pub(crate) struct Driver {
     effects: Effects,
     /// See [`Driver::with_slow_turn`].
     slow_turn: Duration,
+    manager: Option<Arc<dyn Manager>>,
+    /// The manager was told that the member has ended. It gets no further input.
+    dismissed: bool,
 }
 
 impl Driver {
@@ -82,6 +86,8 @@ impl Driver {
             streams: HashMap::new(),
             effects: Effects::default(),
             slow_turn: Duration::ZERO,
+            manager: None,
+            dismissed: false,
         }
     }
 
@@ -91,6 +97,10 @@ impl Driver {
         let mut stop = false;
         let mut left = messages.drain(..);
         loop {
+            if self.dismissed {
+                // Dropping a request fails it with `Stopped`.
+                return !stop && left.all(|message| !matches!(message, DriverMessage::Stop));
+            }
             let now = moment(self.epoch);
             for message in left.by_ref().take(TURN_INPUTS_MAX) {
                 self.counters.inputs.add(1);
@@ -114,6 +124,11 @@ impl Driver {
         self
     }
 
+    pub(crate) fn with_manager(mut self, manager: Option<Arc<dyn Manager>>) -> Self {
+        self.manager = manager;
+        self
+    }
+
     /// Records the duration of a turn.
     fn record_turn(&self, started: Instant, took: Duration) {
         self.counters.turn.observe(took);
@@ -128,6 +143,7 @@ impl Driver {
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let now = moment(self.epoch);
         match self.member.next_deadline(now) {
+            _ if self.dismissed => None,
             Moment::NEVER => None,
             deadline => Some(self.epoch + Duration::from_millis(deadline.0)),
         }
@@ -240,7 +256,14 @@ impl Driver {
             self.outbox.set_members(&self.member.members(), former);
         }
         if let Some(fatal) = effects.fatal.take() {
-            self.end(&fatal);
+            let is_bug = matches!(fatal, Fatal::Undecodable { .. } | Fatal::Members { .. });
+            let Some(manager) = self.manager.as_ref().filter(|_| !is_bug) else {
+                self.end(&fatal);
+            };
+            manager.dismissed(fatal.to_string());
+            self.dismissed = true;
+            self.waiting.drain().for_each(drop);
+            self.streams.clear();
         }
     }
 

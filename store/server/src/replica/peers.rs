@@ -97,6 +97,9 @@ impl Peers {
                 let tls = dialer.tls.as_ref().filter(|_| secure).cloned();
                 tasks.spawn(server::accept(listener, tls, Arc::clone(&server)));
             }
+            if let Some(manager) = dialer.manager.clone() {
+                tasks.spawn(server::accept_managed(manager, Arc::clone(&server)));
+            }
             let mut links = Links::default();
             loop {
                 tokio::select! {

@@ -332,7 +332,8 @@ impl Store {
             Arc::clone(&auth),
             epoch,
         )
-        .with_slow_turn(config.slow_turn);
+        .with_slow_turn(config.slow_turn)
+        .with_manager(config.dialer.manager.clone());
         let driver_lock = Arc::new(DriverLock::new(Arc::clone(&inbox), driver));
         let handle = Handle::new(
             Arc::clone(&inbox),
@@ -341,9 +342,10 @@ impl Store {
             (identity.cluster, identity.member),
             auth,
         );
-        let peers = if members.len() == 1 && listeners.is_empty() {
+        let is_isolated = listeners.is_empty() && config.dialer.manager.is_none();
+        let peers = if members.len() == 1 && is_isolated {
             None
-        } else if listeners.is_empty() {
+        } else if is_isolated {
             let members = members.len();
             return Err(StartError::NoPeerPort { members });
         } else {
@@ -414,6 +416,7 @@ fn member_config(config: &StoreConfig, bootstrap: Bootstrap) -> Config {
         admission_check: bootstrap.admission_check,
         strict_reconfig: config.strict_reconfig,
         learners_max: config.learners_max,
+        learners_checked: config.dialer.manager.is_none(),
         heartbeat_ms: config.heartbeat_ms,
         election_ms: config.election_ms,
         snapshot_count: config.snapshot_count,

@@ -10,6 +10,7 @@ use transport::dial::{self, SocketOptions};
 use transport::tls::TlsReloader;
 
 use crate::config::address::Address;
+use crate::process::manager::Manager;
 
 /// Socket send buffer size, which bounds the data ahead of a heartbeat. Enough for 100 MB/s at a 5 ms round trip.
 const SEND_BUFFER_BYTES: u32 = 512 << 10;
@@ -20,10 +21,15 @@ pub struct Dialer {
     pub tls: Option<Arc<TlsReloader>>,
     /// Source address. `None` leaves the choice to the routing table.
     pub source_ip: Option<IpAddr>,
+    /// Carries all peer connections, if set.
+    pub manager: Option<Arc<dyn Manager>>,
 }
 
 impl Dialer {
     pub(super) async fn dial(&self, url: &Address) -> io::Result<Stream> {
+        if let Some(manager) = &self.manager {
+            return manager.dial(url.host.clone()).await;
+        }
         let destination = url.destination();
         let options = Some(SocketOptions {
             address: self.source_ip,

@@ -22,6 +22,7 @@ use super::directory::Directory;
 use super::frame::{FRAME_BYTES_MAX, Frame, FrameError};
 use super::hello::{HELLO_BYTES, HandshakeError, Hello, HelloReply};
 use super::inquiry;
+use crate::process::manager::Manager;
 use crate::replica::driver::inbox::Inbox;
 
 /// Read timeout of a stream. Peers send a ping every second.
@@ -131,11 +132,15 @@ impl PeerServer {
         }
     }
 
-    async fn serve(&self, socket: Socket, remote: Remote, tls: Option<&TlsReloader>) {
+    async fn serve(
+        &self,
+        opened: impl Future<Output = Result<Stream, AcceptError>>,
+        remote: Remote,
+    ) {
         let Ok(permit) = self.handshakes.try_acquire() else {
             return;
         };
-        let handshake = timeout(HELLO_TIMEOUT, self.handshake(socket, remote, tls)).await;
+        let handshake = timeout(HELLO_TIMEOUT, self.handshake(opened)).await;
         let (stream, hello) = match handshake {
             Ok(Ok((_, Hello::INQUIRY))) => return,
             Ok(Ok(handshake)) => handshake,
@@ -175,20 +180,11 @@ impl PeerServer {
         }
     }
 
-    /// Performs the TLS handshake, if any, and then the peer handshake.
     async fn handshake(
         &self,
-        socket: Socket,
-        remote: Remote,
-        tls: Option<&TlsReloader>,
+        opened: impl Future<Output = Result<Stream, AcceptError>>,
     ) -> Result<(Stream, Hello), AcceptError> {
-        let mut stream = match tls {
-            Some(reloader) => accept::secure(socket, remote, reloader).await?.0,
-            None if Preamble::peek(&socket).await? == Preamble::Tls => {
-                return Err(AcceptError::Tls);
-            }
-            None => Stream::Plain(socket),
-        };
+        let mut stream = opened.await?;
         let hello = self.exchange_hello(&mut stream).await??;
         Ok((stream, hello))
     }
@@ -335,7 +331,7 @@ pub(super) async fn accept(
             accepted = listener.accept() => match accepted {
                 Ok((socket, remote)) => {
                     let (server, tls) = (Arc::clone(&server), tls.clone());
-                    streams.spawn(async move { server.serve(socket, remote, tls.as_deref()).await });
+                    streams.spawn(async move { server.serve(open(socket, remote, tls), remote).await });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a peer");
@@ -343,13 +339,44 @@ pub(super) async fn accept(
                 }
             },
             // Safe to cancel: a task not returned stays in the set.
-            Some(ended) = streams.join_next() => {
-                if let Err(error) = ended
-                    && let Ok(panic) = error.try_into_panic()
-                {
-                    std::panic::resume_unwind(panic);
-                }
-            }
+            Some(ended) = streams.join_next() => rethrow(ended),
         }
+    }
+}
+
+/// Serves the connections that the manager accepts, until the future is dropped.
+pub(super) async fn accept_managed(manager: Arc<dyn Manager>, server: Arc<PeerServer>) {
+    let mut streams = JoinSet::new();
+    loop {
+        tokio::select! {
+            // Safe to cancel by its contract.
+            (stream, remote) = manager.accept() => {
+                let server = Arc::clone(&server);
+                streams.spawn(async move { server.serve(std::future::ready(Ok(stream)), remote).await });
+            }
+            // Safe to cancel: a task not returned stays in the set.
+            Some(ended) = streams.join_next() => rethrow(ended),
+        }
+    }
+}
+
+/// Performs the TLS handshake, if any.
+async fn open(
+    socket: Socket,
+    remote: Remote,
+    tls: Option<Arc<TlsReloader>>,
+) -> Result<Stream, AcceptError> {
+    match tls {
+        Some(reloader) => Ok(accept::secure(socket, remote, &reloader).await?.0),
+        None if Preamble::peek(&socket).await? == Preamble::Tls => Err(AcceptError::Tls),
+        None => Ok(Stream::Plain(socket)),
+    }
+}
+
+fn rethrow(ended: Result<(), tokio::task::JoinError>) {
+    if let Err(error) = ended
+        && let Ok(panic) = error.try_into_panic()
+    {
+        std::panic::resume_unwind(panic);
     }
 }

@@ -59,6 +59,7 @@ fn end_over(
         Dialer {
             tls,
             source_ip: None,
+            manager: None,
         },
         known,
         Arc::clone(&inbox),

@@ -1,0 +1,172 @@
+//! The hosts of a fleet in the store. The table of hosts decides who may connect: a host is known by its key, and its
+//! self-signed certificate is trusted because it is listed here, whatever the date. Only the store's leader writes these keys.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+pub const PREFIX: &str = "/muster/fleet/";
+/// Followed by the host's name; the value is a [`Host`].
+pub const HOSTS_PREFIX: &str = "/muster/fleet/hosts/";
+/// Followed by the host's name; the value is a [`HostStatus`].
+pub const STATUS_PREFIX: &str = "/muster/fleet/status/";
+/// Followed by the invitation's id. Workers cannot read these.
+pub const INVITATIONS_PREFIX: &str = "/muster/fleet/invitations/";
+/// The value is a [`Settings`].
+pub const SETTINGS_KEY: &str = "/muster/fleet/settings";
+
+/// The version written into values. Readers accept later ones: fields are only ever added.
+pub const VERSION: u32 = 1;
+
+/// The default of [`Host::port`]. The port for requests between proxies is the next one.
+pub const PORT_DEFAULT: u16 = 4380;
+
+/// This host's files below the data folder of `muster up`. They exist before its entry in the table does.
+pub const CERTIFICATE_FILE: &str = "fleet/host.pem";
+pub const KEY_FILE: &str = "fleet/host.key";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// May do everything, and may vote.
+    Member,
+    /// Speaks only for itself, and is no front end.
+    #[default]
+    Worker,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Member => "member",
+            Self::Worker => "worker",
+        })
+    }
+}
+
+/// What an invitation allows a worker to claim. An empty list allows everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Host names, as for `--routes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<String>,
+    /// Names of services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Host {
+    /// Format version; writers set [`VERSION`].
+    pub version: u32,
+    /// The first 16 bytes of the SHA-256 of its public key, in lower-case hex.
+    pub id: String,
+    /// Equals the `node` of its records and agents.
+    pub name: String,
+    pub role: Role,
+    /// Where the other hosts reach it. A member has found the host's key there.
+    pub address: IpAddr,
+    /// The port for joins, the store's clients and its peers.
+    pub port: u16,
+    /// The port on which its proxy takes requests from other hosts' front ends; `None` without a proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hop_port: Option<u16>,
+    /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] as a server and as a client.
+    pub certificate: String,
+    #[serde(default, flatten)]
+    pub limits: Limits,
+    /// It is being removed, and may connect only to give up its vote.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaving: bool,
+    /// RFC 3339.
+    pub joined_at: String,
+}
+
+impl Host {
+    #[must_use]
+    pub fn key(&self) -> String {
+        format!("{HOSTS_PREFIX}{}", self.name)
+    }
+
+    #[must_use]
+    pub const fn socket(&self) -> SocketAddr {
+        SocketAddr::new(self.address, self.port)
+    }
+
+    /// The name in its certificate.
+    #[must_use]
+    pub fn server_name(&self) -> String {
+        server_name(&self.id)
+    }
+
+    /// Whether other hosts' proxies accept requests from it.
+    #[must_use]
+    pub fn is_front_end(&self) -> bool {
+        self.role == Role::Member && self.hop_port.is_some() && !self.leaving
+    }
+
+    #[must_use]
+    pub fn from_json(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+}
+
+/// The name in the certificate of the host with this id. It is never resolved.
+#[must_use]
+pub fn server_name(id: &str) -> String {
+    format!("{id}.fleet.invalid")
+}
+
+/// A host's part in the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Vote {
+    Leader,
+    Voter,
+    /// Keeps a copy without a vote.
+    Copy,
+    /// Keeps no data.
+    #[default]
+    None,
+}
+
+/// A host as the leader last saw it. Written only when it changes, so it is out of date while there is no majority.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostStatus {
+    /// Format version; writers set [`VERSION`].
+    pub version: u32,
+    /// Version of the program.
+    pub program: String,
+    /// Those of `registrator`, `confd`, `proxy`, `dns` and `acme` that it runs.
+    pub parts: Vec<String>,
+    pub vote: Vote,
+    /// The last contact, RFC 3339; `None` while it answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_since: Option<String>,
+    /// Why it does not answer, or a fault that it reports, in one line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// Format version; writers set [`VERSION`].
+    pub version: u32,
+    /// The number of voters once there are enough members: 3 or 5.
+    pub voters: usize,
+    /// Seconds of silence after which a voter is replaced.
+    pub replace_after_seconds: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            version: VERSION,
+            voters: 3,
+            // Longer than a reboot.
+            replace_after_seconds: 300,
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Decides which hosts vote and which keep a copy of the store. The leader asks for one change at a time.
+//!
+//! One voter below three members, three from then on, five on request; one further host keeps a copy. A silent voter
+//! is removed only after a substitute has caught up and votes.
+
+/// A member of the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreMember {
+    pub id: u64,
+    /// The id of its host.
+    pub host: String,
+    pub learner: bool,
+    /// It has run, so it must not start again without its data.
+    pub started: bool,
+}
+
+/// A host with the role `member`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub id: String,
+    pub leaving: bool,
+    pub contact: Contact,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contact {
+    /// `copy` is the member id in its store's folder. `caught_up` says that its store runs and has applied
+    /// what the leader had applied a round earlier.
+    Answered { copy: Option<u64>, caught_up: bool },
+    /// Time since its last answer to this leader, or since this leader began.
+    Silent { ms: u64 },
+}
+
+/// The leader's view. `members` must be read before the hosts are asked, or a store that has just started would look lost.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub leader: u64,
+    pub members: Vec<StoreMember>,
+    /// Sorted, so that equal views give equal changes.
+    pub hosts: Vec<Candidate>,
+    /// 3 or 5.
+    pub voters_wanted: usize,
+    pub replace_after_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Add a learner for this host.
+    Add {
+        host: String,
+    },
+    Promote {
+        id: u64,
+    },
+    Remove {
+        id: u64,
+    },
+    /// The leader must not remove itself.
+    TransferLeadership {
+        to: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    /// Its host is not in the table, or has lost the data. It never returns.
+    Lost,
+    Leaving,
+    /// Silent for longer than the limit.
+    Dead,
+    Silent,
+    Behind,
+    Current,
+}
+
+impl View {
+    /// The next change, if any is due and safe.
+    #[must_use]
+    pub fn next_change(&self) -> Option<Change> {
+        self.remove_learner()
+            .or_else(|| self.remove_voter())
+            .or_else(|| self.promote())
+            .or_else(|| self.add_learner())
+    }
+
+    /// The number of voters that the members who stay should have.
+    #[must_use]
+    pub fn target(&self) -> usize {
+        let staying = self.hosts.iter().filter(|host| !host.leaving).count();
+        odd_at_most(staying.min(self.voters_wanted))
+    }
+
+    fn host(&self, member: &StoreMember) -> Option<&Candidate> {
+        self.hosts.iter().find(|host| host.id == member.host)
+    }
+
+    fn health(&self, member: &StoreMember) -> Health {
+        let Some(host) = self.host(member) else {
+            return Health::Lost;
+        };
+        match host.contact {
+            Contact::Answered { copy, .. } if member.started && copy != Some(member.id) => {
+                Health::Lost
+            }
+            _ if host.leaving => Health::Leaving,
+            Contact::Silent { ms } if ms >= self.replace_after_ms => Health::Dead,
+            Contact::Silent { .. } => Health::Silent,
+            Contact::Answered { .. } if self.is_current(member) => Health::Current,
+            Contact::Answered { .. } => Health::Behind,
+        }
+    }
+
+    /// Whether it takes part in a majority now.
+    fn is_current(&self, member: &StoreMember) -> bool {
+        let current = Contact::Answered {
+            copy: Some(member.id),
+            caught_up: true,
+        };
+        member.started
+            && self
+                .host(member)
+                .is_some_and(|host| host.contact == current)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &StoreMember> {
+        self.members.iter().filter(|member| !member.learner)
+    }
+
+    fn learners(&self) -> impl Iterator<Item = &StoreMember> {
+        self.members.iter().filter(|member| member.learner)
+    }
+
+    /// Hosts that answer and keep no copy.
+    fn spares(&self) -> impl Iterator<Item = &Candidate> {
+        self.hosts.iter().filter(|host| {
+            let is_empty = matches!(host.contact, Contact::Answered { copy: None, .. });
+            is_empty && !host.leaving && self.members.iter().all(|member| member.host != host.id)
+        })
+    }
+
+    /// Members that are expected to stay.
+    fn kept(&self) -> usize {
+        let stays = |member: &&StoreMember| self.health(member) > Health::Dead;
+        self.members.iter().filter(stays).count()
+    }
+
+    fn remove_learner(&self) -> Option<Change> {
+        let worst = self.learners().min_by_key(|member| self.health(member))?;
+        let is_due = match self.health(worst) {
+            Health::Lost | Health::Leaving => true,
+            Health::Dead => self.kept() > self.target(),
+            _ => self.kept() > self.target() + 1 && self.voters().count() <= self.target(),
+        };
+        is_due.then_some(Change::Remove { id: worst.id })
+    }
+
+    fn remove_voter(&self) -> Option<Change> {
+        let worst = self
+            .voters()
+            .min_by_key(|member| (self.health(member), member.id == self.leader))?;
+        let voters = self.voters().count();
+        let has_substitute = self.spares().next().is_some()
+            || self
+                .learners()
+                .any(|member| self.health(member) >= Health::Behind);
+        let is_due = match self.health(worst) {
+            Health::Lost => true,
+            Health::Leaving => voters > self.target() || !has_substitute,
+            _ => voters > self.target(),
+        };
+        let mut others = self
+            .voters()
+            .filter(|member| member.id != worst.id && self.is_current(member));
+        if !is_due || others.clone().count() < majority(voters - 1) {
+            return None;
+        }
+        if worst.id != self.leader {
+            return Some(Change::Remove { id: worst.id });
+        }
+        let successor = others.find(|member| self.health(member) == Health::Current)?;
+        Some(Change::TransferLeadership { to: successor.id })
+    }
+
+    fn promote(&self) -> Option<Change> {
+        let mut ready = self
+            .learners()
+            .filter(|member| self.health(member) == Health::Current);
+        let voters = self.voters().count();
+        // An even number of voters tolerates no more failures than the odd number below it.
+        let grows = voters < odd_at_most(self.target().min(voters + ready.clone().count()));
+        let replaces = voters <= self.target()
+            && self
+                .voters()
+                .any(|member| self.health(member) <= Health::Dead);
+        let current = self
+            .voters()
+            .filter(|member| self.is_current(member))
+            .count();
+        let is_safe = current + 1 >= majority(voters + 1);
+        let id = ready.next()?.id;
+        ((grows || replaces) && is_safe).then_some(Change::Promote { id })
+    }
+
+    fn add_learner(&self) -> Option<Change> {
+        let host = self.spares().next()?.id.clone();
+        (self.kept() <= self.target()).then_some(Change::Add { host })
+    }
+}
+
+#[must_use]
+pub const fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+const fn odd_at_most(count: usize) -> usize {
+    count.saturating_sub(1) | 1
+}
