@@ -72,7 +72,7 @@ impl Saved {
         let saved_node = origin.filter(|_| registered.is_some());
         let node = current.or_else(|| Some(saved_node?.node.clone()));
         let boots = origin.map(|origin| &origin.boots);
-        let local = Unconfirmed::new(node.unwrap_or_else(hostname), boot_id(), boots);
+        let local = Unconfirmed::new(node.unwrap_or_else(|| hostname(config)), boot_id(), boots);
         let mut stand_in =
             StandIn::new(found.filter(|_| !is_current), local, built_in.is_adopted());
         let phase = if is_current {

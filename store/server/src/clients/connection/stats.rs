@@ -23,7 +23,7 @@ pub(crate) struct ConnectionStats {
 }
 
 /// Counts the connection as closed when dropped.
-pub(super) struct OpenGuard<'d>(&'d ConnectionStats);
+pub(crate) struct OpenGuard<'d>(&'d ConnectionStats);
 
 impl Drop for OpenGuard<'_> {
     fn drop(&mut self) {
@@ -33,7 +33,7 @@ impl Drop for OpenGuard<'_> {
 
 impl ConnectionStats {
     /// Counts a connection as open until the returned guard is dropped.
-    pub(super) fn enter(&self) -> OpenGuard<'_> {
+    pub(crate) fn enter(&self) -> OpenGuard<'_> {
         self.accepted.fetch_add(1, Relaxed);
         OpenGuard(self)
     }
