@@ -3,6 +3,7 @@
 
 mod board;
 mod parts;
+mod report;
 mod settings;
 
 use std::io::{IsTerminal as _, Write as _};

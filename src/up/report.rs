@@ -1,0 +1,234 @@
+//! Puts the status of each component of `muster up` on the board.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::route::Tls;
+use confd::decide::agent::Phase;
+use confd::render::reads::HttpsRead;
+use registrator::Status as RegistratorStatus;
+use registrator::decide::status::ANY_HOST;
+use store_server::lifecycle::server::Server;
+
+use crate::up::board::{Instance, Part, Problem, Resource, StatusBoard};
+
+pub(crate) async fn add_store(board: &mut StatusBoard, server: &Server, data: &str) {
+    let addresses: Vec<String> = server
+        .client_addrs()
+        .iter()
+        .map(|address| format!("http://{address}"))
+        .collect();
+    let state = match server.handle().status().await {
+        Ok(response) => {
+            for alarm in &response.body.alarms {
+                board.problems.push(Problem {
+                    message: format!("store: alarm {alarm:?}"),
+                    hint: None,
+                });
+            }
+            if response.body.disk_full {
+                board.problems.push(Problem {
+                    message: "store: disk full, writes are refused".to_owned(),
+                    hint: Some(format!("free space on the disk of {data}")),
+                });
+                "disk full"
+            } else if response.body.leader == 0 {
+                "waiting for a leader"
+            } else {
+                "serving"
+            }
+        }
+        Err(_) => "not answering",
+    };
+    board.parts.push(Part {
+        name: "store",
+        location: addresses.join(", "),
+        state: format!("{state}, data in {data}"),
+    });
+}
+
+/// Maps the URLs of each route to its service. `https` has the HTTPS port. A route that redirects has no URL for HTTP.
+pub(crate) fn addresses(
+    status: &RegistratorStatus,
+    port: u16,
+    https: Option<&(u16, Arc<HttpsRead>)>,
+) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for (route, service) in status.routes() {
+        let host = match route.host.as_str() {
+            ANY_HOST => "localhost",
+            host => host,
+        };
+        let url = |scheme, port, default| match port == default {
+            true => format!("{scheme}://{host}{}", route.path),
+            false => format!("{scheme}://{host}:{port}{}", route.path),
+        };
+        let secure = https.and_then(|(port, https)| Some((*port, *https.hosts.get(host)?)));
+        let redirects = secure.is_some_and(|(_, is_real)| match route.options.tls {
+            Tls::Auto => is_real && route.host != ANY_HOST,
+            Tls::Optional => false,
+            Tls::Required => true,
+        });
+        if let Some((port, _)) = secure {
+            all.insert(url("https", port, 443), service.clone());
+        }
+        if !redirects {
+            all.insert(url("http", port, 80), service);
+        }
+    }
+    all
+}
+
+pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatus) {
+    let instances: usize = status.services.values().map(Vec::len).sum();
+    let state = if !status.engine.up {
+        "waiting for the container engine".to_owned()
+    } else if !status.store.up {
+        "waiting for the store".to_owned()
+    } else if status.pending > 0 {
+        format!(
+            "{} of {instances} instance(s) registered",
+            instances.saturating_sub(status.pending)
+        )
+    } else {
+        format!("{instances} instance(s) registered")
+    };
+    board.parts.push(Part {
+        name: "registrator",
+        // An engine error is listed with the problems instead.
+        location: match status.engine.up {
+            true => status.engine.detail.clone(),
+            false => String::new(),
+        },
+        state,
+    });
+    let services: BTreeMap<String, Vec<Instance>> = status
+        .services
+        .iter()
+        .map(|(name, instances)| {
+            let mut displayed: Vec<Instance> = instances
+                .iter()
+                .map(|instance| Instance {
+                    address: std::net::SocketAddr::new(instance.address, instance.port).to_string(),
+                    state: if instance.stored {
+                        "up".to_owned()
+                    } else {
+                        "registering".to_owned()
+                    },
+                })
+                .collect();
+            displayed.sort();
+            (name.clone(), displayed)
+        })
+        .collect();
+    board.services = services;
+    board.notes.extend_from_slice(&status.notes);
+    // Report skipped ports only. Containers that have no ports or are stopping need no note.
+    board
+        .notes
+        .extend(status.skipped.iter().filter_map(|skipped| {
+            let (container, port) = (&skipped.container, skipped.port.as_ref()?);
+            Some(format!(
+                "{container} port {port} is not registered: {}",
+                skipped.why
+            ))
+        }));
+    if !status.engine.up && status.faults.iter().all(|fault| fault.subject != "engine") {
+        board.problems.push(Problem {
+            message: format!("engine: not reachable, {}", status.engine.detail),
+            hint: Some(
+                "check that `docker info` works here, or set the engine's address with --docker-host".to_owned(),
+            ),
+        });
+    }
+    board
+        .problems
+        .extend(status.faults.iter().map(|fault| Problem {
+            message: format!("{}: {}", fault.subject, fault.text),
+            hint: fault.hint.clone(),
+        }));
+}
+
+pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
+    // Abbreviate a long list; the status page has all addresses.
+    let locations: Vec<String> = status.listening.iter().map(ToString::to_string).collect();
+    let location = match &locations[..] {
+        [first, _, _, ..] => format!("{first} and {} more", locations.len() - 1),
+        few => few.join(", "),
+    };
+    let state = match status.ready {
+        true => format!(
+            "{} service(s) below {}",
+            status.services,
+            status.domains.join(", ")
+        ),
+        false => "waiting for the store".to_owned(),
+    };
+    board.parts.push(Part {
+        name: "dns",
+        location,
+        state,
+    });
+    board.problems.extend(status.nameless.iter().map(|name| {
+        Problem {
+            message: format!("dns: service {name:?} has no DNS name"),
+            hint: Some(
+                "its name is too long for DNS or taken by another service; rename the service"
+                    .to_owned(),
+            ),
+        }
+    }));
+}
+
+pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, location: &str) {
+    let current = status
+        .resources
+        .iter()
+        .filter(|one| one.state == Phase::Current)
+        .count();
+    let state = match (&status.source.endpoint, status.resources.len()) {
+        (None, _) => "waiting for the store".to_owned(),
+        (Some(_), 0) => "no resources in conf.d".to_owned(),
+        (Some(_), all) => format!("{current} of {all} resources current"),
+    };
+    board.parts.push(Part {
+        name: "confd",
+        location: location.to_owned(),
+        state,
+    });
+    for one in &status.resources {
+        let state = match &one.stale {
+            Some(stale) => format!("{}: {} failed", one.state.as_str(), stale.step),
+            None => one.state.as_str().to_owned(),
+        };
+        board.resources.push(Resource {
+            name: one.name.clone(),
+            file: one.dest.clone(),
+            state,
+        });
+        for problem in one
+            .stale
+            .iter()
+            .map(|stale| &stale.problem)
+            .chain(&one.load_fault)
+        {
+            let message = format!("{}: {}", one.name, problem.message);
+            board.problems.push(Problem {
+                message,
+                hint: problem.hint.clone(),
+            });
+        }
+    }
+    board
+        .problems
+        .extend(status.problems.iter().map(|message| Problem {
+            message: message.clone(),
+            hint: None,
+        }));
+    if let Some(error) = &status.source.error {
+        board.problems.push(Problem {
+            message: format!("confd: {error}"),
+            hint: status.source.hint.clone(),
+        });
+    }
+}
