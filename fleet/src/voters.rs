@@ -122,11 +122,11 @@ impl View {
                 .is_some_and(|host| host.contact == current)
     }
 
-    fn voters(&self) -> impl Iterator<Item = &StoreMember> {
+    fn voters(&self) -> impl Iterator<Item = &StoreMember> + Clone {
         self.members.iter().filter(|member| !member.learner)
     }
 
-    fn learners(&self) -> impl Iterator<Item = &StoreMember> {
+    fn learners(&self) -> impl Iterator<Item = &StoreMember> + Clone {
         self.members.iter().filter(|member| member.learner)
     }
 
