@@ -8,7 +8,9 @@ pub(crate) mod certificates;
 mod clock;
 mod disk;
 mod engine;
+mod exposure;
 pub(crate) mod finding;
+pub(crate) mod fleet;
 mod https;
 pub(crate) mod members;
 pub(crate) mod page;
@@ -21,15 +23,18 @@ use store_client::connect::certificate_hint;
 use store_ctl::connect::{connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
-use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
-use store_proto::etcdserverpb::{Member, MemberListRequest, RangeRequest};
+use store_proto::etcdserverpb::{Member, RangeRequest};
 use tokio::task::JoinSet;
 
 pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};
 use self::members::MemberProbe;
 use self::prefixes::Prefixes;
+use crate::overview;
+use crate::overview::fleet::Store;
+use crate::overview::hosts::Fleet;
+use crate::overview::screen::now;
 
 /// Exit status for warnings without errors.
 const EXIT_WARNING: u8 = 1;
@@ -147,36 +152,65 @@ pub(crate) async fn resolve_endpoints(globals: &mut Globals) -> Result<(), Failu
 async fn check(args: &Args) -> Vec<Finding> {
     let globals = &args.globals;
     let mut found = check_host(args).await;
-    let listed = match members_or_finding(globals).await {
-        Ok(listed) => listed,
+    let has_majority = match Box::pin(identify(globals)).await {
+        Ok(Store::Cluster(list)) => {
+            found.extend(Box::pin(check_cluster(&list.members, globals)).await);
+            true
+        }
+        Ok(Store::Fleet(hosts, list)) => {
+            found.extend(Box::pin(check_fleet(&hosts, &list.members, globals)).await);
+            hosts.is_current
+        }
         Err(finding) => {
             found.push(finding);
             return found;
         }
     };
-    let all = probe_members(listed.clone(), globals).await;
-    found.extend(members::evaluate(&all));
-    for probe in &all {
-        found.extend(browsers::check(&probe.endpoint, globals).await);
-        let date = probe
-            .metrics
-            .as_ref()
-            .and_then(|page| Some((page.date?, page)));
-        if let Some((date, page)) = date {
-            let ahead = clock::skew_seconds(date, page.sent_at, page.received_at);
-            found.push(clock::evaluate_skew(&probe.endpoint, ahead));
-        }
+    if has_majority {
+        found.extend(https::check(globals).await);
     }
-    found.extend(addresses::check_advertised(&listed));
-    found.extend(addresses::peers(&listed, globals).await);
+    found.extend(exposure::published_ports(&args.docker_host, globals).await);
+    found.extend(largest(args).await);
+    found
+}
+
+async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {
+    let mut found = fleet::host_findings(hosts, now());
+    found.extend([fleet::quorum(hosts), fleet::versions(hosts)]);
+    found.extend(exposure::client_ports(hosts, listed, globals).await);
+    if let Some(probe) = members::probe_contacted(hosts, listed, globals).await {
+        found.extend(members::evaluate_alone(&probe, hosts.is_current));
+        found.extend(check_endpoint(&probe, globals).await);
+    }
+    found
+}
+
+/// What a member's HTTP responses show: its rules for web pages, and its clock.
+async fn check_endpoint(probe: &MemberProbe, globals: &Globals) -> Vec<Finding> {
+    let mut found = Vec::from_iter(browsers::check(&probe.endpoint, globals).await);
+    if let Some(page) = &probe.metrics
+        && let Some(date) = page.date
+    {
+        let ahead = clock::skew_seconds(date, page.sent_at, page.received_at);
+        found.push(clock::evaluate_skew(&probe.endpoint, ahead));
+    }
+    found
+}
+
+async fn check_cluster(listed: &[Member], globals: &Globals) -> Vec<Finding> {
+    let all = probe_members(listed.to_vec(), globals).await;
+    let mut found = members::evaluate(&all);
+    for probe in &all {
+        found.extend(check_endpoint(probe, globals).await);
+    }
+    found.extend(addresses::check_advertised(listed));
+    found.extend(addresses::peers(listed, globals).await);
     let urls = listed
         .iter()
         .flat_map(|member| member.client_ur_ls.iter().chain(&member.peer_ur_ls));
     for url in urls.filter(|url| url.starts_with("https:") || url.starts_with("unixs:")) {
         found.push(certificates::check_url(url, globals).await);
     }
-    found.extend(https::check(globals).await);
-    found.extend(largest(args).await);
     found
 }
 
@@ -220,12 +254,8 @@ async fn check_host(args: &Args) -> Vec<Finding> {
     found
 }
 
-/// Queries every member. Fails if the member list is unavailable.
-pub(crate) async fn probe_cluster(globals: &Globals) -> Result<Vec<MemberProbe>, Finding> {
-    Ok(probe_members(members_or_finding(globals).await?, globals).await)
-}
-
-async fn probe_members(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProbe> {
+/// Queries every member of a cluster.
+pub(crate) async fn probe_members(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProbe> {
     let mut tasks = JoinSet::new();
     for member in listed {
         tasks.spawn(members::probe(member, globals.clone()));
@@ -235,25 +265,15 @@ async fn probe_members(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProb
     all
 }
 
-async fn members_or_finding(globals: &Globals) -> Result<Vec<Member>, Finding> {
-    list_members(globals).await.map_err(|failure| {
+pub(crate) async fn identify(globals: &Globals) -> Result<Store, Finding> {
+    let store = async { overview::fleet::identify(&connect(globals).await?, globals).await };
+    store.await.map_err(|failure| {
         let detail = format!("{}: {}", globals.endpoints.join(", "), failure.one_line());
         let advice = certificate_hint(&detail).unwrap_or(
             "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication",
         );
         Finding::error("store", detail, advice)
     })
-}
-
-/// Reads the member list serializably, because the cluster may have no quorum.
-async fn list_members(globals: &Globals) -> Result<Vec<Member>, Failure> {
-    let mut client = ClusterClient::new(connect(globals).await?);
-    let request = MemberListRequest {
-        linearizable: false,
-    };
-    Ok(with_timeout(globals, client.member_list(request))
-        .await?
-        .members)
 }
 
 /// Reports the largest prefixes.

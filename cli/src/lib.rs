@@ -5,6 +5,7 @@ mod agents;
 mod certificates;
 pub mod ctl;
 mod doctor;
+pub mod hosts;
 mod overview;
 pub mod page;
 mod recipes;
@@ -32,6 +33,8 @@ pub enum Command {
     Certs(Box<certificates::Args>),
     /// List running registrators and confds, with their progress and failing files
     Agents(Box<agents::Args>),
+    /// List the hosts of the fleet, with role, vote, version and last contact
+    Hosts(Box<hosts::Args>),
     /// Summarise the store: members, leader, space, history, alarms, expiring leases
     Status(Box<status::Args>),
     /// Diagnose a store and its machine, and suggest fixes
@@ -50,9 +53,10 @@ impl Command {
             Self::Routes(args) => routes::run(*args).await,
             Self::Certs(args) => Box::pin(certificates::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
-            Self::Status(args) => status::run(*args).await,
-            Self::Doctor(args) => Ok(doctor::run(*args).await),
-            Self::Upgrade(args) => Ok(upgrade::run(*args, build).await),
+            Self::Hosts(args) => Box::pin(hosts::run(*args)).await,
+            Self::Status(args) => Box::pin(status::run(*args)).await,
+            Self::Doctor(args) => Ok(Box::pin(doctor::run(*args)).await),
+            Self::Upgrade(args) => Ok(Box::pin(upgrade::run(*args, build)).await),
             Self::Ui(args) => ui::run(*args).await,
         };
         result.unwrap_or_else(|failure| failure.report())

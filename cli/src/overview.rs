@@ -1,8 +1,12 @@
-//! What `muster services`, `routes`, `agents` and `status` share. The files of those names here are pure: they build
-//! rows from records, with `now` passed in. `follow.rs` and `survey.rs` query the store, and `screen.rs` prints.
+//! What `muster services`, `routes`, `agents`, `hosts` and `status` share. The files of those names here are pure: they
+//! build rows from records, with `now` passed in. `follow.rs`, `poll.rs`, `fleet.rs` and `survey.rs` query the store, and
+//! `screen.rs` prints.
 
 pub(crate) mod agents;
+pub(crate) mod fleet;
 mod follow;
+pub(crate) mod hosts;
+pub(crate) mod poll;
 pub(crate) mod routes;
 pub(crate) mod screen;
 pub(crate) mod services;

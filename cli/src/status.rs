@@ -3,14 +3,8 @@
 
 use std::process::ExitCode;
 
-use crate::overview::screen::write;
-use crate::overview::{OutputArgs, status, survey};
-use serde_json::json;
-use std::time::Duration;
+use crate::overview::{OutputArgs, poll, survey};
 use store_ctl::failure::Failure;
-
-/// Members, alarms and leases cannot be watched, so they are polled.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Flags of `muster status`.
 #[derive(Debug, clap::Args)]
@@ -29,42 +23,6 @@ pub struct Args {
 
 /// Prints the cluster status and fails if the cluster is unhealthy.
 pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
-    let (globals, screen, watch) = args.output.ready().await?;
-    let cluster_status = survey::cluster_status(&globals).await?;
-    if !watch {
-        match screen.is_json() {
-            true => write(&format!("{}\n", cluster_status.json()))?,
-            false => screen.page(|style| cluster_status.page(style))?,
-        }
-        return Ok(ExitCode::from(u8::from(!cluster_status.is_healthy())));
-    }
-    let mut facts = std::collections::BTreeMap::new();
-    let mut polled = Ok(cluster_status);
-    loop {
-        let now = match &polled {
-            Ok(cluster_status) => cluster_status.facts(),
-            Err(failure) => [("store".to_owned(), Failure::one_line(failure))].into(),
-        };
-        if screen.is_live() {
-            screen.page(|style| match &polled {
-                Ok(cluster_status) => cluster_status.page(style),
-                Err(failure) => format!("{}\n", failure.one_line()),
-            })?;
-        } else {
-            for (field, old, new) in status::changed_facts(&facts, &now) {
-                let line = match screen.is_json() {
-                    true => json!({ "what": field, "was": old, "is": new }).to_string(),
-                    false => format!(
-                        "{field}: {} -> {}",
-                        old.as_deref().unwrap_or("-"),
-                        new.as_deref().unwrap_or("-")
-                    ),
-                };
-                write(&format!("{line}\n"))?;
-            }
-        }
-        facts = now;
-        tokio::time::sleep(POLL_INTERVAL).await;
-        polled = survey::cluster_status(&globals).await;
-    }
+    let status = poll::show(args.output, survey::cluster_status).await?;
+    Ok(ExitCode::from(u8::from(!status.is_healthy())))
 }

@@ -7,10 +7,15 @@ use std::process::ExitCode;
 use crate::doctor::finding::Finding;
 use crate::doctor::members::{self, MemberProbe};
 use crate::doctor::{self, page};
+use crate::overview::fleet::Store;
+use crate::overview::hosts::Fleet;
+use crate::overview::screen::now;
 use store_ctl::flags::Globals;
 
 /// This program's version, the default target.
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The first version with fleets.
+const FLEETS_SINCE: Version = Version(0, 2, 0);
 
 /// Flags of `muster upgrade`.
 #[derive(Debug, clap::Args)]
@@ -40,12 +45,14 @@ pub struct Args {
 /// Runs the checks, prints the findings and returns the exit status.
 /// `build` is this program's build name.
 pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
-    let examined = match doctor::resolve_endpoints(&mut args.globals).await {
-        Ok(()) => doctor::probe_cluster(&args.globals).await,
+    let store = match doctor::resolve_endpoints(&mut args.globals).await {
+        Ok(()) => doctor::identify(&args.globals).await,
         Err(failure) => Err(Finding::error("store", failure.one_line(), "")),
     };
-    let found = match examined {
-        Ok(all) => {
+    let found = match store {
+        Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, args.to, now()),
+        Ok(Store::Cluster(list)) => {
+            let all = doctor::probe_members(list.members, &args.globals).await;
             let mut found = evaluate(&all, args.to);
             found.extend(build_findings(&all, build));
             found
@@ -100,10 +107,50 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
             .filter(|member| member.status.is_ok())
             .map(|member| evaluate_member(member, to)),
     );
-    let versions: BTreeSet<Version> = all.iter().filter_map(member_version).collect();
-    if versions.len() > 1 {
+    found.extend(progress(
+        &all.iter().filter_map(member_version).collect(),
+        to,
+    ));
+    found
+}
+
+fn evaluate_fleet(fleet: &Fleet, to: Version, now: i64) -> Vec<Finding> {
+    let mut found = doctor::fleet::host_findings(fleet, now);
+    found.push(match (fleet.is_current, fleet.voters()) {
+        (true, (answering, voters)) => margin(answering, voters),
+        (false, _) => doctor::fleet::quorum(fleet),
+    });
+    let mut versions = BTreeSet::new();
+    for row in &fleet.rows {
+        let host = format!("{} at {}", row.host.name, row.host.address);
+        let Ok(has) = version(row.program()) else {
+            let detail = format!("{host} has not reported its version");
+            found.push(Finding::warning(
+                "version",
+                detail,
+                "check again when it answers",
+            ));
+            continue;
+        };
+        versions.insert(has);
+        found.push(match to < has.min(FLEETS_SINCE) {
+            true => Finding::error(
+                "version",
+                format!("{host}: {has} to {to}"),
+                format!("a fleet needs {FLEETS_SINCE} or later"),
+            ),
+            false => evaluate_step(&host, has, to),
+        });
+    }
+    found.extend(progress(&versions, to));
+    found
+}
+
+/// Reports versions that run side by side.
+fn progress(versions: &BTreeSet<Version>, to: Version) -> Option<Finding> {
+    (versions.len() > 1).then(|| {
         let list: Vec<String> = versions.iter().map(Version::to_string).collect();
-        found.push(match versions.contains(&to) {
+        match versions.contains(&to) {
             true => Finding::ok(
                 "upgrade",
                 format!("under way: {} run side by side", list.join(", ")),
@@ -113,9 +160,8 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
                 format!("{} run side by side already", list.join(", ")),
                 "finish one upgrade before the next",
             ),
-        });
-    }
-    found
+        }
+    })
 }
 
 /// Names the build of each muster member, so that an upgrade within one version can be followed.
@@ -144,17 +190,18 @@ fn build_findings(all: &[MemberProbe], own: &str) -> Vec<Finding> {
 
 /// Checks that the cluster keeps its quorum while one member is down.
 fn quorum_margin(all: &[MemberProbe]) -> Finding {
-    const CHECK: &str = "majority";
     let voters: Vec<&MemberProbe> = all.iter().filter(|member| !member.learner).collect();
     let healthy = voters.iter().filter(|member| member.status.is_ok()).count();
-    let needed = voters.len() / 2 + 1;
-    let detail = format!(
-        "{healthy} of {} voters answer, {needed} are needed",
-        voters.len()
-    );
+    margin(healthy, voters.len())
+}
+
+fn margin(healthy: usize, voters: usize) -> Finding {
+    const CHECK: &str = "majority";
+    let needed = voters / 2 + 1;
+    let detail = format!("{healthy} of {voters} voters answer, {needed} are needed");
     if healthy > needed {
         Finding::ok(CHECK, format!("{detail}: one can be stopped"))
-    } else if voters.len() < 3 {
+    } else if voters < 3 {
         let advice = "with fewer than three voters the cluster is unavailable while one restarts: plan for a few \
                       seconds of downtime, or add members";
         Finding::warning(CHECK, detail, advice)
@@ -182,7 +229,13 @@ fn evaluate_member(member: &MemberProbe, to: Version) -> Finding {
         };
         return Finding::error(CHECK, detail, advice);
     };
-    let detail = format!("{} at {}: {has} to {to}", member.name, member.endpoint);
+    evaluate_step(&format!("{} at {}", member.name, member.endpoint), has, to)
+}
+
+/// Whether `subject` can change from one version to another.
+fn evaluate_step(subject: &str, has: Version, to: Version) -> Finding {
+    const CHECK: &str = "version";
+    let detail = format!("{subject}: {has} to {to}");
     if !has.is_compatible(to) {
         let advice = "go through the intermediate versions, one minor version at a time";
         Finding::error(CHECK, detail, advice)
@@ -252,6 +305,31 @@ mod tests {
         mixed[0] = member("a", "0.2.0");
         assert_eq!(worst(&mixed, "0.2.0"), Severity::Ok);
         assert_eq!(worst(&mixed, "0.1.1"), Severity::Warning);
+    }
+
+    #[test]
+    fn a_fleet_is_judged_by_its_table_of_hosts() {
+        let worst = |fleet: &Fleet, to| {
+            let found = evaluate_fleet(fleet, version(to).unwrap(), 0);
+            found.into_iter().max_by_key(|one| one.state).unwrap()
+        };
+        let mut fleet = crate::overview::hosts::tests::three();
+        assert_eq!(worst(&fleet, "0.3.0").state, Severity::Ok);
+        assert_eq!(worst(&fleet, "0.4.0").state, Severity::Error);
+        assert_eq!(
+            worst(&fleet, "0.1.0").advice,
+            "a fleet needs 0.2.0 or later"
+        );
+        fleet.rows[2].status.as_mut().unwrap().program = "0.3.0".into();
+        assert_eq!(
+            worst(&fleet, "0.3.0").detail,
+            "under way: 0.2.0, 0.3.0 run side by side"
+        );
+        fleet.rows[1].status.as_mut().unwrap().silent_since = Some(String::new());
+        assert_eq!(
+            worst(&fleet, "0.3.0").detail,
+            "2 of 3 voters answer, 2 are needed: none can be stopped"
+        );
     }
 
     #[test]

@@ -27,13 +27,7 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
             format!("{host}: not checked; run `muster registrator doctor`"),
         );
     };
-    let target = Target {
-        secure: None,
-        destination: Destination::File(path.to_owned()),
-        authority: "docker".to_owned(),
-    };
-    let client = Client::with_tls(target, None);
-    match client.get("/version", REQUEST_TIMEOUT).await {
+    match client(path).get("/version", REQUEST_TIMEOUT).await {
         Ok(response) => evaluate(path, response.status, &response.body),
         Err(RequestError::Connect(cause)) if cause.kind() == ErrorKind::NotFound && !named => {
             Finding::skipped(CHECK, format!("not found at {}", path.display()))
@@ -45,6 +39,27 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
             "restart the engine, or select another one with --docker-host",
         ),
     }
+}
+
+/// The running containers as the engine lists them. Empty if it cannot be asked.
+pub(super) async fn containers(host: &str) -> Vec<Value> {
+    let Some(path) = host.strip_prefix("unix://").map(Path::new) else {
+        return Vec::new();
+    };
+    let response = client(path).get("/containers/json", REQUEST_TIMEOUT).await;
+    let listed = response
+        .ok()
+        .and_then(|one| serde_json::from_slice(&one.body).ok());
+    listed.unwrap_or_default()
+}
+
+fn client(socket: &Path) -> Client {
+    let target = Target {
+        secure: None,
+        destination: Destination::File(socket.to_owned()),
+        authority: "docker".to_owned(),
+    };
+    Client::with_tls(target, None)
 }
 
 fn connect_finding(path: &Path, cause: &std::io::Error) -> Finding {

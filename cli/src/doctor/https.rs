@@ -5,6 +5,7 @@ use store_ctl::flags::Globals;
 
 use super::finding::Finding;
 use crate::certificates::{PREFIX_DEFAULT, survey};
+use crate::overview::agents::plural;
 
 const CHECK: &str = "https";
 /// `muster certs` has the rest.
@@ -39,8 +40,8 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
         found.push(Finding::ok(
             CHECK,
             format!(
-                "no problem with the {} certificate(s) of routes",
-                rows.len()
+                "no problem with the {} of routes",
+                plural(rows.len(), "certificate")
             ),
         ));
     }

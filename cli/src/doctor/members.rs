@@ -3,16 +3,18 @@
 
 use std::time::{Duration, Instant};
 
+use store_client::majority::runs_on;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{Member, RangeRequest, StatusResponse};
 
 use super::finding::{Finding, bytes};
 use super::page::{self, Page};
+use crate::overview::hosts::Fleet;
 use store_ctl::connect::{to_endpoints, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
-use store_ctl::members::find_endpoint;
+use store_ctl::members::{find_endpoint, status};
 
 const CHECK: &str = "member";
 
@@ -71,6 +73,49 @@ pub(crate) async fn probe(member: Member, globals: Globals) -> MemberProbe {
         Err(failure) => examined.status = Err(failure.one_line()),
     }
     examined
+}
+
+/// Queries the member that the first working endpoint leads to. In a fleet, no other one takes this host's clients.
+pub(super) async fn probe_contacted(
+    fleet: &Fleet,
+    listed: &[Member],
+    globals: &Globals,
+) -> Option<MemberProbe> {
+    for endpoint in &globals.endpoints {
+        let Ok(status) = status(endpoint, globals).await else {
+            continue;
+        };
+        let id = status.header?.member_id;
+        let member = listed.iter().find(|member| member.id == id)?;
+        let row = fleet.rows.iter().find(|row| runs_on(member, &row.host.id));
+        let read = match fleet.is_current {
+            true => read(endpoint, globals)
+                .await
+                .map_err(|failure| failure.one_line()),
+            false => Err("no majority".to_owned()),
+        };
+        return Some(MemberProbe {
+            name: row.map_or(&member.name, |row| &row.host.name).clone(),
+            endpoint: endpoint.clone(),
+            id,
+            learner: member.is_learner,
+            status: Ok(status),
+            read,
+            metrics: page::get(endpoint, "/metrics", globals).await.ok(),
+        });
+    }
+    None
+}
+
+/// The checks that need no other member.
+pub(super) fn evaluate_alone(member: &MemberProbe, has_majority: bool) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if has_majority {
+        found = health_findings(std::slice::from_ref(member));
+    }
+    found.extend(quota(member));
+    found.push(files(member));
+    found
 }
 
 async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
@@ -212,7 +257,7 @@ fn quorum(all: &[MemberProbe]) -> Finding {
 }
 
 /// Major and minor.
-fn release(version: &str) -> (u64, u64) {
+pub(super) fn release(version: &str) -> (u64, u64) {
     let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }

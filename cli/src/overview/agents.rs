@@ -29,7 +29,7 @@ fn error_cell(error: Option<&String>) -> Cell {
     error.map_or_else(Cell::default, |error| Cell::new(error, Tone::Bad))
 }
 
-fn plural(count: usize, one: &str) -> String {
+pub(crate) fn plural(count: usize, one: &str) -> String {
     match count {
         1 => format!("1 {one}"),
         count => format!("{count} {one}s"),

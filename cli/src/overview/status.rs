@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use store_ctl::members::{Member, MemberStatus};
 
+use super::hosts::Fleet;
 use super::table::{Cell, Style, Tone, format_seconds, render_table};
 use crate::doctor::{DISK_FULL, bytes};
 
@@ -29,6 +30,8 @@ pub(crate) struct ClusterStatus {
     /// Alarm type and member ID.
     pub(crate) alarms: Result<Vec<(String, u64)>, String>,
     pub(crate) leases: Result<Leases, String>,
+    /// In a fleet, only the contacted member reports figures; the others' version is empty.
+    pub(crate) fleet: Option<Fleet>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,7 +82,8 @@ impl ClusterStatus {
         };
         self.leader != 0
             && self.members.iter().all(response)
-            && self.alarms.as_ref().is_ok_and(Vec::is_empty)
+            // A worker may not be allowed to list alarms. The contacted member has them among its errors.
+            && self.alarms.as_ref().map_or(self.fleet.is_some(), Vec::is_empty)
     }
 
     fn name(&self, id: u64) -> String {
@@ -92,6 +96,7 @@ impl ClusterStatus {
             .members
             .iter()
             .filter_map(|member| member.reported.as_ref().ok());
+        let reported = reported.filter(|reported| !reported.version.is_empty());
         reported.max_by_key(|reported| reported.size)
     }
 
@@ -116,7 +121,7 @@ impl ClusterStatus {
         Ok(labels.join(", "))
     }
 
-    pub(crate) fn page(&self, style: Style) -> String {
+    pub(crate) fn page(&self, now: i64, style: Style) -> String {
         let mut lines: Vec<Vec<Cell>> = Vec::new();
         let mut line = |label: &str, text: String, tone| {
             lines.push(vec![label.into(), Cell::new(&text, tone)]);
@@ -130,13 +135,20 @@ impl ClusterStatus {
             0 => ("NO LEADER".to_owned(), Tone::Bad),
             id => (format!("leader {}", self.name(id)), Tone::Plain),
         };
-        let cluster = format!(
-            "{:x}, {responding} of {} members answer, {leader}, term {}",
-            self.cluster,
-            self.members.len(),
-            self.term
+        let answering = match &self.fleet {
+            Some(fleet) => fleet.voters_text(),
+            None => format!("{responding} of {} members answer", self.members.len()),
+        };
+        let (id, term) = (self.cluster, self.term);
+        line(
+            "cluster",
+            format!("{id:x}, {answering}, {leader}, term {term}"),
+            tone,
         );
-        line("cluster", cluster, tone);
+        if let Some(fleet) = &self.fleet {
+            let (text, tone) = fleet.hosts_text();
+            line("hosts", text, tone);
+        }
         match &self.compacted {
             Ok(compacted) => line(
                 "history",
@@ -191,13 +203,21 @@ impl ClusterStatus {
             }
             Err(reason) => line("leases", format!("not known: {reason}"), Tone::Warn),
         }
+        for member in self.members.iter().filter(|_| self.fleet.is_some()) {
+            for error in member.reported.iter().flat_map(|one| &one.errors) {
+                line("error", format!("{}: {error}", member.name), Tone::Bad);
+            }
+        }
         for text in &self.certificates {
             line("certificate", text.clone(), Tone::Warn);
         }
         // Drop the empty header line.
         let mut text = render_table(&["", ""], &lines, style).split_off(1);
         text.push('\n');
-        text.push_str(&self.members_table(style));
+        text.push_str(&match &self.fleet {
+            Some(fleet) => fleet.short_page(now, style),
+            None => self.members_table(style),
+        });
         if let Ok(leases) = &self.leases
             && !leases.expiring.is_empty()
         {
@@ -250,7 +270,7 @@ impl ClusterStatus {
         render_table(&head, &rows, style)
     }
 
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn json(&self, now: i64) -> Value {
         let members: Vec<Value> = self
             .members
             .iter()
@@ -262,6 +282,13 @@ impl ClusterStatus {
                     "role": role(member, self.leader).0,
                 });
                 let more = match &member.reported {
+                    Ok(reported) if reported.version.is_empty() => json!({
+                        "version": null,
+                        "size_bytes": null,
+                        "quota_bytes": null,
+                        "applied_index": null,
+                        "errors": reported.errors,
+                    }),
                     Ok(reported) => json!({
                         "version": reported.version,
                         "size_bytes": reported.size,
@@ -311,13 +338,16 @@ impl ClusterStatus {
         if !self.certificates.is_empty() {
             all["certificates"] = json!(self.certificates);
         }
+        if let Some(fleet) = &self.fleet {
+            all["hosts"] = fleet.json(now);
+        }
         all
     }
 
     /// The values that `--watch` compares between polls, by name.
     pub(crate) fn facts(&self) -> BTreeMap<String, String> {
-        let mut facts = BTreeMap::new();
-        for member in &self.members {
+        let mut facts = self.fleet.as_ref().map(Fleet::facts).unwrap_or_default();
+        for member in self.members.iter().filter(|_| self.fleet.is_none()) {
             let role = role(member, self.leader).0;
             let summary = match &member.reported {
                 Ok(reported) => format!("{role} {}", reported.version),

@@ -29,6 +29,7 @@ fn cluster_status() -> ClusterStatus {
             member(0xa3, "n3", Err("connection refused".into())),
         ],
         certificates: Vec::new(),
+        fleet: None,
         alarms: Ok(vec![]),
         leases: Ok(Leases {
             count: 12,
@@ -47,7 +48,7 @@ fn cluster_status() -> ClusterStatus {
 #[test]
 fn a_page_of_the_store() {
     assert_eq!(
-        cluster_status().page(Style::default()),
+        cluster_status().page(0, Style::default()),
         "\
 cluster  c1, 2 of 3 members answer, leader n1, term 4
 history  revision 812, kept from 101 on (712 revisions)
@@ -76,7 +77,7 @@ fn unavailable_values_are_shown_as_not_known() {
     assert!(cluster_status.is_healthy());
     cluster_status.alarms = Ok(vec![("NOSPACE".into(), 0xa1)]);
     cluster_status.leader = 0;
-    let page = cluster_status.page(Style { colours: true });
+    let page = cluster_status.page(0, Style { colours: true });
     for line in [
         "cluster  \x1b[31mc1, 1 of 1 members answer, NO LEADER, term 4\x1b[0m",
         "history  revision 812, kept since: not known",
@@ -91,7 +92,7 @@ fn unavailable_values_are_shown_as_not_known() {
 #[test]
 fn the_status_is_rendered_as_json_and_as_changes() {
     let before = cluster_status();
-    let json = before.json();
+    let json = before.json(0);
     assert_eq!(
         (&json["well"], &json["leader"], &json["members"][2]["error"]),
         (&json!(false), &json!("n1"), &json!("connection refused"))

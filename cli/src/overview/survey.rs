@@ -2,6 +2,8 @@
 //! query fails, its error is shown in place of the value.
 
 use bytes::Bytes;
+use catalog::fleet::Vote;
+use store_client::majority::runs_on;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::alarm_request::AlarmAction;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -12,17 +14,19 @@ use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseTimeToLiveRequest, MemberListRequest,
-    RangeRequest, WatchCreateRequest, WatchRequest,
+    MemberListResponse, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest,
 };
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 
+use super::fleet::{self, Store};
+use super::hosts::Fleet;
 use super::status::{ClusterStatus, Lease, Leases};
 use crate::doctor::certificates::expiring;
 use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
-use store_ctl::members::{MEMBER_TIMEOUT, members};
+use store_ctl::members::{MEMBER_TIMEOUT, Member, MemberStatus, members};
 
 /// 1,000 leases at one request each take about a second. That is a tenth of a large cluster's leases; the output then
 /// states how many were checked.
@@ -36,17 +40,15 @@ const PROBE_KEY: Bytes = Bytes::from_static(b"\0muster status");
 pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, Failure> {
     let connection = connect(globals).await?;
     let mut client = ClusterClient::new(connection.clone());
+    let local = match fleet::identify(&connection, globals).await? {
+        Store::Fleet(fleet, list) => {
+            return Ok(Box::pin(of_fleet(fleet, &list, &connection, globals)).await);
+        }
+        Store::Cluster(list) => list,
+    };
     // Without a leader, fall back to the contacted member's local list.
     let linearizable = client.member_list(MemberListRequest { linearizable: true });
-    let list = match with_timeout(globals, linearizable).await {
-        Ok(list) => list,
-        Err(_) => {
-            let local = MemberListRequest {
-                linearizable: false,
-            };
-            with_timeout(globals, client.member_list(local)).await?
-        }
-    };
+    let list = with_timeout(globals, linearizable).await.unwrap_or(local);
     let (members, statuses) = members(list.members.clone(), globals).await;
     let answers = |id| {
         members
@@ -80,7 +82,70 @@ pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
                 .await
                 .map_err(|failure| failure.to_string()),
         },
+        fleet: None,
     })
+}
+
+/// Only the contacted member can be asked. The others are known from the table of hosts and from their ports.
+async fn of_fleet(
+    fleet: Fleet,
+    list: &MemberListResponse,
+    connection: &Connection,
+    globals: &Globals,
+) -> ClusterStatus {
+    let mut client = MaintenanceClient::new(connection.clone());
+    let status = with_timeout(globals, client.status(StatusRequest {})).await;
+    let status = status.unwrap_or_default();
+    let contacted = status.header.map(|header| header.member_id);
+    let row_of = |member| {
+        let mut rows = fleet.rows.iter();
+        rows.find(|row| runs_on(member, &row.host.id))
+    };
+    let (mut members, mut leader) = (Vec::new(), status.leader);
+    for member in &list.members {
+        let row = row_of(member);
+        if leader == 0 && row.is_some_and(|row| row.vote() == Vote::Leader) {
+            leader = member.id;
+        }
+        let reported = match row {
+            _ if contacted == Some(member.id) => Ok(MemberStatus::from(status.clone())),
+            Some(row) if fleet.answers(row) => Ok(MemberStatus::default()),
+            Some(row) => Err(row.problem().unwrap_or_else(|| "silent".to_owned())),
+            None => Err("its host is not in the fleet".to_owned()),
+        };
+        members.push(Member {
+            id: member.id,
+            name: row.map_or(&member.name, |row| &row.host.name).clone(),
+            endpoint: row.map_or_else(
+                || member.client_ur_ls.join(","),
+                |row| row.host.socket().to_string(),
+            ),
+            learner: member.is_learner,
+            reported,
+        });
+    }
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut all = ClusterStatus {
+        cluster: list.header.unwrap_or_default().cluster_id,
+        revision: fleet.revision,
+        term: status.raft_term,
+        leader: 0,
+        compacted: Err("no leader".to_owned()),
+        members,
+        certificates: Vec::new(),
+        alarms: Err("no leader".to_owned()),
+        leases: Err("no leader".to_owned()),
+        fleet: None,
+    };
+    if fleet.is_current {
+        all.leader = leader;
+        all.compacted = compacted_revision(connection, globals).await;
+        let text = |failure: Failure| failure.to_string();
+        all.alarms = alarms(connection, globals).await.map_err(text);
+        all.leases = leases(connection, globals).await.map_err(text);
+    }
+    all.fleet = Some(fleet);
+    all
 }
 
 async fn alarms(connection: &Connection, globals: &Globals) -> Result<Vec<(String, u64)>, Failure> {

@@ -36,11 +36,9 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// Replaces control characters with `?`, so that stored data cannot inject terminal escapes.
     pub(crate) fn new(text: &str, tone: Tone) -> Self {
-        let printable = |char: char| if char.is_control() { '?' } else { char };
         Self {
-            text: text.chars().map(printable).collect(),
+            text: printable(text),
             tone,
         }
     }
@@ -56,6 +54,11 @@ impl From<String> for Cell {
     fn from(text: String) -> Self {
         Self::from(text.as_str())
     }
+}
+
+/// Replaces control characters with `?`, so that stored data cannot inject terminal escapes.
+pub(crate) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "?")
 }
 
 /// Renders a table. Returns an empty string if there are no rows.

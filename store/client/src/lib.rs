@@ -21,7 +21,7 @@ pub mod lease;
 pub mod link;
 pub mod lock;
 mod login;
-mod majority;
+pub mod majority;
 pub mod mirror;
 pub mod ops;
 pub mod retry;

@@ -35,6 +35,18 @@ pub struct MemberStatus {
     pub errors: Vec<String>,
 }
 
+impl From<StatusResponse> for MemberStatus {
+    fn from(status: StatusResponse) -> Self {
+        Self {
+            version: status.version,
+            size: u64::try_from(status.db_size).unwrap_or(0),
+            quota: u64::try_from(status.db_size_quota).unwrap_or(0),
+            applied: status.raft_applied_index,
+            errors: status.errors,
+        }
+    }
+}
+
 /// Queries the status of all members concurrently.
 pub async fn members(list: Vec<Listed>, globals: &Globals) -> (Vec<Member>, Vec<StatusResponse>) {
     let mut tasks = JoinSet::new();
@@ -57,13 +69,7 @@ pub async fn members(list: Vec<Listed>, globals: &Globals) -> (Vec<Member>, Vec<
             name: member.name,
             endpoint: member.client_ur_ls.join(","),
             learner: member.is_learner,
-            reported: reported.map(|status| MemberStatus {
-                version: status.version,
-                size: u64::try_from(status.db_size).unwrap_or(0),
-                quota: u64::try_from(status.db_size_quota).unwrap_or(0),
-                applied: status.raft_applied_index,
-                errors: status.errors,
-            }),
+            reported: reported.map(MemberStatus::from),
         });
     }
     members.sort_by(|a, b| {
@@ -113,7 +119,8 @@ pub async fn find_endpoint(
     Err(last)
 }
 
-async fn status(endpoint: &str, globals: &Globals) -> Result<StatusResponse, Failure> {
+/// The status of the member that `endpoint` leads to.
+pub async fn status(endpoint: &str, globals: &Globals) -> Result<StatusResponse, Failure> {
     let connection = to_endpoints(&[endpoint.to_owned()], globals).await?;
     let mut client = MaintenanceClient::new(connection);
     with_timeout(globals, client.status(StatusRequest {})).await

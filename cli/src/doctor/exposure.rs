@@ -1,0 +1,219 @@
+//! Finds ways around the protections: routed ports that are published on a public address, and client ports of a fleet's
+//! hosts that answer other machines without a login.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use catalog::fleet::HOSTS_PREFIX;
+use catalog::record::Record;
+use futures::future::join_all;
+use serde_json::Value;
+use store_client::connect::Options;
+use store_client::endpoint::Endpoint;
+use store_client::majority::Port;
+use store_ctl::connect::{Connection, connect};
+use store_ctl::flags::Globals;
+use store_proto::etcdserverpb::Member;
+
+use super::engine;
+use super::finding::Finding;
+use crate::certificates::PREFIX_DEFAULT;
+use crate::overview::fleet::range;
+use crate::overview::hosts::Fleet;
+use crate::overview::table::printable;
+
+const CHECK: &str = "exposed";
+const CLIENT_PORT_DEFAULT: u16 = 2379;
+/// 2 s: the port has just accepted a connection, and the read needs no majority.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// One cause is enough to act on, and a host may have hundreds of containers.
+const SHOWN_MAX: usize = 10;
+
+/// Reports nothing without routes, or without permission to read the records.
+pub(super) async fn published_ports(docker_host: &str, globals: &Globals) -> Vec<Finding> {
+    let Ok(connection) = connect(globals).await else {
+        return Vec::new();
+    };
+    let prefix = format!("{PREFIX_DEFAULT}/");
+    let listed = range(&prefix, true, &connection, globals).await;
+    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let records = pairs
+        .iter()
+        .filter_map(|pair| Record::from_json(&pair.value).ok());
+    let records: Vec<Record> = records.filter(|one| !one.routes.is_empty()).collect();
+    if records.is_empty() {
+        return Vec::new();
+    }
+    evaluate_published(&records, &engine::containers(docker_host).await)
+}
+
+/// `containers` is the local engine's list. Of other hosts, only the addresses in the records are known.
+fn evaluate_published(routed: &[Record], containers: &[Value]) -> Vec<Finding> {
+    const ADVICE: &str = "requests to it bypass the proxy's logins and limits, and Docker opens it in spite of ufw \
+                          or firewalld: remove -p (ports: in Compose), or name a private address, as in \
+                          -p 127.0.0.1:8000:80";
+    let mut details = BTreeSet::new();
+    for record in routed {
+        let Some(container) = &record.container else {
+            continue;
+        };
+        let local = containers.iter().find(|one| one["Id"] == container.id);
+        let mut published = match local {
+            Some(local) => published_at(local, container.port),
+            // With `engine`, the address is the container's own.
+            None if container.engine.is_some() => Vec::new(),
+            None => vec![SocketAddr::new(record.address, record.port)],
+        };
+        published.retain(|address| is_public(address.ip()));
+        let place = match published.first() {
+            Some(at) if at.ip().is_unspecified() => format!("port {} of all addresses", at.port()),
+            Some(at) => at.to_string(),
+            None => continue,
+        };
+        details.insert(printable(&format!(
+            "{} on {}: its routed port {} is published on {place}",
+            container.name, record.node, container.port
+        )));
+    }
+    let more = details.len().saturating_sub(SHOWN_MAX);
+    let mut details: Vec<String> = details.into_iter().take(SHOWN_MAX).collect();
+    details.extend((more > 0).then(|| format!("and {more} more")));
+    let last = details
+        .pop()
+        .map(|one| Finding::warning(CHECK, one, ADVICE));
+    let others = details
+        .into_iter()
+        .map(|one| Finding::warning(CHECK, one, ""));
+    others.chain(last).collect()
+}
+
+/// Where the engine publishes a container's TCP port.
+fn published_at(container: &Value, port: u16) -> Vec<SocketAddr> {
+    let all = container["Ports"].as_array().into_iter().flatten();
+    let all = all.filter(|one| one["PrivatePort"] == port && one["Type"] == "tcp");
+    let address = |one: &Value| {
+        let port = u16::try_from(one["PublicPort"].as_u64()?).ok()?;
+        // Podman leaves the address empty for all addresses.
+        let ip = one["IP"].as_str().filter(|ip| !ip.is_empty());
+        Some(SocketAddr::new(ip.unwrap_or("0.0.0.0").parse().ok()?, port))
+    };
+    all.filter_map(address).collect()
+}
+
+/// The wildcard counts, because it includes any public address that the host has or gets.
+fn is_public(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(ip) => {
+            // 100.64.0.0/10 (RFC 6598), which Tailscale uses.
+            let is_shared = matches!(ip.octets(), [100, 64..128, ..]);
+            !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared)
+        }
+        IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local()),
+    }
+}
+
+/// Tries each host's address at the client ports that are known here, without credentials.
+pub(super) async fn client_ports(
+    fleet: &Fleet,
+    listed: &[Member],
+    globals: &Globals,
+) -> Vec<Finding> {
+    let urls = listed.iter().flat_map(|member| &member.client_ur_ls);
+    let port = |url: &String| url.trim_end_matches('/').rsplit_once(':')?.1.parse().ok();
+    let ports = urls.chain(&globals.endpoints).filter_map(port);
+    let ports: BTreeSet<u16> = ports.chain([CLIENT_PORT_DEFAULT]).collect();
+    let hosts = fleet.rows.iter().map(|row| &row.host);
+    let hosts = hosts.filter(|host| !host.address.is_loopback());
+    let targets = hosts.flat_map(|host| ports.iter().map(move |port| (host, *port)));
+    let checks = targets.map(|(host, port)| async move {
+        let address = SocketAddr::new(host.address, port);
+        Box::pin(serves_anybody(address, globals)).await.then(|| {
+            Finding::warning(
+                CHECK,
+                format!("{}: the store answers at {address} without a login", host.name),
+                format!(
+                    "anybody who reaches that port acts as a {} of the fleet: start `muster up` there without \
+                     --listen-client-urls, or add users (`muster ctl auth enable`)",
+                    host.role
+                ),
+            )
+        })
+    });
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
+async fn serves_anybody(address: SocketAddr, globals: &Globals) -> bool {
+    let read = async {
+        let endpoint = Endpoint::parse(&format!("http://{address}")).ok()?;
+        let connection = Connection::open(&Options::new(vec![endpoint])).await.ok()?;
+        range(HOSTS_PREFIX, true, &connection, globals).await.ok()
+    };
+    // Safe to cancel: it only reads.
+    Port::probe(address).await == Port::Open
+        && matches!(tokio::time::timeout(LOGIN_TIMEOUT, read).await, Ok(Some(table)) if table.count > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn record(id: &str, address: &str, engine: Option<&str>) -> Record {
+        let record = json!({
+            "version": 1, "id": id, "instance": id, "name": "shop", "node": "h1", "address": address,
+            "addresses": [{ "address": address, "family": "ipv4" }], "port": 8000, "proto": "tcp",
+            "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {},
+            "container": { "id": id, "name": id, "image": "", "port": 80, "started_at": "", "engine": engine },
+            "updated_at": "",
+        });
+        Record::from_json(record.to_string().as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn only_a_routed_port_on_a_public_address_is_reported() {
+        let place = |found: Vec<Finding>| {
+            let detail = &found.first()?.detail;
+            Some(detail.split_once("published on ")?.1.to_owned())
+        };
+        for (ip, port, expected) in [
+            ("0.0.0.0", 80, Some("port 8000 of all addresses")),
+            ("::", 80, Some("port 8000 of all addresses")),
+            ("", 80, Some("port 8000 of all addresses")),
+            ("203.0.113.5", 80, Some("203.0.113.5:8000")),
+            ("0.0.0.0", 9090, None),
+            ("127.0.0.1", 80, None),
+            ("10.0.0.5", 80, None),
+            ("100.100.1.1", 80, None),
+            ("fd00::1", 80, None),
+        ] {
+            let ports = json!([
+                { "PrivatePort": 80, "Type": "tcp" },
+                { "IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": 8001, "Type": "udp" },
+                { "IP": ip, "PrivatePort": port, "PublicPort": 8000, "Type": "tcp" },
+            ]);
+            let found = evaluate_published(
+                &[record("a", "172.17.0.2", Some("boot"))],
+                &[json!({ "Id": "a", "Ports": ports })],
+            );
+            assert_eq!(place(found).as_deref(), expected, "{ip} {port}");
+        }
+        let remote = |engine| {
+            place(evaluate_published(
+                &[record("a", "203.0.113.5", engine)],
+                &[],
+            ))
+        };
+        assert_eq!(remote(None).as_deref(), Some("203.0.113.5:8000"));
+        assert_eq!(remote(Some("boot")), None);
+    }
+
+    #[test]
+    fn many_published_ports_share_one_advice() {
+        let all = (0..13).map(|id| record(&id.to_string(), "203.0.113.5", None));
+        let found = evaluate_published(&all.collect::<Vec<_>>(), &[]);
+        assert_eq!((found.len(), found[10].detail.as_str()), (11, "and 3 more"));
+        assert_eq!(found.iter().filter(|one| !one.advice.is_empty()).count(), 1);
+    }
+}

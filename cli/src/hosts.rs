@@ -1,0 +1,40 @@
+//! `muster hosts`: lists the hosts of a fleet. It only reads, and also works without a majority.
+//! `overview/hosts.rs` renders the output.
+
+use std::process::ExitCode;
+
+use store_ctl::connect::connect;
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+
+use crate::overview::hosts::Fleet;
+use crate::overview::{OutputArgs, fleet, poll};
+
+/// Flags of `muster hosts`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
+                  Without a majority, the list is the last one known, and the hosts' ports are probed from here. The \
+                  global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
+                  Examples:\n  muster hosts\n  muster hosts --watch\n  muster hosts --json",
+    max_term_width = 100
+)]
+#[group(id = "HostListArgs")]
+pub struct Args {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Prints the list once, or until interrupted.
+pub async fn run(args: Args) -> Result<ExitCode, Failure> {
+    Box::pin(poll::show(args.output, list)).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn list(globals: &Globals) -> Result<Fleet, Failure> {
+    let mut hosts = fleet::read(&connect(globals).await?, globals).await?;
+    if !hosts.is_current {
+        fleet::probe(&mut hosts).await;
+    }
+    Ok(hosts)
+}

@@ -1,0 +1,101 @@
+//! Reads a fleet's table of hosts and probes their ports. Needs no majority, and no permission that a worker lacks.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use catalog::fleet::{HOSTS_PREFIX, STATUS_PREFIX};
+use futures::future::join_all;
+use store_client::majority::{Port, runs_on};
+use store_client::mirror::KeyRange;
+use store_client::ops;
+use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, with_timeout};
+use store_ctl::failure::Failure;
+use store_ctl::flags::Globals;
+use store_proto::etcdserverpb::cluster_client::ClusterClient;
+use store_proto::etcdserverpb::kv_client::KvClient;
+use store_proto::etcdserverpb::{
+    MemberListRequest, MemberListResponse, RangeRequest, RangeResponse,
+};
+
+use super::hosts::{Fleet, Row, rows};
+
+/// 3 s: longer than an election.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The kind of store behind the endpoints, with the contacted member's own list of members.
+pub(crate) enum Store {
+    /// Its members advertise the URLs at which they can be asked.
+    Cluster(MemberListResponse),
+    /// The hosts' ports have been probed.
+    Fleet(Fleet, MemberListResponse),
+}
+
+pub(crate) async fn identify(connection: &Connection, globals: &Globals) -> Result<Store, Failure> {
+    let mut client = ClusterClient::new(connection.clone());
+    let local = MemberListRequest {
+        linearizable: false,
+    };
+    let list = with_timeout(globals, client.member_list(local)).await?;
+    match read(connection, globals).await {
+        Ok(mut fleet) if !fleet.rows.is_empty() => {
+            probe(&mut fleet).await;
+            Ok(Store::Fleet(fleet, list))
+        }
+        Err(failure) if list.members.iter().any(|member| runs_on(member, "")) => {
+            Err(failure.context("read the fleet's hosts"))
+        }
+        _ => Ok(Store::Cluster(list)),
+    }
+}
+
+/// The table of hosts; it is empty outside a fleet.
+pub(crate) async fn read(connection: &Connection, globals: &Globals) -> Result<Fleet, Failure> {
+    let mut hosts = range(HOSTS_PREFIX, true, connection, globals).await?;
+    let mut fleet = Fleet {
+        rows: Vec::new(),
+        revision: 0,
+        is_current: true,
+    };
+    if hosts.kvs.is_empty() {
+        return Ok(fleet);
+    }
+    let confirmed = range(HOSTS_PREFIX, false, connection, globals);
+    // Safe to cancel: it only reads.
+    match tokio::time::timeout(MAJORITY_TIMEOUT, confirmed).await {
+        Ok(Ok(current)) => hosts = current,
+        Ok(Err(_)) | Err(_) => fleet.is_current = false,
+    }
+    let statuses = range(STATUS_PREFIX, true, connection, globals).await?;
+    let pairs = hosts.kvs.iter().chain(&statuses.kvs);
+    fleet.rows = rows(pairs.map(|pair| (&pair.key[..], &pair.value[..])));
+    fleet.revision = statuses.header.map_or(0, |header| header.revision);
+    Ok(fleet)
+}
+
+/// Probes all ports of all hosts at once.
+pub(crate) async fn probe(fleet: &mut Fleet) {
+    join_all(fleet.rows.iter_mut().map(probe_host)).await;
+}
+
+async fn probe_host(row: &mut Row) {
+    let address = row.host.address;
+    let ports = std::iter::once(row.host.port).chain(row.host.hop_port);
+    let probe = |port| async move { (port, Port::probe(SocketAddr::new(address, port)).await) };
+    row.ports = join_all(ports.map(probe)).await;
+}
+
+/// The keys below a prefix.
+pub(crate) async fn range(
+    prefix: &str,
+    serializable: bool,
+    connection: &Connection,
+    globals: &Globals,
+) -> Result<RangeResponse, Failure> {
+    let request = RangeRequest {
+        serializable,
+        ..ops::read(&KeyRange::prefix(prefix.as_bytes()))
+    };
+    let mut client =
+        KvClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    with_timeout(globals, client.range(request)).await
+}

@@ -1,0 +1,284 @@
+//! Pure: renders `muster hosts` from a fleet's table of hosts, the leader's reports on them, and probes of their ports.
+//! `fleet.rs` collects the data. `now` is in nanoseconds since 1970.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use catalog::fleet::{HOSTS_PREFIX, Host, HostStatus, PORT_DEFAULT, STATUS_PREFIX, Vote};
+use serde_json::{Value, json};
+use store_client::majority::Port;
+
+use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
+use crate::doctor::fleet::{quorum, versions};
+
+const NO_FLEET: &str =
+    "no fleet: this host is on its own. `muster invite` prints the command that adds another\n";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fleet {
+    /// Sorted by name.
+    pub(crate) rows: Vec<Row>,
+    pub(crate) revision: i64,
+    /// Whether a majority confirmed the read. If not, the leader's reports may be out of date.
+    pub(crate) is_current: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    pub(crate) host: Host,
+    /// `None` until the leader has asked the host once.
+    pub(crate) status: Option<HostStatus>,
+    /// Its ports as seen from here. Empty unless they were probed.
+    pub(crate) ports: Vec<(u16, Port)>,
+}
+
+/// Joins the hosts with their statuses. Other keys and unreadable values are left out. A host chooses the texts in its
+/// status, so they are made printable here.
+pub(crate) fn rows<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<Row> {
+    let (mut hosts, mut statuses) = (BTreeMap::new(), BTreeMap::new());
+    for (key, value) in pairs {
+        if let Some(name) = key.strip_prefix(HOSTS_PREFIX.as_bytes()) {
+            hosts.extend(Host::from_json(value).map(|host| (name, host)));
+        } else if let Some(name) = key.strip_prefix(STATUS_PREFIX.as_bytes()) {
+            let status = serde_json::from_slice::<HostStatus>(value).ok();
+            statuses.extend(status.map(|status| (name, status)));
+        }
+    }
+    let row = |(name, host): (&[u8], Host)| Row {
+        host: Host {
+            name: printable(&host.name),
+            ..host
+        },
+        status: statuses.get(name).cloned().map(|status| HostStatus {
+            program: printable(&status.program),
+            problem: status.problem.as_deref().map(printable),
+            ..status
+        }),
+        ports: Vec::new(),
+    };
+    hosts.into_iter().map(row).collect()
+}
+
+impl Row {
+    pub(crate) fn vote(&self) -> Vote {
+        self.status.as_ref().map_or(Vote::None, |one| one.vote)
+    }
+
+    pub(crate) fn is_voter(&self) -> bool {
+        matches!(self.vote(), Vote::Leader | Vote::Voter)
+    }
+
+    /// The version of muster; empty if it is not known.
+    pub(crate) fn program(&self) -> &str {
+        self.status.as_ref().map_or("", |one| &one.program)
+    }
+
+    /// The leader's last contact with a host that is silent.
+    pub(crate) fn silent_since(&self) -> Option<&str> {
+        self.status.as_ref()?.silent_since.as_deref()
+    }
+
+    /// The problem that the leader reports.
+    pub(crate) fn reported(&self) -> Option<&str> {
+        self.status.as_ref()?.problem.as_deref()
+    }
+
+    /// The state of the port for muster itself, if it was probed.
+    pub(crate) fn own_port(&self) -> Option<Port> {
+        self.ports.first().map(|(_, state)| *state)
+    }
+
+    /// Such as `from here, port 4380 is closed`.
+    pub(crate) fn port_problem(&self) -> Option<String> {
+        let failing = self.ports.iter().filter(|(_, state)| *state != Port::Open);
+        let failing = failing.map(|(port, state)| format!("port {port} {state}"));
+        let failing: Vec<String> = failing.collect();
+        (!failing.is_empty()).then(|| format!("from here, {}", failing.join(" and ")))
+    }
+
+    /// The leader's report and the failed probes, in one line.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match (self.reported(), self.port_problem()) {
+            (Some(reported), Some(ports)) => Some(format!("{reported}; {ports}")),
+            (reported, ports) => reported.map(str::to_owned).or(ports),
+        }
+    }
+
+    fn parts(&self) -> &[String] {
+        self.status.as_ref().map_or(&[], |one| &one.parts)
+    }
+
+    fn role(&self) -> String {
+        match self.host.leaving {
+            true => format!("{}, leaving", self.host.role),
+            false => self.host.role.to_string(),
+        }
+    }
+}
+
+impl Fleet {
+    /// With a majority this is the leader's view, which lags by seconds, so a closed port overrules it. Without one, only
+    /// the probe counts.
+    pub(crate) fn answers(&self, row: &Row) -> bool {
+        match self.is_current {
+            true => row.silent_since().is_none() && row.own_port() != Some(Port::Closed),
+            false => row.own_port() == Some(Port::Open),
+        }
+    }
+
+    /// The number of voters that answer, and that of all voters.
+    pub(crate) fn voters(&self) -> (usize, usize) {
+        let voters = self.rows.iter().filter(|row| row.is_voter());
+        let answering = voters.clone().filter(|row| self.answers(row));
+        (answering.count(), voters.count())
+    }
+
+    pub(crate) fn voters_text(&self) -> String {
+        let (answering, all) = self.voters();
+        format!("{answering} of {all} voters answer")
+    }
+
+    /// Such as `4 of 5 answer; silent: h2`.
+    pub(crate) fn hosts_text(&self) -> (String, Tone) {
+        let silent = self.rows.iter().filter(|row| !self.answers(row));
+        let silent: Vec<&str> = silent.map(|row| row.host.name.as_str()).collect();
+        let all = self.rows.len();
+        let text = format!("{} of {all} answer", all - silent.len());
+        match silent.is_empty() {
+            true => (text, Tone::Plain),
+            false => (format!("{text}; silent: {}", silent.join(", ")), Tone::Bad),
+        }
+    }
+
+    fn vote(&self, row: &Row) -> &'static str {
+        match row.vote() {
+            Vote::Leader if self.is_current => "leader",
+            Vote::Leader | Vote::Voter => "voter",
+            Vote::Copy => "copy",
+            Vote::None => "none",
+        }
+    }
+
+    fn contact(&self, row: &Row, now: i64) -> Cell {
+        let silence = row.silent_since().and_then(|since| age(since, now));
+        match (self.answers(row), silence) {
+            (true, _) if row.status.is_none() => Cell::new("joining", Tone::Warn),
+            (true, _) => Cell::new("now", Tone::Good),
+            (false, Some(seconds)) => {
+                Cell::new(&format!("{} ago", format_seconds(seconds)), Tone::Bad)
+            }
+            (false, None) => Cell::new("unknown", Tone::Bad),
+        }
+    }
+
+    fn cells(&self, row: &Row, now: i64) -> Vec<Cell> {
+        let address = match row.host.port {
+            PORT_DEFAULT => row.host.address.to_string(),
+            _ => row.host.socket().to_string(),
+        };
+        vec![
+            row.host.name.as_str().into(),
+            address.into(),
+            row.role().into(),
+            self.vote(row).into(),
+            row.program().into(),
+            row.parts().join(",").into(),
+            self.contact(row, now),
+            Cell::new(&row.problem().unwrap_or_default(), Tone::Bad),
+        ]
+    }
+
+    pub(crate) fn page(&self, now: i64, style: Style) -> String {
+        match self.rows.is_empty() {
+            true => NO_FLEET.to_owned(),
+            false => self.table(|_| true, now, style),
+        }
+    }
+
+    /// Only the hosts that keep the store's data or have a problem.
+    pub(crate) fn short_page(&self, now: i64, style: Style) -> String {
+        let matters =
+            |row: &Row| row.vote() != Vote::None || !self.answers(row) || row.problem().is_some();
+        self.table(matters, now, style)
+    }
+
+    fn table(&self, is_shown: impl Fn(&Row) -> bool, now: i64, style: Style) -> String {
+        let shown = self.rows.iter().filter(|row| is_shown(row));
+        let rows: Vec<Vec<Cell>> = shown.map(|row| self.cells(row, now)).collect();
+        let mut head = vec![
+            "HOST",
+            "ADDRESS",
+            "ROLE",
+            "VOTE",
+            "VERSION",
+            "PARTS",
+            "LAST CONTACT",
+        ];
+        if self.rows.iter().any(|row| row.problem().is_some()) {
+            head.push("PROBLEM");
+        }
+        let mut text = render_table(&head, &rows, style);
+        if !self.is_current {
+            text.push_str("\nnote: this list may be out of date");
+        }
+        let notes = [quorum(self), versions(self)];
+        for note in notes.iter().filter(|note| !note.advice.is_empty()) {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "\nnote: {}\nhint: {}", note.detail, note.advice);
+        }
+        if !text.ends_with('\n') {
+            text.push('\n');
+        }
+        text
+    }
+
+    pub(crate) fn json(&self, now: i64) -> Value {
+        let row = |row: &Row| {
+            json!({
+                "name": row.host.name,
+                "id": row.host.id,
+                "address": row.host.address,
+                "port": row.host.port,
+                "hop_port": row.host.hop_port,
+                "role": row.host.role,
+                "leaving": row.host.leaving,
+                "vote": self.vote(row),
+                "version": Some(row.program()).filter(|program| !program.is_empty()),
+                "parts": row.parts(),
+                "joined_at": row.host.joined_at,
+                "state": match (self.answers(row), &row.status) {
+                    (true, Some(_)) => "up",
+                    (true, None) => "joining",
+                    (false, _) => "silent",
+                },
+                "silent_since": row.silent_since(),
+                "silent_seconds": row.silent_since().and_then(|since| age(since, now)),
+                "problem": row.problem(),
+                "current": self.is_current,
+            })
+        };
+        self.rows.iter().map(row).collect()
+    }
+
+    /// The values that `--watch` compares between polls, by name.
+    pub(crate) fn facts(&self) -> BTreeMap<String, String> {
+        let fact = |row: &Row| {
+            let (role, vote, program) = (row.role(), self.vote(row), row.program());
+            let mut text = format!("{} {role} {vote} {program}", row.host.address);
+            if !self.answers(row) {
+                text.push_str(", silent");
+            }
+            text.extend(row.problem().map(|problem| format!(": {problem}")));
+            (format!("host {}", row.host.name), text)
+        };
+        let mut facts: BTreeMap<String, String> = self.rows.iter().map(fact).collect();
+        if !self.is_current {
+            facts.insert("majority".to_owned(), quorum(self).detail);
+        }
+        facts
+    }
+}
+
+#[cfg(test)]
+#[path = "hosts_tests.rs"]
+pub(crate) mod tests;
