@@ -1,7 +1,8 @@
 //! Decides which hosts vote and which keep a copy of the store. The leader asks for one change at a time.
 //!
 //! One voter below three members, three from then on, five on request; one further host keeps a copy. A silent voter
-//! is removed only after a substitute has caught up and votes.
+//! is removed only after a substitute has caught up and votes. The store cannot demote a voter, so a surplus voter is
+//! removed, and its host may then get a new copy.
 
 /// A member of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +88,7 @@ impl View {
     #[must_use]
     pub fn target(&self) -> usize {
         let staying = self.hosts.iter().filter(|host| !host.leaving).count();
-        odd_at_most(staying.min(self.voters_wanted))
+        odd_at_most(staying.min(self.voters_wanted.clamp(3, 5)))
     }
 
     fn host(&self, member: &StoreMember) -> Option<&Candidate> {
@@ -154,30 +155,44 @@ impl View {
         is_due.then_some(Change::Remove { id: worst.id })
     }
 
+    fn voters_above(&self, health: Health) -> usize {
+        let above = self.voters().filter(|member| self.health(member) > health);
+        above.count()
+    }
+
+    /// Tries the worst voter first, and the leader last among equals. A leaving voter may be needed for a majority until
+    /// a dead one is gone.
     fn remove_voter(&self) -> Option<Change> {
-        let worst = self
-            .voters()
-            .min_by_key(|member| (self.health(member), member.id == self.leader))?;
-        let voters = self.voters().count();
-        let has_substitute = self.spares().next().is_some()
-            || self
-                .learners()
-                .any(|member| self.health(member) >= Health::Behind);
-        let is_due = match self.health(worst) {
+        let mut due: Vec<_> = self.voters().filter(|it| self.is_due(it)).collect();
+        due.sort_by_key(|member| (self.health(member), member.id == self.leader));
+        due.into_iter().find_map(|member| self.removal(member))
+    }
+
+    /// Whether this voter should go now.
+    fn is_due(&self, voter: &StoreMember) -> bool {
+        match self.health(voter) {
             Health::Lost => true,
-            Health::Leaving => voters > self.target() || !has_substitute,
-            _ => voters > self.target(),
-        };
-        let mut others = self
-            .voters()
-            .filter(|member| member.id != worst.id && self.is_current(member));
-        if !is_due || others.clone().count() < majority(voters - 1) {
+            Health::Leaving => self.voters().count() > self.target() || !self.has_substitute(),
+            _ => self.voters_above(Health::Leaving) > self.target(),
+        }
+    }
+
+    fn has_substitute(&self) -> bool {
+        let answers = |member| self.health(member) >= Health::Behind;
+        self.spares().next().is_some() || self.learners().any(answers)
+    }
+
+    /// The next step in removing this voter; `None` if the others would have no majority.
+    fn removal(&self, voter: &StoreMember) -> Option<Change> {
+        let others = || self.voters().filter(|member| member.id != voter.id);
+        let current = others().filter(|member| self.is_current(member));
+        if current.count() < majority(others().count()) {
             return None;
         }
-        if worst.id != self.leader {
-            return Some(Change::Remove { id: worst.id });
+        if voter.id != self.leader {
+            return Some(Change::Remove { id: voter.id });
         }
-        let successor = others.find(|member| self.health(member) == Health::Current)?;
+        let successor = others().find(|member| self.health(member) == Health::Current)?;
         Some(Change::TransferLeadership { to: successor.id })
     }
 
@@ -188,10 +203,7 @@ impl View {
         let voters = self.voters().count();
         // An even number of voters tolerates no more failures than the odd number below it.
         let grows = voters < odd_at_most(self.target().min(voters + ready.clone().count()));
-        let replaces = voters <= self.target()
-            && self
-                .voters()
-                .any(|member| self.health(member) <= Health::Dead);
+        let replaces = self.voters_above(Health::Dead) < voters.min(self.target());
         let current = self
             .voters()
             .filter(|member| self.is_current(member))
@@ -215,3 +227,6 @@ pub const fn majority(voters: usize) -> usize {
 const fn odd_at_most(count: usize) -> usize {
     count.saturating_sub(1) | 1
 }
+
+#[cfg(test)]
+mod tests;
