@@ -35,6 +35,8 @@ const FIREFOX: [&str; 5] = [
     ".var/app/org.mozilla.firefox/.mozilla/firefox",
     ".var/app/org.mozilla.firefox/config/mozilla/firefox",
 ];
+/// A machine with none of these programs, such as a server, needs no database for Chromium.
+const CHROMIUM_PROGRAMS: [&str; 4] = ["certutil", "chromium", "chromium-browser", "google-chrome"];
 const DATABASE_FILE: &str = "cert9.db";
 const NO_CERTUTIL: &str =
     "certutil is missing; install libnss3-tools (Fedora: nss-tools), and run this again";
@@ -71,6 +73,7 @@ pub(super) fn add(authority: &Leaf) -> Vec<Outcome> {
     if !CHROMIUM[..2]
         .iter()
         .any(|name| databases.contains(&user.home.join(name)))
+        && CHROMIUM_PROGRAMS.into_iter().any(is_installed)
     {
         let created = run(
             user.command("mkdir")
@@ -187,6 +190,11 @@ fn system() -> Option<(&'static Path, &'static str)> {
         .into_iter()
         .map(|(folder, update)| (Path::new(folder), update));
     all.find(|(folder, _)| folder.is_dir())
+}
+
+fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|folder| folder.join(program).exists())
 }
 
 fn file_stem(issuer: &str) -> String {
