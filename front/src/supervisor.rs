@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use agent::process::Stat;
 use confd::deliver::supervisor::{Change, SupervisorCommand};
 use rustix::process::{getpid, getppid};
 use tokio::sync::{mpsc, oneshot};
@@ -25,6 +26,8 @@ const STOP_WAIT: Duration = Duration::from_millis(200);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Programs that run as PID 1 of a container and exit with their child.
 const INITS: [&str; 4] = ["catatonit", "docker-init", "dumb-init", "tini"];
+/// The parents of a container's first process, which it sees if it shares the host's PID namespace.
+const RUNTIMES: [&str; 2] = ["conmon", "containerd-shim"];
 
 /// Reports how the master ended.
 type Exit = oneshot::Receiver<String>;
@@ -206,6 +209,8 @@ fn in_thread(wait: impl FnOnce() -> String + Send + 'static) -> io::Result<Exit>
 /// Whether muster's exit ends a container, and with it the requests that the proxy is finishing.
 fn ends_container() -> bool {
     let init = std::fs::read_to_string("/proc/1/comm").unwrap_or_default();
+    let parent = getppid().and_then(|parent| Stat::of(parent.as_raw_nonzero().get()));
     getpid().is_init()
+        || parent.is_some_and(|parent| RUNTIMES.contains(&parent.name.as_str()))
         || (getppid().is_some_and(|parent| parent.is_init()) && INITS.contains(&init.trim()))
 }
