@@ -1,17 +1,21 @@
-//! Names the build: `MUSTER_BUILD` is a checksum of the program's source files. It needs no git and no clock, so a clone
-//! and a source archive give the same name. It changes only when the program is linked again anyway.
+//! Names the build. `MUSTER_BUILD` is a checksum of the program's source files. It needs no git and no clock, so a clone
+//! and a source archive give the same name. `MUSTER_COMMIT` says which commit those files come from. Only this package
+//! reads the two, so a commit rebuilds no other.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The files and folders that the program is made of.
 const SOURCES: &[&str] = &[
     "Cargo.lock",
     "Cargo.toml",
+    "build.rs",
     "catalog",
     "cli",
     "confd",
     "dns",
+    "fleet",
     "front",
     "certs",
     "acme",
@@ -34,6 +38,11 @@ const EXTENSIONS: &[&str] = &[
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
+/// The entries of git's folder that change with the current commit. A repository has only some of them.
+const GIT_REFERENCES: &[&str] = &["HEAD", "refs/heads", "reftable"];
+/// Fixed, because git's own abbreviation depends on the clone.
+const COMMIT_DIGITS: usize = 12;
+
 fn main() -> io::Result<()> {
     let mut files = Vec::new();
     for source in SOURCES {
@@ -50,20 +59,83 @@ fn main() -> io::Result<()> {
         }
     }
     println!("cargo::rustc-env=MUSTER_BUILD={:012x}", sum >> 16);
+    let commit = match Path::new(".git").exists() {
+        true => commit_of_clone(),
+        // git would describe a repository that only surrounds this folder.
+        false => commit_of_archive(),
+    };
+    let commit = commit.as_deref().unwrap_or("unknown");
+    println!("cargo::rustc-env=MUSTER_COMMIT={commit}");
     Ok(())
 }
 
 fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if name.starts_with('.') || name.ends_with("_tests.rs") || TEST_FOLDERS.contains(&&*name) {
+    if is_skipped(path) {
         return Ok(());
     }
     if path.is_dir() {
         for entry in std::fs::read_dir(path)? {
             collect(&entry?.path(), files)?;
         }
-    } else if EXTENSIONS.contains(&name.rsplit('.').next().unwrap_or_default()) {
+    } else if is_compiled(path) {
         files.push(path.to_owned());
     }
     Ok(())
+}
+
+fn is_skipped(path: &Path) -> bool {
+    path.iter().any(|name| {
+        let name = name.to_string_lossy();
+        name.starts_with('.') || name.ends_with("_tests.rs") || TEST_FOLDERS.contains(&&*name)
+    })
+}
+
+fn is_compiled(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    EXTENSIONS.iter().any(|known| extension == *known)
+}
+
+/// Only the files of the checksum count as changes, because no other file makes this script run again.
+fn commit_of_clone() -> Option<String> {
+    for name in GIT_REFERENCES {
+        let path = git(&["rev-parse", "--git-path", name])?;
+        // cargo would run this script at every build if it watched a missing file.
+        if Path::new(path.trim()).exists() {
+            println!("cargo::rerun-if-changed={}", path.trim());
+        }
+    }
+    let commit = abbreviated(&git(&["rev-parse", "HEAD"])?)?;
+    let status = ["status", "-z", "--no-renames", "--untracked-files=all"];
+    let status = git(&[&status, SOURCES].concat())?;
+    // An entry is two status letters, a space and the path.
+    let entries = status.split('\0').filter_map(|entry| entry.get(3..));
+    let mut changed = entries.map(Path::new);
+    match changed.any(|path| !is_skipped(path) && is_compiled(path)) {
+        true => Some(format!("{commit} (with uncommitted changes)")),
+        false => Some(commit),
+    }
+}
+
+/// Without git, later changes to the files cannot be detected.
+fn commit_of_archive() -> Option<String> {
+    let text = std::fs::read_to_string(".git-archive").ok()?;
+    println!("cargo::rerun-if-changed=.git-archive");
+    let commit = text.lines().find_map(|line| line.strip_prefix("commit "))?;
+    let commit = abbreviated(commit)?;
+    Some(format!(
+        "{commit} (source archive, not checked for changes)"
+    ))
+}
+
+fn abbreviated(commit: &str) -> Option<String> {
+    let start = commit.get(..COMMIT_DIGITS)?;
+    let is_hash = start.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_hash.then(|| start.to_owned())
+}
+
+fn git(args: &[&str]) -> Option<String> {
+    let mut git = Command::new("git");
+    let output = git.arg("--no-optional-locks").args(args).output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    output.status.success().then_some(text)
 }

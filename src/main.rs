@@ -89,7 +89,7 @@ enum Command {
     Man(manual::Man),
     /// List all commands, flags, variables, routes, labels, keys, functions, metrics and exit statuses
     Reference(reference::Reference),
-    /// Print the version and build of muster, and the etcd version that its store is compatible with
+    /// Print the version, build and commit of muster, and the etcd version that its store is compatible with
     Version,
 }
 
@@ -200,6 +200,7 @@ fn run(
                 store_server::process::version::ETCD_VERSION
             );
             println!("build {BUILD}");
+            println!("commit {}", env!("MUSTER_COMMIT"));
             Ok(ExitCode::SUCCESS)
         }
     }
