@@ -61,6 +61,11 @@ image: ## build the image muster:latest, from scratch, with an SBOM; under 32 Mi
 	@scripts/deps.sh --for demo
 	$(WITH_DOCKER) scripts/image.sh
 
+.PHONY: image-nginx
+image-nginx: ## build the image muster:nginx, for `up --proxy`, on a base with nginx and CA roots (BASE=nginx:stable)
+	@scripts/deps.sh --for demo
+	$(WITH_DOCKER) scripts/image.sh --base $(or $(BASE),nginx:stable)
+
 .PHONY: package
 package: ## build a Debian package with units, templates, guides and manual pages: target/package/
 	@scripts/deps.sh --for build

@@ -6,14 +6,14 @@
 #   scripts/compatible.sh COMMIT [FILTER…]   runs the tests whose names (SUITE::TEST) contain a filter; default: all
 #   scripts/compatible.sh --no-run COMMIT    only builds
 #
-# MUSTER_CURRENT names a program to test instead of this tree's. Tests and logs stay in target/earlier/tests-COMMIT/.
+# MUSTER_CURRENT names a program to test instead of this tree's. Tests and logs stay in target/earlier/tests-COMMIT-VERSION/.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/earlier-tree.sh
 . scripts/earlier-tree.sh
 
 # These tests build a program, image or package from their own source tree, so they say nothing about the current program.
-readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|package)::|deploy::kubernetes::the_pods)'
+readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|package|release|up_compose|up_unit)::|deploy::kubernetes::the_pods)'
 # Ends a suite in which a test hangs.
 readonly SUITE_TIMEOUT=45m
 
@@ -22,7 +22,8 @@ if [ "${1-}" = --no-run ]; then run=false && shift; fi
 [ $# -ge 1 ] || { echo "usage: scripts/compatible.sh [--no-run] COMMIT [FILTER…]" >&2; exit 2; }
 commit=$(resolve "$1")
 shift
-work=$target/earlier/tests-$commit
+version=$(scripts/version.sh)
+work=$target/earlier/tests-$commit-$version
 program=$work/bin/muster
 differences=tests/differences/${commit:0:7}.txt
 listing=$([ ! -f "$differences" ] || grep -v '^#' "$differences" || true)
@@ -36,6 +37,8 @@ build_tests() {
     echo 'fn main() {}' >"$tree/src/main.rs"
     sed -i -E '/^\[dependencies\]/,/^$/{/^(clap|confd|dns|mimalloc|registrator|store-)/d}' "$tree/Cargo.toml"
     grep -rlF --include='*.rs' CARGO_BIN_EXE_muster "$tree/tests" | xargs sed -i 's/CARGO_BIN_EXE_muster/MUSTER_UNDER_TEST/g'
+    # The tests expect the program to have the version of their own package.
+    find "$tree/tests" -name '*.rs' -exec sed -i "s/env!(\"CARGO_PKG_VERSION\")/\"$version\"/g" {} +
     MUSTER_UNDER_TEST=$program cargo_in "$tree" test --offline --no-run -p muster --test '*' --message-format json-render-diagnostics |
         sed -n '/"kind":\["test"\]/s/.*"executable":"\([^"]*\)".*/\1/p' >"$work/built"
     rm -rf "$work/suites.new"

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Builds the muster image from scratch. A CycloneDX SBOM goes into the image and into target/dist.
+# Builds the muster image, from scratch or on a base with nginx. A CycloneDX SBOM goes into the image and into target/dist.
 #
 #   scripts/image.sh                             builds the program first, see scripts/dist.sh; tags muster:<version>, :latest
+#   scripts/image.sh --base IMAGE                the variant with nginx; tags muster:<version>-nginx, :nginx
 #   scripts/image.sh --target aarch64-unknown-linux-gnu    the same for another architecture
-#   scripts/image.sh --binary FILE --tag NAME    packs an existing binary and any shared libraries,
-#                                                without an SBOM; prints the image's id
+#   scripts/image.sh --binary FILE --tag NAME    packs an existing binary without an SBOM, and prints the image's id. Its
+#                                                shared libraries are packed too, or must be in the base
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,24 +13,25 @@ cd "$(dirname "$0")/.."
 readonly BYTES_MAX=$((32 << 20))
 readonly USER_ID=65532
 
-binary='' tags=() target=''
+binary='' base='' tags=() target=''
 while [ $# -gt 0 ]; do
     case $1 in
+        --base) base=$2; shift 2 ;;
         --binary) binary=$2; shift 2 ;;
         --tag) tags+=("$2"); shift 2 ;;
         --target) target=$2; shift 2 ;;
-        *) echo "usage: scripts/image.sh [--target TARGET | --binary FILE --tag NAME]" >&2; exit 2 ;;
+        *) echo "usage: scripts/image.sh [--base IMAGE] [--target TARGET | --binary FILE --tag NAME]" >&2; exit 2 ;;
     esac
 done
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
+version=$(scripts/version.sh)
 revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
 
-mkdir -p "$root"/{etc/confd/conf.d,etc/confd/templates,etc/muster,run/muster,tmp,usr/bin,usr/share/doc/muster,var/lib/muster}
+mkdir -p "$root"/{etc/confd/conf.d,etc/confd/templates,etc/muster,usr/bin,usr/share/doc/muster,var/lib/muster}
 sbom=''
 if [ -z "$binary" ]; then
     binary=$(scripts/dist.sh ${target:+"$target"})
@@ -37,7 +39,7 @@ if [ -z "$binary" ]; then
     scripts/sbom.sh >"$sbom"
     install -m 644 "$sbom" "$root/usr/share/doc/muster/sbom.cdx.json"
 fi
-[ ${#tags[@]} -gt 0 ] || tags=("muster:$version" muster:latest)
+[ ${#tags[@]} -gt 0 ] || tags=("muster:$version${base:+-nginx}" "muster:$([ -n "$base" ] && echo nginx || echo latest)")
 
 install -m 755 "$binary" "$root/usr/bin/muster"
 # Symbols and line tables are needed only for development.
@@ -47,20 +49,26 @@ case $target in
 esac
 for name in etcd etcdctl etcdutl registrator confd; do ln -s muster "$root/usr/bin/$name"; done
 install -m 644 LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/muster/"
-if [ -z "$target" ] && libraries=$(ldd "$binary" 2>/dev/null); then
-    # ldd prints `name => /path (address)`, and a bare path for the loader.
-    for library in $(printf '%s\n' "$libraries" | grep -o '/[^ ]*'); do
-        mkdir -p "$root/$(dirname "$library")"
-        cp --dereference "$library" "$root/$library"
-    done
-fi
-printf 'root:x:0:0:root:/:/none\nmuster:x:%s:%s:muster:/var/lib/muster:/none\n' $USER_ID $USER_ID >"$root/etc/passwd"
-printf 'root:x:0:\nmuster:x:%s:\n' $USER_ID >"$root/etc/group"
-# Resolve container names through /etc/hosts, then the engine's DNS server.
-printf 'hosts: files dns\n' >"$root/etc/nsswitch.conf"
+scripts/notices.sh "$target" >"$root/usr/share/doc/muster/THIRD-PARTY-NOTICES"
+
+# The files that a base would bring.
+add_system() {
+    if [ -z "$target" ] && libraries=$(ldd "$binary" 2>/dev/null); then
+        # ldd prints `name => /path (address)`, and a bare path for the loader.
+        for library in $(printf '%s\n' "$libraries" | grep -o '/[^ ]*'); do
+            mkdir -p "$root/$(dirname "$library")"
+            cp --dereference "$library" "$root/$library"
+        done
+    fi
+    mkdir -p "$root"/{run/muster,tmp}
+    printf 'root:x:0:0:root:/:/none\nmuster:x:%s:%s:muster:/var/lib/muster:/none\n' $USER_ID $USER_ID >"$root/etc/passwd"
+    printf 'root:x:0:\nmuster:x:%s:\n' $USER_ID >"$root/etc/group"
+    # Resolve container names through /etc/hosts, then the engine's DNS server.
+    printf 'hosts: files dns\n' >"$root/etc/nsswitch.conf"
+}
+[ -n "$base" ] || add_system
 chmod -R u=rwX,go=rX "$root"
 chmod 755 "$root/usr/bin/muster"
-chmod 1777 "$root/tmp"
 chmod 700 "$root/var/lib/muster"
 
 pack() { # pack <owner> <tar option> <path>... : reproducible for any user and time
@@ -68,20 +76,26 @@ pack() { # pack <owner> <tar option> <path>... : reproducible for any user and t
     tar --directory "$root" --file "$work/rootfs.tar" --format=gnu --sort=name --mtime="@$epoch" \
         --owner="$owner" --group="$owner" --numeric-owner "$@"
 }
-pack 0 --create --exclude=./run/muster --exclude=./var/lib/muster .
-# The image's user owns the writable folders; new volumes mounted there inherit that owner.
-pack $USER_ID --append ./run/muster ./var/lib/muster
-
-cp deploy/image/Dockerfile "$work/"
+if [ -n "$base" ]; then
+    pack 0 --create .
+    cp deploy/image/nginx.Dockerfile "$work/Dockerfile"
+else
+    chmod 1777 "$root/tmp"
+    pack 0 --create --exclude=./run/muster --exclude=./var/lib/muster .
+    # The image's user owns the writable folders; new volumes mounted there inherit that owner.
+    pack $USER_ID --append ./run/muster ./var/lib/muster
+    cp deploy/image/Dockerfile "$work/"
+fi
 rm -rf "$root"
 arguments=(--quiet --build-arg "VERSION=$version" --build-arg "REVISION=$revision"
     --build-arg "CREATED=$(date --utc --date "@$epoch" +%Y-%m-%dT%H:%M:%SZ)")
+[ -z "$base" ] || arguments+=(--build-arg "BASE=$base")
 for tag in "${tags[@]}"; do arguments+=(--tag "$tag"); done
 # The engine rejects cached layers of another architecture.
 case $target in aarch64*) arguments+=(--platform linux/arm64 --no-cache) ;; esac
 image=$(docker build "${arguments[@]}" "$work")
 echo "$image"
-[ -n "$sbom" ] || exit 0
+[ -n "$sbom" ] && [ -z "$base" ] || exit 0
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
 printf 'image: %s, %d.%d MiB; SBOM: %s\n' "${tags[*]}" $((bytes >> 20)) $(((bytes & 0xfffff) * 10 >> 20)) "$sbom" >&2

@@ -3,9 +3,9 @@
 # Prints its path. The same program and commit give the same bytes.
 #
 #   scripts/package.sh                                        builds the program first, see scripts/dist.sh
-#   scripts/package.sh --binary FILE --out FOLDER [--fast]    packs an existing program; --fast compresses less
+#   scripts/package.sh --binary FILE --out FOLDER [--fast]    packs an existing program; --fast does not compress
 #
-# DEBEMAIL and DEBFULLNAME name the maintainer, as for Debian's own tools.
+# DEBEMAIL and DEBFULLNAME name the maintainer, as for Debian's own tools. The default address is that of the commit's author.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 umask 022
@@ -14,7 +14,7 @@ binary='' out=target/package compression=(-Zxz)
 while [ $# -gt 0 ]; do
     case $1 in
         --binary) binary=$2; shift 2 ;;
-        --fast) compression=(-Zgzip -z1); shift ;;
+        --fast) compression=(-Znone); shift ;;
         --out) out=$2; shift 2 ;;
         *) echo "usage: scripts/package.sh [--binary FILE] [--out FOLDER] [--fast]" >&2; exit 2 ;;
     esac
@@ -27,9 +27,19 @@ command -v dpkg-deb >/dev/null || {
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
 [ -n "$binary" ] || binary=$(scripts/dist.sh)
 
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)-1
+release=$(scripts/version.sh)
+# Debian sorts 1.2.0~rc.1 before 1.2.0.
+version=${release/-/\~}-1
 architecture=$(dpkg --print-architecture)
-maintainer=${DEBFULLNAME:-The muster authors}
+address=${DEBEMAIL-}
+if [ -z "$address" ] && [ -e .git ]; then address=$(git log -1 --format=%ae); fi
+[ -n "$address" ] || address=$(sed -n 's/^author \(.*@.*\)/\1/p' .git-archive)
+[ -n "$address" ] || {
+    echo "error: the maintainer has no address" >&2
+    echo "hint: set DEBEMAIL" >&2
+    exit 1
+}
+maintainer="${DEBFULLNAME:-The muster authors} <$address>"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 tree=$work/tree
@@ -57,7 +67,8 @@ gzip --no-name --best "$tree"/usr/share/man/man1/*.1
 cp -R templates "$tree/usr/share/muster/"
 ln -s ../../muster/templates "$doc/templates"
 mkdir "$doc/deploy"
-cp -R README.md ARCHITECTURE.md CONTRIBUTING.md docs "$doc/"
+cp -R README.md ARCHITECTURE.md CONTRIBUTING.md UPGRADING.md docs "$doc/"
+scripts/notices.sh >"$doc/THIRD-PARTY-NOTICES"
 cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$doc/deploy/"
 
 gzip --no-name --best --stdout CHANGELOG.md >"$doc/changelog.gz"
@@ -66,12 +77,13 @@ muster ($version) unstable; urgency=medium
 
   * changelog.gz lists the changes.
 
- -- $maintainer <${DEBEMAIL-}>  $(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")
+ -- $maintainer  $(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")
 END
 {
     cat <<END
 Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/
 Upstream-Name: muster
+Comment: THIRD-PARTY-NOTICES has the licences of the libraries in the program.
 
 Files: *
 $(grep '^Copyright ' LICENSE-MIT | sed 's/ (c)/:/')
@@ -86,18 +98,19 @@ END
     sed -e '1,/^Copyright /d' LICENSE-MIT | sed -e 1d -e 's/^$/./' -e 's/^/ /'
 } >"$doc/copyright"
 chmod -R u=rwX,go=rX "$tree"
+install -D -m 600 deploy/systemd/muster.env "$tree/etc/default/muster"
 
 install -m 755 deploy/debian/{postinst,prerm,postrm} "$tree/DEBIAN/"
 (cd "$tree" && find etc -type f -printf '/%p\n' | LC_ALL=C sort) >"$tree/DEBIAN/conffiles"
 # As dpkg-gencontrol counts: files in whole KiB, anything else as one.
 kibibytes=$(find "$tree" -path "$tree/DEBIAN" -prune -o -printf '%y %s\n' |
     awk '{ sum += $1 == "f" ? int(($2 + 1023) / 1024) : 1 } END { print sum }')
-sed -e "s/@version@/$version/" -e "s/@architecture@/$architecture/" -e "s/@maintainer@/$maintainer${DEBEMAIL:+ <$DEBEMAIL>}/" \
-    -e "s/@kibibytes@/$kibibytes/" deploy/debian/control >"$tree/DEBIAN/control"
+sed -e "s/@version@/$version/" -e "s/@architecture@/$architecture/" -e "s/@kibibytes@/$kibibytes/" \
+    deploy/debian/control | MAINTAINER=$maintainer awk '/^Maintainer:/ { $2 = ENVIRON["MAINTAINER"] } 1' >"$tree/DEBIAN/control"
 
 find "$tree" -exec touch --no-dereference --date "@$SOURCE_DATE_EPOCH" {} +
 
 mkdir -p "$out"
-package=$out/muster_${version}_$architecture.deb
+package=$out/muster_$release-1_$architecture.deb
 dpkg-deb "${compression[@]}" --root-owner-group --build "$tree" "$package" >/dev/null
 echo "$package"

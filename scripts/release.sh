@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a reproducible release in target/release-<version>/: an archive (program, manual pages, completions, units,
-# templates, Compose files), the Debian package, the SBOM and their checksums.
+# templates, Compose files, licence notices), the Debian package, the SBOM and their checksums.
 #
 #   scripts/release.sh             builds the program first, see scripts/dist.sh; everything must be committed
 #   scripts/release.sh --binary FILE --out FOLDER    builds only the archive, from an existing binary
@@ -15,12 +15,8 @@ while [ $# -gt 0 ]; do
         *) echo "usage: scripts/release.sh [--binary FILE --out FOLDER]" >&2; exit 2 ;;
     esac
 done
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
-grep -q "^## $version\b" CHANGELOG.md || {
-    echo "error: CHANGELOG.md has no section for $version" >&2
-    echo "hint: write a section '## $version', or set another version in Cargo.toml" >&2
-    exit 1
-}
+version=$(scripts/version.sh)
+scripts/release-tag.sh "v$version" >/dev/null
 # A release must match a commit, both before and after the build.
 is_committed() {
     [ -z "$(git status --porcelain)" ] && return
@@ -54,7 +50,8 @@ for program in muster etcd etcdctl etcdutl registrator confd; do
         "$binary" completions $shell --name $program >"$folder/completions/$program.$shell"
     done
 done
-cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT README.md docs templates "$folder/"
+cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT README.md UPGRADING.md docs templates "$folder/"
+scripts/notices.sh >"$folder/THIRD-PARTY-NOTICES"
 cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$folder/deploy/"
 chmod -R u=rwX,go=rX "$folder"
 chmod 755 "$folder/muster"

@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
+version=$(scripts/version.sh)
 first=$PWD/target/release-$version/SHA256SUMS
 if [ ! -f "$first" ]; then
     echo "error: there is no ${first#"$PWD/"} to compare with" >&2

@@ -67,6 +67,7 @@ async fn show(parts: &mut Parts, started: Instant) {
         }
         parts.changed().await;
     };
+    agent::systemd::ready("running");
     let seconds = started.elapsed().as_secs_f64();
     print_line(&format!(
         "muster is up ({}, in {seconds:.1} s); Ctrl-C stops it\n{displayed}",

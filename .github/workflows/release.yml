@@ -1,4 +1,4 @@
-# Makes the release and the image of a tag for amd64 and arm64, and publishes them.
+# Checks a tag and runs the tests, then makes the release and the images for amd64 and arm64, and publishes them.
 name: release
 
 on:
@@ -10,7 +10,23 @@ permissions:
   packages: write
 
 jobs:
+  tag:
+    runs-on: ubuntu-24.04
+    outputs:
+      prerelease: ${{ steps.tag.outputs.prerelease }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: tag
+        run: scripts/release-tag.sh "$GITHUB_REF_NAME" >>"$GITHUB_OUTPUT"
+
+  check:
+    needs: tag
+    permissions:
+      contents: read
+    uses: ./.github/workflows/check.yml
+
   build:
+    needs: check
     strategy:
       matrix:
         include:
@@ -22,8 +38,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: make release
-      - run: make image
-      - name: push the image of this architecture
+      - run: make image image-nginx
+      - name: push the images of this architecture
         env:
           ARCHITECTURE: ${{ matrix.architecture }}
           TOKEN: ${{ github.token }}
@@ -32,6 +48,8 @@ jobs:
           echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
           docker tag muster:latest "$image"
           docker push "$image"
+          docker tag muster:nginx "$image-nginx"
+          docker push "$image-nginx"
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.architecture }}
@@ -39,9 +57,12 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: build
+    needs: [tag, build]
     runs-on: ubuntu-24.04
+    env:
+      PRERELEASE: ${{ needs.tag.outputs.prerelease }}
     steps:
+      - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
           path: built
@@ -53,12 +74,19 @@ jobs:
           mkdir release
           find built -type f ! -name SHA256SUMS -exec cp {} release/ \;
           (cd release && sha256sum -- * >SHA256SUMS)
-          gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" release/*
-      - name: publish one image name for both architectures
+          scripts/release-tag.sh "$GITHUB_REF_NAME" --notes >notes.md
+          gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" --notes-file notes.md \
+            --prerelease="$PRERELEASE" release/*
+      - name: publish one name per image for both architectures
         env:
           TOKEN: ${{ github.token }}
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}
           echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
-          docker buildx imagetools create --tag "$image:$GITHUB_REF_NAME" --tag "$image:latest" \
-            "$image:$GITHUB_REF_NAME-amd64" "$image:$GITHUB_REF_NAME-arm64"
+          publish() { # publish <suffix> <tag of the newest full release>
+            tags=(--tag "$image:$GITHUB_REF_NAME$1")
+            [ "$PRERELEASE" = true ] || tags+=(--tag "$image:$2")
+            docker buildx imagetools create "${tags[@]}" "$image:$GITHUB_REF_NAME-amd64$1" "$image:$GITHUB_REF_NAME-arm64$1"
+          }
+          publish '' latest
+          publish -nginx nginx

@@ -1,96 +1,19 @@
-//! The units under a systemd that has booted, in a container: their sandboxing, their users, and the restart of one that hangs.
+//! The units of the single parts under a systemd that has booted: their sandboxing, their users, the restart of one that
+//! hangs, and an upgrade from the package of an earlier release.
 
 use std::process::Command;
 
 use end_to_end::docker::Engine;
 use end_to_end::{programs, wait};
 
-use crate::deploy::{MUSTER, TIMEOUT};
+use crate::deploy::machine::{Machine, System};
+use crate::deploy::{MUSTER, TIMEOUT, output_of, package};
 
-/// A container in which systemd runs.
-struct Machine {
-    engine: Engine,
-    image: String,
-    id: String,
-}
-
-impl Machine {
-    fn boot() -> Self {
-        let engine = Engine::of_machine();
-        let image = format!("muster-test-systemd:{}", std::process::id());
-        let script = programs::source().join("tests/deploy/booted.sh");
-        let output = Command::new(script).args([&image, MUSTER]).output();
-        let output = output.unwrap();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "booted.sh: {stderr}");
-        // The privileges that systemd needs to mount and to isolate units. No more, because not every machine can grant all privileges.
-        let words = [
-            "run",
-            "--detach",
-            "--cap-add=SYS_ADMIN",
-            "--cap-add=SYS_PTRACE",
-            "--cap-add=NET_ADMIN",
-            "--security-opt=seccomp=unconfined",
-            "--security-opt=apparmor=unconfined",
-            "--cgroupns=private",
-            "--tmpfs=/run",
-            "--tmpfs=/tmp",
-            "--volume=/var/run/docker.sock:/engine.sock",
-            &image,
-        ];
-        let id = engine.run(&words).unwrap().trim().to_owned();
-        let machine = Self { engine, image, id };
-        wait::until("systemd to have booted", TIMEOUT, || {
-            machine.try_run(&["systemctl", "is-system-running"])
-        });
-        machine
-    }
-
-    fn try_run(&self, words: &[&str]) -> Result<String, String> {
-        self.engine.run(&[&["exec", &self.id], words].concat())
-    }
-
-    #[track_caller]
-    fn run(&self, words: &[&str]) -> String {
-        self.try_run(words)
-            .unwrap_or_else(|output| panic!("{words:?}: {output}\n{}", self.journal()))
-    }
-
-    fn journal(&self) -> String {
-        let words = ["journalctl", "--no-pager", "--lines=40"];
-        self.try_run(&words).unwrap_or_else(|output| output)
-    }
-
-    fn write(&self, path: &str, text: &str) {
-        self.run(&[
-            "sh",
-            "-c",
-            "mkdir -p \"${0%/*}\"; printf %s \"$1\" >\"$0\"",
-            path,
-            text,
-        ]);
-    }
-
-    fn main_process(&self, unit: &str) -> String {
-        let shown = self.run(&["systemctl", "show", "--property=MainPID", "--value", unit]);
-        shown.trim().to_owned()
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        let _ = self.engine.run(&["rm", "--force", "--volumes", &self.id]);
-        let _ = self.engine.run(&["rmi", "--force", &self.image]);
-    }
-}
+/// The release whose package is upgraded.
+const EARLIER: &str = "3bd33fb";
 
 fn only_the_proxy_outlives_confd(machine: &Machine) {
-    let shell = |line: &str| {
-        wait::until(line, TIMEOUT, || {
-            let printed = machine.try_run(&["sh", "-c", line]);
-            printed.map_err(|output| output + &machine.journal())
-        })
-    };
+    let shell = |line: &str| machine.until(line);
     let crash = || {
         let confd = machine.main_process("muster-confd");
         shell(&format!("kill -KILL {confd}"));
@@ -120,16 +43,12 @@ fn only_the_proxy_outlives_confd(machine: &Machine) {
 #[test]
 #[ignore = "run by `make long`"]
 fn the_units_run_and_a_store_that_hangs_is_started_again() {
-    let machine = Machine::boot();
+    let machine = Machine::with_package();
     // As shipped but for the time after which one hangs.
     let short_timeout = "[Service]\nWatchdogSec=2s\n";
     machine.write(
         "/etc/systemd/system/muster-store.service.d/hasty.conf",
         short_timeout,
-    );
-    machine.write(
-        "/etc/default/muster-registrator",
-        "DOCKER_HOST=unix:///engine.sock\n",
     );
     machine.write("/etc/confd/templates/a.tera", "{{ getv(key='/a') }}");
     let resource = "src: a.tera\ndest: /etc/app/a.conf\nkeys: [/a]\n";
@@ -139,7 +58,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
     // Returns when the unit reports that it is ready.
     machine.run(&["systemctl", "start", "muster-store"]);
     machine.run(&["muster", "ctl", "put", "/a", "kept"]);
-    for unit in ["muster-confd", "muster-registrator"] {
+    for unit in ["muster-confd", "muster-dns", "muster-registrator"] {
         machine.run(&["systemctl", "start", unit]);
     }
     wait::until("confd to have written the file", TIMEOUT, || {
@@ -147,7 +66,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
         if text == "kept" { Ok(()) } else { Err(text) }
     });
     // Users that exist as long as they run.
-    for unit in ["muster-store", "muster-registrator"] {
+    for unit in ["muster-store", "muster-dns", "muster-registrator"] {
         let process = format!("/proc/{}", machine.main_process(unit));
         let user = machine.run(&["stat", "--format=%U", &process]);
         assert_eq!(user.trim(), unit);
@@ -165,6 +84,8 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
             false => Err(text + &machine.journal()),
         }
     });
+    machine.shell("systemd-run muster ctl service register db --address 192.0.2.7 --port 5432");
+    machine.resolves("db.muster.internal", "192.0.2.7");
     let first = machine.main_process("muster-store");
     machine.run(&["systemctl", "kill", "--signal=STOP", "muster-store"]);
     wait::until("systemd to have started another one", TIMEOUT, || {
@@ -177,7 +98,12 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
     let words = ["muster", "ctl", "get", "/a", "--print-value-only"];
     assert_eq!(machine.run(&words).trim(), "kept");
     only_the_proxy_outlives_confd(&machine);
-    for unit in ["muster-confd", "muster-registrator", "muster-store"] {
+    for unit in [
+        "muster-confd",
+        "muster-dns",
+        "muster-registrator",
+        "muster-store",
+    ] {
         machine.run(&["systemctl", "stop", unit]);
         let words = ["systemctl", "show", "--property=Result", "--value", unit];
         assert_eq!(
@@ -187,4 +113,57 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
             machine.journal()
         );
     }
+}
+
+/// The earlier package is made by its own script from its own files, and the data was written by its program. That program
+/// takes minutes to build, so the package holds the current one unless `MUSTER_EARLIER` names it (`scripts/earlier.sh`).
+#[test]
+#[ignore = "run by `make long`"]
+fn an_installed_earlier_release_upgrades_with_its_data_and_settings() {
+    let work = tempfile::tempdir().unwrap();
+    let program = std::env::var("MUSTER_EARLIER").unwrap_or_else(|_| MUSTER.to_owned());
+    let script = "git archive $0 | tar -x -C \"$1\"; cd \"$1\"; scripts/package.sh --binary \"$2\" --fast --out .";
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script, EARLIER]).arg(work.path());
+    let earlier = output_of(shell.arg(program).current_dir(programs::source()));
+    let machine = Machine::boot(&System::import(&Engine::of_machine()));
+    machine.install(&work.path().join(earlier));
+
+    let data = work.path().join("data");
+    let kept = programs::source().join(format!("tests/cluster/faults/kept/{EARLIER}.tar.gz"));
+    output_of(Command::new("tar").arg("-xf").arg(kept).current_dir(&work));
+    machine.copy(&data, "/var/lib/muster-store");
+    machine.shell("sed -i s/:2379/:2399/ /etc/muster/*");
+    let variables = "MUSTER_ENDPOINTS=127.0.0.1:2399\nCONFD_PROXY=nginx\n";
+    machine.write("/etc/default/muster-confd", variables);
+    machine.write("/etc/confd/templates/a.tera", "{{ getv(key='/a') }}");
+    let resource = "src: a.tera\ndest: /etc/a.conf\nkeys: [/a]\n";
+    machine.write("/etc/confd/conf.d/a.yaml", resource);
+    let units = ["muster-store", "muster-registrator", "muster-confd"];
+    machine.run(&[&["systemctl", "enable", "--now"], &units[..]].concat());
+    let ctl =
+        |words: &str| machine.until(&format!("muster ctl --endpoints 127.0.0.1:2399 {words}"));
+    ctl("put /a before");
+    machine.until("grep before /etc/a.conf && curl -s localhost");
+    let settings = "cat /etc/muster/* /etc/default/muster-confd";
+    let before = machine.shell(settings);
+    let processes = units.map(|unit| machine.main_process(unit));
+
+    machine.install(&package::build(work.path()));
+    let version = output_of(Command::new(MUSTER).arg("version"));
+    assert_eq!(machine.shell("muster version"), version);
+    assert_eq!(machine.shell(settings), before);
+    let states = |unit| ["UnitFileState", "ActiveState"].map(|name| machine.property(unit, name));
+    for (unit, process) in units.into_iter().zip(processes) {
+        assert_eq!(states(unit), ["enabled", "active"], "{unit}");
+        assert_ne!(machine.main_process(unit), process, "{unit}");
+    }
+    for unit in ["muster", "muster-dns"] {
+        assert_eq!(states(unit), ["disabled", "inactive"], "{unit}");
+    }
+    assert_eq!(ctl("get --print-value-only /kept/versions"), "second");
+    assert_eq!(ctl("get --print-value-only /a"), "before");
+    ctl("put /a after");
+    machine.until("grep after /etc/a.conf && curl -s localhost");
+    machine.until("systemctl status muster-registrator | grep 'containers registered'");
 }

@@ -9,13 +9,18 @@ mod dashboards;
 mod demo;
 mod images;
 mod kubernetes;
+mod machine;
 mod monitoring;
 mod package;
 mod pods;
 mod project;
+mod release;
 mod systemd;
+mod up_compose;
+mod up_unit;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -26,4 +31,13 @@ fn shipped(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("deploy")
         .join(path)
+}
+
+/// The trimmed output of a command that must succeed.
+#[track_caller]
+fn output_of(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {stderr}");
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }

@@ -10,7 +10,8 @@ use end_to_end::programs;
 
 use crate::deploy::{MUSTER, shipped};
 
-const UNITS: [&str; 4] = [
+const UNITS: [&str; 5] = [
+    "muster.service",
     "muster-confd.service",
     "muster-dns.service",
     "muster-registrator.service",
@@ -100,11 +101,11 @@ impl Root {
 }
 
 /// The package as the script makes it for distribution.
-fn package(out: &Path) -> PathBuf {
+pub(crate) fn build(out: &Path) -> PathBuf {
     let output = Command::new(shipped("../scripts/package.sh"))
         .args(["--binary", MUSTER, "--fast", "--out"])
         .arg(out)
-        .env("DEBEMAIL", "muster@example.org")
+        .env_remove("DEBEMAIL")
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -148,7 +149,7 @@ fn lintian(package: &Path) -> (bool, String) {
 #[ignore = "builds a static program and renders every manual page; run by `make long`"]
 fn lintian_accepts_the_package() {
     let work = tempfile::tempdir().unwrap();
-    let first = package(work.path());
+    let first = build(work.path());
     // Checked with a release build: static, and without debug information.
     let small = |tree: &Path| {
         let status = Command::new("strip")
@@ -171,11 +172,11 @@ fn lintian_accepts_the_package() {
 #[ignore = "run by `make long`"]
 fn the_package_installs_upgrades_and_uninstalls() {
     let work = tempfile::tempdir().unwrap();
-    let first = package(work.path());
+    let first = build(work.path());
     let again = work.path().join("again");
     let bytes = |file: &Path| std::fs::read(file).unwrap();
     assert!(
-        bytes(&first) == bytes(&package(&again)),
+        bytes(&first) == bytes(&build(&again)),
         "a second package of the same program has other bytes"
     );
     let root = Root::new();
@@ -189,6 +190,8 @@ fn the_package_installs_upgrades_and_uninstalls() {
         "usr/share/zsh/vendor-completions/_muster",
         "usr/share/fish/vendor_completions.d/muster.fish",
         "usr/share/muster/templates/nginx/nginx.conf.tera",
+        "usr/share/doc/muster/THIRD-PARTY-NOTICES",
+        "usr/share/doc/muster/UPGRADING.md",
         "usr/share/doc/muster/docs/quickstart.md",
         "usr/share/doc/muster/templates/README.md",
     ] {
@@ -222,7 +225,11 @@ fn the_package_installs_upgrades_and_uninstalls() {
     let mut text = std::fs::read_to_string(&settings).unwrap();
     text.push_str("# mine\n");
     std::fs::write(&settings, &text).unwrap();
-    for kept in ["var/lib/muster-store/data", "var/lib/muster/confd/state"] {
+    let stored = [
+        "var/lib/muster-store/data",
+        "var/lib/muster/confd/sealing.key",
+    ];
+    for kept in stored.into_iter().chain(["var/lib/muster/confd/state"]) {
         let file = root.at(kept);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, "kept").unwrap();
@@ -248,8 +255,7 @@ fn the_package_installs_upgrades_and_uninstalls() {
     assert!(output.contains("deb-systemd-invoke stop"), "{output}");
 
     root.dpkg(&["--purge", "muster"]);
-    let stored = "var/lib/muster-store/data".to_owned();
-    assert_eq!(root.files(), BTreeSet::from([stored]));
+    assert_eq!(root.files(), BTreeSet::from(stored.map(str::to_owned)));
 }
 
 /// The archive has the expected files with valid checksums, and holds the same bytes when it is made again.
@@ -294,6 +300,9 @@ fn the_archive_is_whole_and_always_the_same() {
     for file in [
         "/muster",
         "/CHANGELOG.md",
+        "/THIRD-PARTY-NOTICES",
+        "/UPGRADING.md",
+        "/deploy/systemd/muster.env",
         "/man/muster-store.1",
         "/man/etcdctl-get.1",
         "/completions/etcdctl.zsh",

@@ -13,7 +13,13 @@ use end_to_end::{port, wait};
 
 use crate::deploy::{MUSTER, TIMEOUT, shipped};
 
-const UNITS: [&str; 4] = ["store", "registrator", "confd", "dns"];
+const UNITS: [&str; 5] = [
+    "muster-store",
+    "muster-registrator",
+    "muster-confd",
+    "muster-dns",
+    "muster",
+];
 
 /// systemd's end of the socket.
 struct Manager {
@@ -113,6 +119,20 @@ fn the_store_notifies_systemd() {
 }
 
 #[test]
+fn up_notifies_systemd() {
+    let mut manager = Manager::new();
+    let data = tempfile::tempdir().unwrap();
+    let mut up = manager.start(&[
+        "up",
+        &format!("--data-dir={}", data.path().display()),
+        &format!("--listen-client-urls=http://127.0.0.1:{}", port::free()),
+        "--without=registrator,confd",
+    ]);
+    manager.wait_for_line("READY=1", 1);
+    manager.stop(&mut up);
+}
+
+#[test]
 fn the_registrator_notifies_systemd() {
     let mut manager = Manager::with_abstract_socket();
     let store = Store::start(StoreKind::Muster(PathBuf::from(MUSTER)));
@@ -168,7 +188,7 @@ fn confd_notifies_systemd() {
 fn units() -> (tempfile::TempDir, Vec<PathBuf>) {
     let folder = tempfile::tempdir().unwrap();
     let units = UNITS.map(|name| {
-        let file = format!("muster-{name}.service");
+        let file = format!("{name}.service");
         let text = std::fs::read_to_string(shipped(&format!("systemd/{file}"))).unwrap();
         let unit = folder.path().join(file);
         std::fs::write(&unit, text.replace("/usr/bin/muster", MUSTER)).unwrap();
@@ -197,11 +217,11 @@ fn systemd_finds_no_fault_in_the_units() {
     }
 }
 
-/// systemd's own measure, from 0 (locked up) to 100 (10.0: everything allowed); confd has to do root's work.
+/// systemd's own measure, from 0 (locked up) to 100 (10.0: everything allowed); confd and `up` have to do root's work.
 #[test]
 fn the_units_stay_below_their_exposure_thresholds() {
     let (_folder, units) = units();
-    for (unit, exposure) in units.iter().zip(["15", "20", "35", "20"]) {
+    for (unit, exposure) in units.iter().zip(["15", "20", "35", "20", "35"]) {
         let threshold = format!("--threshold={exposure}");
         analyze(
             &["security", "--offline=true", "--no-pager", &threshold],

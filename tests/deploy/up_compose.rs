@@ -1,0 +1,133 @@
+//! `compose/up.yml` as it is shipped, with the image that has nginx. It runs on an engine of its own, whose network
+//! namespace stands for the host's.
+
+use std::path::Path;
+use std::process::Command;
+
+use end_to_end::own_engine::OwnEngine;
+use end_to_end::process::Process;
+use end_to_end::{programs, wait};
+
+use crate::deploy::machine::System;
+use crate::deploy::{MUSTER, TIMEOUT, output_of, shipped};
+
+/// Another project, with its own network and the labels that Traefik served it with.
+const SHOP: &str = "
+services:
+  shop:
+    image: muster-demo-web
+    environment: [INSTANCE=shop-page, PORT=8080]
+    labels:
+      - traefik.http.routers.shop.rule=Host(`shop.localhost`)
+      - traefik.http.routers.shop.tls=true
+      - traefik.http.services.shop.loadbalancer.server.port=8080
+";
+
+struct Host {
+    engine: OwnEngine,
+    folder: tempfile::TempDir,
+}
+
+impl Host {
+    /// Builds the images.
+    fn new() -> Self {
+        let engine = OwnEngine::start(&[]);
+        let docker = engine.engine();
+        let base = System::import(&docker);
+        let mut script = Command::new(shipped("../scripts/image.sh"));
+        script.args(["--binary", MUSTER, "--tag", "muster:nginx", "--base"]);
+        output_of(script.arg(&base.tag).env("DOCKER_HOST", docker.address()));
+        docker.build_web_image().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        Self { engine, folder }
+    }
+
+    fn compose(&self, words: &str) -> Command {
+        let mut command = Command::new(programs::system("docker-compose"));
+        command
+            .env("DOCKER_HOST", self.engine.engine().address())
+            .env("DOCKER_FOLDER", self.engine.socket().parent().unwrap())
+            .args(["-p", "front", "-f"])
+            .arg(shipped("compose/up.yml"))
+            .args(words.split(' '));
+        command
+    }
+
+    /// Repeats a command until it succeeds, and returns its output.
+    #[track_caller]
+    fn until(&self, command: &mut Command) -> String {
+        let found = wait::try_until(&format!("{command:?}"), TIMEOUT, || {
+            let output = command.output().unwrap();
+            match output.status.success() {
+                true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+                false => Err(format!("{output:?}")),
+            }
+        });
+        found.unwrap_or_else(|reason| panic!("{reason}\n{}", output_of(&mut self.compose("logs"))))
+    }
+
+    #[track_caller]
+    fn muster(&self, words: &str) -> String {
+        self.until(&mut self.compose(&format!("exec -T muster muster {words}")))
+    }
+
+    fn curl(&self, path: &str) -> Command {
+        let mut curl = self.engine.beside(Path::new("curl"));
+        curl.args(["-fsS", "--noproxy", "*", "--cacert"])
+            .arg(self.folder.path().join("muster.crt"))
+            .arg(format!("https://shop.localhost{path}"));
+        curl
+    }
+
+    fn serves_the_shop(&self) {
+        let page = self.until(&mut self.curl("/"));
+        assert!(page.contains("shop-page"), "{page}");
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        // The engine would wait for each container to stop.
+        let docker = self.engine.engine();
+        let ids = docker.run(&["ps", "--all", "--quiet"]).unwrap_or_default();
+        let words = ["rm", "--force"].into_iter().chain(ids.lines());
+        let _ = docker.run(&Vec::from_iter(words));
+    }
+}
+
+#[test]
+fn the_install_guide_shows_the_shipped_compose_file() {
+    let file = std::fs::read_to_string(shipped("compose/up.yml")).unwrap();
+    let guide = std::fs::read_to_string(shipped("../docs/install.md")).unwrap();
+    let services = &file[file.find("services:").unwrap()..];
+    assert!(guide.contains(&format!("```yaml\n{services}```")));
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_compose_file_serves_another_project_over_https() {
+    let host = Host::new();
+    let docker = host.engine.engine();
+    let shop = host.folder.path().join("shop.yml");
+    std::fs::write(&shop, SHOP).unwrap();
+    host.engine.compose(&shop, &["up", "-d"]);
+    output_of(&mut host.compose("up -d"));
+    let authority = host.muster("certs trust --print");
+    std::fs::write(host.folder.path().join("muster.crt"), authority).unwrap();
+    host.serves_the_shop();
+    assert!(host.muster("health").starts_with("up: ok"));
+    let records = host.muster("ctl get --prefix /services/");
+    assert!(records.contains("\"process\""), "{records}");
+    let notices = "exec -T muster grep -c ^tokio /usr/share/doc/muster/THIRD-PARTY-NOTICES";
+    output_of(&mut host.compose(notices));
+
+    let id = output_of(&mut host.compose("ps -q"));
+    let mut open = Process::spawn("curl", host.curl("/slow/2000").arg("--verbose"));
+    open.wait_line("> GET", TIMEOUT);
+    docker.run(&["stop", &id]).unwrap();
+    assert!(open.wait_exit(TIMEOUT).success(), "{}", open.tail());
+
+    // The volume keeps the local CA for the next container.
+    output_of(&mut host.compose("up -d --force-recreate"));
+    host.serves_the_shop();
+}

@@ -1,0 +1,65 @@
+//! `muster.service` of the Debian package under a systemd that has booted, with the commands of the install guide.
+
+use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::web;
+
+use crate::deploy::machine::Machine;
+
+const MASTER: &str = "cat /run/muster/proxy-*/master.pid";
+
+/// Starts a service with the route `NAME.localhost`.
+fn start_service(name: &str) -> Container {
+    let spec = Spec::web(name).label("muster.route", &format!("{name}.localhost"));
+    web::start_with(&Engine::of_machine(), &spec)
+}
+
+fn serves_https(machine: &Machine, name: &str, container: &Container) {
+    let page = machine.until(&format!("curl -fsS https://{name}.localhost/"));
+    assert!(page.contains(container.short_id()), "{page}");
+}
+
+/// Waits until systemd has given up on the unit, and asserts that it did not start it again.
+fn has_failed_once(machine: &Machine, status: &str) {
+    machine.until("systemctl is-failed muster");
+    let found = ["ExecMainStatus", "NRestarts"].map(|name| machine.property("muster", name));
+    assert_eq!(found, [status, "0"], "{}", machine.journal());
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts() {
+    let machine = Machine::with_package();
+    let name = format!("unit{}", std::process::id());
+    machine.shell("systemctl enable --now muster");
+    let container = start_service(&name);
+    machine.until("muster certs trust");
+    serves_https(&machine, &name, &container);
+    machine.shell(&format!("curl -fsS http://{name}.localhost/"));
+    let private = "stat --format=%a:%U /etc/default/muster /var/lib/muster/sealing.key";
+    assert_eq!(machine.shell(private), "600:root\n600:root");
+
+    let master = machine.shell(MASTER);
+    machine.shell("sed -i 's/^MUSTER_FLAGS=\"/&--dns /' /etc/default/muster");
+    machine.shell("systemctl restart muster");
+    machine.resolves(&format!("{name}.muster.internal"), &container.address());
+    let crashed = machine.main_process("muster");
+    machine.shell(&format!("kill -KILL {crashed}"));
+    machine.until(&format!(
+        "! test -e /proc/{crashed} && systemctl is-active muster"
+    ));
+    // The adopted proxy takes new routes, although it runs in the sandbox of an earlier start.
+    let later = format!("{name}-later");
+    serves_https(&machine, &later, &start_service(&later));
+    assert_eq!(machine.shell(MASTER), master);
+
+    machine.shell("systemctl stop muster");
+    assert_eq!(machine.property("muster", "Result"), "success");
+    machine.write("/etc/default/muster", "MUSTER_FLAGS=--no-such-flag\n");
+    assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
+    has_failed_once(&machine, "2");
+    serves_https(&machine, &name, &container);
+
+    machine.shell("dpkg --purge muster");
+    machine.until(&format!("! kill -0 {master}"));
+    machine.shell("test -s /var/lib/muster/sealing.key; test -s /var/lib/muster/store/identity");
+}
