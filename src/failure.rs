@@ -23,7 +23,7 @@ pub(crate) const STATUSES: &[(u8, &str)] = &[
     ),
     (
         REMOVED,
-        "the store was removed from its cluster and stopped",
+        "the store was removed from its cluster, or the host from its fleet, and stopped",
     ),
     (
         INVARIANT,

@@ -5,6 +5,7 @@ mod broken_pipe;
 mod confd_command;
 mod explain;
 mod failure;
+mod fleet_commands;
 mod health;
 mod logging;
 mod manual;
@@ -60,6 +61,12 @@ enum Command {
     Confd(Box<confd_command::Args>),
     /// Run the DNS server, which resolves service names such as shop.muster.internal
     Dns(Box<dns::Args>),
+    /// Print the command that adds a host to this one, or list and revoke invitations
+    Invite(Box<fleet_commands::InviteArgs>),
+    /// List the hosts of the fleet, remove one, or set the number of voters
+    Hosts(Box<fleet_commands::HostsArgs>),
+    /// Continue with this host's data after most voters are lost, or restore the fleet from a backup
+    Recover(fleet_commands::RecoverArgs),
     /// Commands of the crate `cli`
     #[command(flatten)]
     Own(cli::Command),
@@ -170,6 +177,13 @@ fn run(
             Ok(dns::main(&args))
         }
         Command::Own(command) => Ok(runtime()?.block_on(command.run(BUILD))),
+        Command::Invite(args) => runtime()?
+            .block_on(fleet_commands::invite(*args))
+            .map(|()| ExitCode::SUCCESS),
+        Command::Hosts(args) => runtime()?.block_on(Box::pin(fleet_commands::hosts(*args))),
+        Command::Recover(args) => runtime()?
+            .block_on(fleet_commands::recover(&args))
+            .map(|()| ExitCode::SUCCESS),
         Command::Explain(args) => {
             logging.start("error");
             Ok(runtime()?.block_on(Box::pin(explain::run(*args))))

@@ -2,6 +2,7 @@
 //! print the status, print changes, stop. `parts.rs` runs the components; `board.rs` formats their status.
 
 mod board;
+mod membership;
 mod parts;
 mod report;
 mod settings;
@@ -15,8 +16,8 @@ use agent::shutdown::{FORCED, Shutdown};
 
 use crate::up::board::{StatusBoard, changes};
 use crate::up::parts::Parts;
-pub(crate) use crate::up::settings::Args;
 use crate::up::settings::Settings;
+pub(crate) use crate::up::settings::{Args, data_dir};
 
 /// 3 s: a component that is not ready by then is waiting for the engine or a remote store.
 /// The status block then names the cause.
@@ -32,8 +33,12 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     }
     // Before validation, which creates the proxy's folder.
     let mut signals = Shutdown::listen()?;
-    let settings = Settings::validate(args)?;
     let started_at = Instant::now();
+    let settings = tokio::select! {
+        // Cancel-safe: the next start finishes an interrupted join.
+        settings = Box::pin(validate_and_join(args)) => settings?,
+        () = signals.requested() => return Ok(ExitCode::SUCCESS),
+    };
     let started = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
         started = Parts::start(&settings) => started.map(Some),
@@ -42,20 +47,34 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     let Ok(Some(mut parts)) = started else {
         return started.map(|_| ExitCode::SUCCESS);
     };
+    let removed = parts.removed();
     tokio::select! {
+        () = removed => {}
         // Safe to cancel: it only waits and prints.
         () = show(&mut parts, started_at) => {}
         () = signals.requested() => {}
     }
     print_line("stopping (once more to force)");
     tokio::select! {
-        () = parts.stop() => {
+        stopped = parts.stop() => {
             print_line("stopped");
-            Ok(ExitCode::SUCCESS)
+            stopped.map(|()| ExitCode::SUCCESS)
         }
         // Cancelling the stop cuts clients and commands short; that is what a second signal asks for.
         () = signals.requested() => Ok(ExitCode::from(FORCED)),
     }
+}
+
+/// The flags are validated first, so that a mistyped one does not leave the host half joined.
+async fn validate_and_join(args: &Args) -> Result<Settings, Failure> {
+    let settings = Settings::validate(args)?;
+    if let Some(store) = &settings.store
+        && fleet::enter(&store.config).await? != store.state
+    {
+        drop(settings);
+        return Settings::validate(args);
+    }
+    Ok(settings)
 }
 
 /// Prints the status block once all components are ready or [`READY_TIMEOUT`] has passed, then prints changes forever.

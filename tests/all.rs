@@ -7,6 +7,7 @@ mod confd;
 mod ctl;
 mod deploy;
 mod dns;
+mod fleet;
 mod guides;
 mod registrator;
 mod routes;

@@ -33,8 +33,6 @@ pub enum Command {
     Certs(Box<certificates::Args>),
     /// List running registrators and confds, with their progress and failing files
     Agents(Box<agents::Args>),
-    /// List the hosts of the fleet, with role, vote, version and last contact
-    Hosts(Box<hosts::Args>),
     /// Summarise the store: members, leader, space, history, alarms, expiring leases
     Status(Box<status::Args>),
     /// Diagnose a store and its machine, and suggest fixes
@@ -53,7 +51,6 @@ impl Command {
             Self::Routes(args) => routes::run(*args).await,
             Self::Certs(args) => Box::pin(certificates::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
-            Self::Hosts(args) => Box::pin(hosts::run(*args)).await,
             Self::Status(args) => Box::pin(status::run(*args)).await,
             Self::Doctor(args) => Ok(Box::pin(doctor::run(*args)).await),
             Self::Upgrade(args) => Ok(Box::pin(upgrade::run(*args, build)).await),

@@ -1,3 +1,40 @@
-//! Several hosts under `muster up`: invitations, the table of hosts, and the store's voters.
+//! Several hosts under `muster up`: invitations, the table of hosts, and the store's voters. It runs the embedded store,
+//! also for a single host, which opens no port to others until its first invitation.
+//!
+//! Pure: `token`, `admission` (who may join), `table` and `voters`. `node` is what a host knows, and `copy` its store.
+//! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
+//! leader and `contact` on the others. `join` and `welcome` are the two sides of a join.
 
+mod address;
+pub mod admission;
+mod commands;
+mod contact;
+mod control;
+mod copy;
+mod folder;
+mod identity;
+mod join;
+mod keys;
+mod leader;
+mod listener;
+mod message;
+mod node;
+mod recovery;
+mod relay;
+mod service;
+mod table;
+mod token;
+mod tunnel;
 pub mod voters;
+mod welcome;
+mod wire;
+
+pub use self::address::Given;
+pub use self::control::ask;
+pub use self::folder::{Folder, State};
+pub use self::join::enter;
+pub use self::message::{Command, Invite, Outcome};
+pub use self::node::Config;
+pub use self::recovery::restore;
+pub use self::service::{Fleet, Status};
+pub use self::token::{Token, TokenError};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use agent::Failure;
 use confd::render::reads::HttpsRead;
+use fleet::Fleet;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
-use store_server::lifecycle::server::Server;
 use tokio::sync::watch;
 
 use crate::up::board::StatusBoard;
@@ -28,7 +28,7 @@ const FIRST_REGISTRATION_WAIT: Duration = Duration::from_secs(3);
 const DNS_REGISTRATION_WAIT: Duration = Duration::from_millis(300);
 
 pub(crate) struct Parts {
-    store: Option<(Server, String)>,
+    store: Option<(Fleet, String)>,
     registrator: Option<(
         Registrator,
         watch::Receiver<RegistratorStatus>,
@@ -63,23 +63,17 @@ impl Parts {
         match parts.start_all(settings).await {
             Ok(()) => Ok(parts),
             Err(failure) => {
-                parts.stop().await;
+                parts.stop().await?;
                 Err(failure)
             }
         }
     }
 
     async fn start_all(&mut self, settings: &Settings) -> Result<(), Failure> {
-        if let Some(config) = &settings.store {
-            let data = config.data_dir.display().to_string();
-            let server = Server::start(config.clone())
-                .await
-                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
-            let server = &self.store.insert((server, data)).0;
-            server
-                .ready()
-                .await
-                .map_err(|_| Failure::new("start the store: it stopped before it was ready"))?;
+        if let Some(store) = &settings.store {
+            let data = store.config.store.data_dir.display().to_string();
+            let fleet = Box::pin(Fleet::start(store.config.clone(), store.state.clone())).await?;
+            self.store = Some((fleet, data));
         }
         if let Some(config) = &settings.registrator {
             let policy = config.on_stop;
@@ -95,6 +89,9 @@ impl Parts {
         let registrator =
             registrator.map(|(_, status, _)| (status.clone(), registered(status.clone())));
         let node = registrator.as_ref().map(|(_, node)| node.clone());
+        if let Some(((fleet, _), node)) = self.store.as_ref().zip(node.clone()) {
+            fleet.follow_name(node);
+        }
         if let Some(config) = &settings.confd {
             let location = config.confdir.display().to_string();
             let mut config = config.clone();
@@ -127,8 +124,19 @@ impl Parts {
         Ok(())
     }
 
-    /// Stops everything in [`STOP_ORDER`].
-    pub(crate) async fn stop(&mut self) {
+    /// Completes when the host has been removed from its fleet.
+    pub(crate) fn removed(&self) -> impl Future<Output = ()> + use<> {
+        let removed = self.store.as_ref().map(|(fleet, _)| fleet.removed());
+        async move {
+            match removed {
+                Some(removed) => removed.await,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Stops everything in [`STOP_ORDER`]. Fails if the host has been removed from its fleet.
+    pub(crate) async fn stop(&mut self) -> Result<(), Failure> {
         // No component depends on the DNS server, and it needs none to shut down.
         if let Some((agent, _)) = self.dns.take() {
             agent.stop().await;
@@ -149,12 +157,13 @@ impl Parts {
                     }
                 }
                 Kind::Store => {
-                    if let Some((server, _)) = self.store.take() {
-                        server.stop().await;
+                    if let Some((fleet, _)) = self.store.take() {
+                        fleet.stop().await?;
                     }
                 }
             }
         }
+        Ok(())
     }
 
     /// Waits until an agent's status changes or the next store poll is due. Cancel-safe.

@@ -8,17 +8,25 @@ use confd::decide::agent::Phase;
 use confd::render::reads::HttpsRead;
 use registrator::Status as RegistratorStatus;
 use registrator::decide::status::ANY_HOST;
-use store_server::lifecycle::server::Server;
 
 use crate::up::board::{Instance, Part, Problem, Resource, StatusBoard};
 
-pub(crate) async fn add_store(board: &mut StatusBoard, server: &Server, data: &str) {
-    let addresses: Vec<String> = server
+pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, data: &str) {
+    let addresses: Vec<String> = fleet
         .client_addrs()
         .iter()
         .map(|address| format!("http://{address}"))
         .collect();
-    let state = match server.handle().status().await {
+    let place = fleet.status();
+    place.iter().for_each(|place| add_fleet(board, place));
+    let Some(store) = fleet.store() else {
+        return board.parts.push(Part {
+            name: "store",
+            location: addresses.join(", "),
+            state: "on the fleet's voters".to_owned(),
+        });
+    };
+    let state = match store.status().await {
         Ok(response) => {
             for alarm in &response.body.alarms {
                 board.problems.push(Problem {
@@ -231,4 +239,28 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
             hint: status.source.hint.clone(),
         });
     }
+}
+
+fn add_fleet(board: &mut StatusBoard, place: &fleet::Status) {
+    let vote = match place.vote {
+        catalog::fleet::Vote::Leader => ", leads",
+        catalog::fleet::Vote::Voter => ", votes",
+        catalog::fleet::Vote::Copy => ", keeps a copy",
+        catalog::fleet::Vote::None => "",
+    };
+    let hosts = match place.hosts {
+        1 => "1 host".to_owned(),
+        count => format!("{count} hosts"),
+    };
+    board.parts.push(Part {
+        name: "fleet",
+        location: format!("{} at {}", place.name, place.socket),
+        state: format!("{hosts}; {}{vote}", place.role),
+    });
+    board
+        .problems
+        .extend(place.problems.iter().map(|problem| Problem {
+            message: format!("fleet: {}", problem.message),
+            hint: problem.hint.clone(),
+        }));
 }

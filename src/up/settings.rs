@@ -12,6 +12,8 @@ use store_client::access::ConnectionArgs;
 use store_server::config::Config as StoreConfig;
 use store_server::config::args::Args as StoreArgs;
 
+use crate::up::membership::{FleetArgs, Membership};
+
 /// Where the embedded store listens: etcd's client port, on this machine only.
 const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";
 /// The original confd's default folder.
@@ -28,6 +30,7 @@ Examples:
   muster up --internal                       containers are reached at their own addresses, not at published ports
   muster up --proxy                          containers with a label muster.route=NAME are reached at http://NAME/
   muster up --proxy --acme you@example.com   and public names at https://NAME/, with certificates from Let's Encrypt
+  muster up --proxy --join TOKEN             as a further host; `muster invite` on the first prints the token
   muster up --without confd                  store and registrator only
   muster up --endpoints http://10.0.0.5:2379 registrator and confd for an external store
   muster up --dns                            also serve DNS names such as shop.muster.internal
@@ -65,6 +68,9 @@ pub(crate) struct Args {
     /// The container engine: unix:///path, tcp://host:port or http://host:port [default: unix:///var/run/docker.sock]
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     pub(crate) docker_host: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) fleet: FleetArgs,
 
     /// Name of this host in records and in a fleet [default: the host name]
     #[arg(long, value_name = "NAME")]
@@ -158,14 +164,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) fn data_dir(&self) -> Result<PathBuf, Failure> {
-        let missing = || {
-            Failure::usage("no default data folder: HOME is not set")
-                .hint("set one with --data-dir")
-        };
-        self.data_dir
-            .clone()
-            .or_else(cli::default_data_dir)
-            .ok_or_else(missing)
+        data_dir(self.data_dir.as_deref())
     }
 
     /// The connection to an external store; `None` for the embedded one. `MUSTER_ENDPOINTS` alone does not replace the
@@ -181,6 +180,10 @@ impl Args {
             }
             return Ok(None);
         }
+        if self.fleet.token()?.is_some() {
+            return Err(Failure::usage("--join needs the embedded store")
+                .hint("remove --endpoints and --without store"));
+        }
         let connection = given.clone().with_variables().without_stray_password();
         if connection.endpoints.is_empty() {
             return Err(Failure::usage(
@@ -190,6 +193,17 @@ impl Args {
         }
         Ok(Some(connection))
     }
+}
+
+/// The value of `--data-dir`, or its default.
+pub(crate) fn data_dir(given: Option<&Path>) -> Result<PathBuf, Failure> {
+    let missing = || {
+        Failure::usage("no default data folder: HOME is not set").hint("set one with --data-dir")
+    };
+    given
+        .map(Path::to_owned)
+        .or_else(cli::default_data_dir)
+        .ok_or_else(missing)
 }
 
 /// The components that `--without` accepts.
@@ -206,7 +220,7 @@ pub(crate) enum Kind {
 /// The configuration of each component; `None` if it is not started.
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
-    pub(crate) store: Option<StoreConfig>,
+    pub(crate) store: Option<Membership>,
     pub(crate) registrator: Option<RegistratorConfig>,
     pub(crate) confd: Option<confd::Config>,
     /// The proxy that confd runs.
@@ -261,9 +275,15 @@ impl Settings {
                     key: args.connection.key.clone(),
                     ..ConnectionArgs::default()
                 };
-                (Some(store), connection)
+                (Some(Membership::new(args, &data_dir, store)?), connection)
             }
         };
+        let mut args = args.clone();
+        store.iter().for_each(|store| store.apply(&mut args));
+        let args = &args;
+        let is_worker = store.as_ref().is_some_and(Membership::is_worker);
+        // The join brings the sealing key, and the flags are validated again after it.
+        let is_joining = store.as_ref().is_some_and(Membership::is_joining);
         let registrator = if wanted(Kind::Registrator) {
             Some(registrator(args, &connection)?)
         } else {
@@ -290,7 +310,11 @@ impl Settings {
             None => None,
         };
         // Last, so that a refused flag creates nothing.
-        if args.certificates.key_file().is_none() && (store.is_some() || confd.is_some()) {
+        if !is_worker
+            && !is_joining
+            && args.certificates.key_file().is_none()
+            && (store.is_some() || confd.is_some())
+        {
             if store.is_some() {
                 // As the store would create it. The next step reports a failure.
                 let mut folder = std::fs::DirBuilder::new();
@@ -301,18 +325,20 @@ impl Settings {
                 config.sealing_key = key;
             }
         }
-        let acme = acme.map(|options| {
-            let lacking = || {
-                Failure::usage("--acme needs a proxy that answers the CA")
-                    .hint("add --proxy, or a --confdir with your proxy's template")
-            };
-            crate::orderer::config(
-                options,
-                confd.as_ref().ok_or_else(lacking)?,
-                args.proxy_certs.clone(),
-                store.is_none(),
-            )
-        });
+        let acme = acme
+            .filter(|_| !is_joining || confd.is_none())
+            .map(|options| {
+                let lacking = || {
+                    Failure::usage("--acme needs a proxy that answers the CA")
+                        .hint("add --proxy, or a --confdir with your proxy's template")
+                };
+                crate::orderer::config(
+                    options,
+                    confd.as_ref().ok_or_else(lacking)?,
+                    args.proxy_certs.clone(),
+                    store.is_none(),
+                )
+            });
         Ok(Self {
             acme: acme.transpose()?,
             data_dir,
@@ -332,7 +358,13 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     flags
         .listen_client_urls
         .clone_from(&args.listen_client_urls);
-    // No peer port: a cluster of several members needs `muster store`.
+    // The agents reach a store that listens on all addresses through loopback.
+    let urls = args
+        .listen_client_urls
+        .replace("//0.0.0.0:", "//127.0.0.1:")
+        .replace("//[::]:", "//[::1]:");
+    flags.advertise_client_urls = Some(urls).filter(|urls| *urls != args.listen_client_urls);
+    // In a fleet, peers connect through the fleet's port.
     flags.listen_peer_urls = Some(String::new());
     let mut config = StoreConfig::validate(flags)
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;

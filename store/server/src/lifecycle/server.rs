@@ -282,23 +282,26 @@ impl Server {
     ///
     /// # Errors
     /// The store stopped during the wait.
-    pub async fn ready(&self) -> Result<(), Failure> {
-        loop {
-            match self.api.handle.ready().await {
-                Err(Failure::TimedOut | Failure::NoLeader | Failure::LeaderChanged) => {}
-                Err(failure) => return Err(failure),
-                Ok(()) => break,
+    pub fn ready(&self) -> impl Future<Output = Result<(), Failure>> + use<> {
+        let handle = self.handle();
+        async move {
+            loop {
+                match handle.ready().await {
+                    Err(Failure::TimedOut | Failure::NoLeader | Failure::LeaderChanged) => {}
+                    Err(failure) => return Err(failure),
+                    Ok(()) => break,
+                }
             }
+            handle.auth_view().set_caught_up();
+            let published = async {
+                while handle.counters().published.get() == 0 {
+                    tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
+                }
+            };
+            // Serving does not depend on publishing, so ignore a timeout.
+            let _ = tokio::time::timeout(PUBLISHED_WAIT, published).await;
+            Ok(())
         }
-        self.api.handle.auth_view().set_caught_up();
-        let published = async {
-            while self.api.handle.counters().published.get() == 0 {
-                tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
-            }
-        };
-        // Serving does not depend on publishing, so ignore a timeout.
-        let _ = tokio::time::timeout(PUBLISHED_WAIT, published).await;
-        Ok(())
     }
 
     /// The bound client addresses, in the order of the listen URLs. Excludes Unix sockets.

@@ -1,0 +1,127 @@
+//! Keeps a host in contact with its fleet. While the leader's pings arrive, there is nothing to do. Otherwise the host
+//! calls members itself, which tells them its address and brings it their table.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+
+use crate::address;
+use crate::keys::no_majority;
+use crate::leader::ROUND_PAUSE;
+use crate::message::{Problem, Report};
+use crate::node::{Node, lock};
+
+/// Two of the leader's rounds, each with a host that does not answer.
+const ORDER_AGE_MAX: Duration = Duration::from_secs(8);
+
+/// Members that are called at once: up to five voters, and some others at random.
+const CALLS_MAX: usize = 8;
+
+pub(crate) async fn run(node: Arc<Node>) {
+    let started = Instant::now();
+    loop {
+        let has_moved = follow_address(&node);
+        let ordered = node.order.borrow().as_ref().map(|(_, at)| *at);
+        let is_silent = ordered.unwrap_or(started).elapsed() >= ORDER_AGE_MAX;
+        let mut problem = None;
+        if is_silent || has_moved || ordered.is_none() {
+            let answers = ping_members(&node).await;
+            if !answers.iter().any(Result::is_ok) {
+                use_token(&node).await;
+            }
+            problem = is_silent.then(|| diagnose(&node, &answers));
+        }
+        // A leader reports its own problem.
+        if crate::leader::leading(&node).is_none() {
+            *lock(&node.problem) = problem;
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+}
+
+pub(crate) async fn ping_members(node: &Node) -> Vec<Result<Report, String>> {
+    let pings = node
+        .members()
+        .into_iter()
+        .take(CALLS_MAX)
+        .map(async |host| {
+            let answer = node.ping(&host, None).await;
+            answer
+                .map(|(report, _)| report)
+                .map_err(|error| format!("{}: {error}", host.name))
+        });
+    join_all(pings).await
+}
+
+/// Only a new token counts: the one with which the host joined may name members that were removed since.
+async fn use_token(node: &Node) {
+    let known = node.state().invitation.clone();
+    let Some(token) = node
+        .config
+        .token
+        .as_ref()
+        .filter(|token| known != Some(token.id()))
+    else {
+        return;
+    };
+    let answers = join_all(
+        token
+            .contacts
+            .iter()
+            .map(|contact| node.ping_contact(contact)),
+    )
+    .await;
+    if answers.iter().any(Result::is_ok) && !node.removed.is_cancelled() {
+        // If this fails, the token is only used again.
+        let _ = node.update(|state| state.invitation = Some(token.id()));
+    }
+}
+
+fn diagnose(node: &Node, answers: &[Result<Report, String>]) -> Problem {
+    let socket = node.state().socket;
+    if answers.iter().flatten().any(|report| report.has_leader) {
+        return Problem::new(format!(
+            "the leader does not reach port {} of this host at {}",
+            socket.port(),
+            socket.ip()
+        ))
+        .hint("open that port in the firewall, or set the right address with --fleet-address");
+    }
+    match answers.first() {
+        Some(Err(error)) if node.copy.state().id.is_none() && !answers.iter().any(Result::is_ok) => {
+            Problem::new(format!("no member answers; {error}"))
+                .hint("if the members have all moved or been replaced, restart with --join and a new token")
+        }
+        _ => no_majority(),
+    }
+}
+
+/// Replaces an address that the host has lost. Returns whether it did.
+fn follow_address(node: &Node) -> bool {
+    let (socket, is_own_address) = {
+        let state = node.state();
+        (state.socket, state.is_own_address)
+    };
+    if !is_own_address || address::is_own(socket.ip()) != Some(false) {
+        return false;
+    }
+    let members = node.members();
+    let found = members
+        .iter()
+        .find_map(|host| address::towards(host.address));
+    // The port is bound for one address family.
+    let found = found
+        .or_else(address::of_this_host)
+        .filter(|ip| ip.is_ipv4() == socket.is_ipv4() && !ip.is_loopback());
+    let Some(ip) = found else {
+        return false;
+    };
+    tracing::warn!(
+        "this host has lost the address {}; announcing {ip} to the fleet",
+        socket.ip()
+    );
+    node.update(|state| state.socket = SocketAddr::new(ip, socket.port()))
+        .is_ok()
+}

@@ -1,0 +1,95 @@
+//! The Unix socket through which commands such as `muster invite` reach the running `muster up`. Only its own user and
+//! root are served: any local process can write to the store, but an invitation also gives out the sealing key.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::path::PathBuf;
+
+use agent::Failure;
+use tokio::net::{UnixListener, UnixStream};
+
+use crate::folder::Folder;
+use crate::message::{Command, Outcome, Problem};
+use crate::wire;
+
+const NAME: &str = "control.sock";
+
+/// A socket's path has at most 107 bytes, so it is named through the open folder.
+fn short_path(folder: &Folder) -> io::Result<(File, PathBuf)> {
+    let open = File::open(&folder.0)?;
+    let path = format!("/proc/self/fd/{}/{NAME}", open.as_raw_fd());
+    Ok((open, path.into()))
+}
+
+fn connect(folder: &Folder) -> io::Result<std::os::unix::net::UnixStream> {
+    let (_open, path) = short_path(folder)?;
+    std::os::unix::net::UnixStream::connect(path)
+}
+
+pub(crate) fn is_running(folder: &Folder) -> bool {
+    connect(folder).is_ok()
+}
+
+pub(crate) struct Control {
+    listener: UnixListener,
+    path: PathBuf,
+}
+
+impl Control {
+    /// Replaces a socket that a crash has left. The caller has checked [`is_running`].
+    pub(crate) fn bind(folder: &Folder) -> io::Result<Self> {
+        let (_open, path) = short_path(folder)?;
+        // If it stays, binding reports it.
+        let _ = std::fs::remove_file(&path);
+        Ok(Self {
+            listener: UnixListener::bind(path)?,
+            path: folder.path(NAME),
+        })
+    }
+
+    /// Safe to cancel.
+    pub(crate) async fn accept(&self) -> io::Result<UnixStream> {
+        let (stream, _) = self.listener.accept().await?;
+        let user = stream.peer_cred()?.uid();
+        let is_allowed = user == 0 || user == rustix::process::geteuid().as_raw();
+        is_allowed
+            .then_some(stream)
+            .ok_or(io::ErrorKind::PermissionDenied.into())
+    }
+}
+
+impl Drop for Control {
+    fn drop(&mut self) {
+        // The next start replaces it.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+/// Sends a command to the `muster up` that runs with this data folder.
+pub async fn ask(folder: &Folder, command: &Command) -> Result<Outcome, Failure> {
+    let path = folder.0.display();
+    let stream = connect(folder).map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            Failure::during(&format!("reach muster up in {path}"), &error)
+                .hint("run this with sudo")
+        }
+        _ => Failure::new(format!(
+            "no `muster up` with its own store runs with the data folder {path}"
+        ))
+        .hint(
+            "start it first; use sudo if it runs as root, or --data-dir if it has another folder",
+        ),
+    })?;
+    let exchange = async {
+        stream.set_nonblocking(true)?;
+        let mut stream = UnixStream::from_std(stream)?;
+        wire::send(&mut stream, command).await?;
+        wire::receive::<Result<Outcome, Problem>>(&mut stream, wire::MEMBER_BYTES_MAX).await
+    };
+    let reply = exchange.await.map_err(|error| {
+        Failure::during("get a reply from muster up", &error)
+            .hint("run this as its user or as root, with the same version of muster")
+    })?;
+    Ok(reply?)
+}

@@ -1,0 +1,204 @@
+//! The fleet's files in the data folder of `muster up`. A host belongs to a fleet exactly while `fleet/state.json` exists.
+//! Data is never deleted, only moved to `set-aside/`, where the latest of each kind stays.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use agent::Failure;
+use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE, Role};
+use serde::{Deserialize, Serialize};
+use store_wal::{RealDisk, Wal};
+
+use crate::identity::Identity;
+use crate::table::Table;
+
+/// The format of [`State`]. Fields may be added without raising it.
+pub(crate) const FORMAT: u32 = 1;
+
+pub(crate) const FLEET: &str = "fleet";
+pub(crate) const STORE: &str = "store";
+pub(crate) const SEALING_KEY: &str = "sealing.key";
+const STATE: &str = "fleet/state.json";
+/// The token of a join whose outcome is unknown.
+pub(crate) const PENDING_TOKEN: &str = "fleet/token";
+const SET_ASIDE: &str = "set-aside";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    pub(crate) format: u32,
+    pub(crate) fleet: String,
+    pub name: String,
+    pub role: Role,
+    /// Where other hosts reach this one.
+    pub(crate) socket: SocketAddr,
+    /// The address was one of this host's own, so it is replaced when the host loses it.
+    pub(crate) is_own_address: bool,
+    /// The id of the last token that was given to this host.
+    pub(crate) invitation: Option<String>,
+    /// The generation to which the store's folder belongs.
+    pub(crate) store_generation: u64,
+    pub(crate) table: Table,
+}
+
+impl State {
+    /// The host's address in the fleet, if its default route has another.
+    #[must_use]
+    pub fn address_unless_default(&self) -> Option<std::net::IpAddr> {
+        Some(self.socket.ip()).filter(|ip| crate::address::of_this_host() != Some(*ip))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Folder(pub PathBuf);
+
+impl Folder {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    /// `None` outside a fleet.
+    pub fn state(&self) -> Result<Option<State>, Failure> {
+        let Some(text) = self.read(STATE)? else {
+            return Ok(None);
+        };
+        let failure =
+            |cause: String| Failure::new(format!("read {}: {cause}", self.path(STATE).display()));
+        let damaged =
+            |error: serde_json::Error| failure(error.to_string()).hint(self.repair_hint());
+        let value: serde_json::Value = serde_json::from_str(&text).map_err(damaged)?;
+        if let Some(format) = value["format"]
+            .as_u64()
+            .filter(|format| *format > FORMAT.into())
+        {
+            return Err(failure(format!("it has format {format}"))
+                .hint("start the newer version that wrote it"));
+        }
+        serde_json::from_value(value).map(Some).map_err(damaged)
+    }
+
+    /// The state with which this host last left a fleet.
+    pub(crate) fn former_state(&self) -> Option<State> {
+        Self(self.path(SET_ASIDE)).state().ok().flatten()
+    }
+
+    pub(crate) fn save(&self, state: &State) -> Result<(), Failure> {
+        self.write(
+            STATE,
+            &serde_json::to_string_pretty(state).unwrap_or_default(),
+        )
+    }
+
+    pub(crate) fn identity(&self) -> Result<Identity, Failure> {
+        let (certificate, key) = (self.read(CERTIFICATE_FILE)?, self.read(KEY_FILE)?);
+        let pair = certificate.zip(key).ok_or(io::ErrorKind::NotFound.into());
+        pair.and_then(|(certificate, key)| Identity::new(&certificate, &key))
+            .map_err(|error| {
+                let operation = format!("read this host's key in {}", self.path(FLEET).display());
+                Failure::during(&operation, &error).hint(self.repair_hint())
+            })
+    }
+
+    /// Keeps the key of an interrupted join, which the fleet may know already.
+    pub(crate) fn identity_or_new(&self) -> Result<Identity, Failure> {
+        if self.read(CERTIFICATE_FILE)?.is_none() {
+            let (certificate, key) = Identity::generate()
+                .map_err(|error| Failure::during("make this host's key", &error))?;
+            self.write(KEY_FILE, &key)?;
+            self.write(CERTIFICATE_FILE, &certificate)?;
+        }
+        self.identity()
+    }
+
+    fn repair_hint(&self) -> String {
+        let folder = self.0.display();
+        format!(
+            "restore {folder}/{FLEET} from a backup, or move {folder} away and join with `muster invite --replace NAME`"
+        )
+    }
+
+    /// The member id in the store's folder.
+    pub(crate) fn copy(&self) -> Result<Option<u64>, Failure> {
+        let found = Wal::identity(&RealDisk, &self.path(STORE));
+        let found = found.map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
+        Ok(found.map(|identity| identity.member))
+    }
+
+    pub(crate) fn read(&self, name: &str) -> Result<Option<String>, Failure> {
+        let path = self.path(name);
+        let text = fs::read(&path)
+            .and_then(|bytes| syntax::textfile::decode(bytes).map_err(io::Error::other));
+        match text {
+            Ok(text) => Ok(Some(text)),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(Failure::during(&format!("read {}", path.display()), &error)),
+        }
+    }
+
+    /// The file appears complete or not at all, and only its owner can read it.
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+        let path = self.path(name);
+        let (part, parent) = (
+            path.with_extension("part"),
+            path.parent().unwrap_or(&self.0),
+        );
+        let write = || {
+            create(parent)?;
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&part)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&part, &path)?;
+            File::open(parent)?.sync_all()?;
+            File::open(&self.0)?.sync_all()
+        };
+        write().map_err(|error| Failure::during(&format!("write {}", path.display()), &error))
+    }
+
+    /// Moves a file or folder of the data folder to `set-aside/`, if it exists.
+    pub(crate) fn set_aside(&self, name: &str) -> Result<(), Failure> {
+        let (from, to) = (self.path(name), self.path(SET_ASIDE).join(name));
+        let rename = || {
+            if !from.try_exists()? {
+                return Ok(());
+            }
+            create(&self.path(SET_ASIDE))?;
+            if to.is_dir() {
+                fs::remove_dir_all(&to)?;
+            }
+            fs::rename(&from, &to)?;
+            File::open(&self.0)?.sync_all()
+        };
+        rename().map_err(|error| {
+            Failure::during(
+                &format!("move {} to {}", from.display(), to.display()),
+                &error,
+            )
+        })
+    }
+
+    /// Ends the membership. The state goes last: until then, the next start learns of the removal again.
+    pub(crate) fn leave(&self) -> Result<PathBuf, Failure> {
+        [STORE, SEALING_KEY, FLEET]
+            .into_iter()
+            .try_for_each(|name| self.set_aside(name))?;
+        Ok(self.path(SET_ASIDE))
+    }
+}
+
+fn create(folder: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
+}

@@ -1,0 +1,395 @@
+//! The work of the store's leader, in rounds: read the table and the members, ping every host, write what has changed,
+//! and make the one change of members that `voters.rs` asks for.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::fleet::{Host, HostStatus, PREFIX, Role, VERSION, Vote};
+use catalog::timestamp::format_millis;
+use futures::future::join_all;
+use store_machine::MemberRecord;
+use store_machine::command::{Command, MemberChange};
+use store_server::process::identity::added_member_id;
+use store_server::replica::handle::{Consistency, Handle};
+use tokio::time::{sleep, timeout};
+
+use crate::copy::adopt_stored;
+use crate::keys::{self, Stored};
+use crate::message::{Listed, Order, Problem, Report};
+use crate::node::{Node, lock, now_ms};
+use crate::table::{id_in, peer_url};
+use crate::voters::{Candidate, Change, Contact, StoreMember, View};
+
+pub(crate) const ROUND_PAUSE: Duration = Duration::from_secs(2);
+/// The least pause, and the pause while a change of members is under way.
+const SHORT_PAUSE: Duration = Duration::from_millis(150);
+/// How long a change is taken to be under way.
+const BUSY_TIME: Duration = Duration::from_secs(3);
+/// How often a host that does not lead looks whether it does.
+const ROLE_PAUSE: Duration = Duration::from_millis(500);
+/// Two missed rounds. A restart of muster is shorter.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// One line.
+const PROBLEM_CHARS_MAX: usize = 300;
+
+type Answer = Result<(Report, SocketAddr), String>;
+
+/// What the leader remembers of a host.
+struct Seen {
+    answered: Instant,
+    /// When it last had no copy or a current one.
+    current: Instant,
+    copy: Option<u64>,
+}
+
+/// One term of leadership.
+struct Leader {
+    node: Arc<Node>,
+    handle: Handle,
+    term: u64,
+    generation: u64,
+    /// By host id. A host starts with the time at which this leader first saw it.
+    seen: BTreeMap<String, Seen>,
+    /// The applied index at the start of the previous round.
+    applied: u64,
+    busy_until: Instant,
+}
+
+pub(crate) fn leading(node: &Node) -> Option<Handle> {
+    let handle = node.copy.state().running?.handle;
+    (handle.counters().leader.get() == handle.member_id()).then_some(handle)
+}
+
+pub(crate) async fn run(node: Arc<Node>) {
+    loop {
+        let Some(handle) = leading(&node) else {
+            sleep(ROLE_PAUSE).await;
+            continue;
+        };
+        let mut leader = Leader {
+            term: handle.counters().term.get(),
+            generation: node.copy.state().generation,
+            applied: handle.counters().proposals_applied.get(),
+            node: Arc::clone(&node),
+            handle,
+            seen: BTreeMap::new(),
+            busy_until: Instant::now(),
+        };
+        while leader.still_leads() {
+            let problem = leader.round().await.err();
+            *lock(&node.problem) = problem.filter(|problem| !problem.is_temporary);
+            sleep(SHORT_PAUSE).await;
+            if Instant::now() >= leader.busy_until {
+                let _ = timeout(ROUND_PAUSE, node.wake_leader.notified()).await;
+            }
+        }
+    }
+}
+
+impl Leader {
+    fn still_leads(&self) -> bool {
+        let is_same_term =
+            leading(&self.node).is_some_and(|handle| handle.counters().term.get() == self.term);
+        is_same_term && self.node.copy.state().generation == self.generation
+    }
+
+    async fn round(&mut self) -> Result<(), Problem> {
+        let stored = Stored::read(&self.handle, Consistency::Linearizable).await?;
+        let members = self.handle.members(Consistency::Linearizable).await?.body;
+        let (own, own_url) = (
+            self.handle.member_id(),
+            vec![peer_url(&self.node.identity.id)],
+        );
+        if members
+            .iter()
+            .any(|member| member.id == own && member.peer_urls != own_url)
+        {
+            // The first host's member, and a restored one, begin with a default URL.
+            return self
+                .propose(MemberChange::Update {
+                    id: own,
+                    peer_urls: own_url,
+                })
+                .await;
+        }
+        if stored.hosts.is_empty() {
+            tracing::warn!("the table of hosts was deleted from the store; writing it again");
+            let hosts = Arc::clone(&self.node.hosts.borrow());
+            let puts = hosts
+                .iter()
+                .map(|host| keys::put(host.key(), host))
+                .collect();
+            return keys::write(&self.handle, vec![stored.no_later_host()], puts)
+                .await
+                .map(drop);
+        }
+        adopt_stored(&self.node, self.generation, &stored);
+        let members = members.into_iter().map(|member| Listed {
+            id: member.id,
+            host: member
+                .peer_urls
+                .first()
+                .map(|url| id_in(url))
+                .unwrap_or_default()
+                .to_owned(),
+            learner: member.learner,
+            started: !member.name.is_empty(),
+        });
+        let members: Vec<Listed> = members.collect();
+        let applied = self.handle.counters().proposals_applied.get();
+        let answers = self.ping_all(&stored.hosts, &members).await?;
+        let view = self.view(&stored, &members, &answers);
+        self.applied = applied;
+        if !self.still_leads() {
+            return Ok(());
+        }
+        // A full store refuses these writes, but must still get its voters.
+        let written = self.write(&stored, &members, &answers).await;
+        match view.next_change() {
+            Some(change) if self.still_leads() => self.apply(change).await.and(written),
+            _ => written,
+        }
+    }
+
+    async fn ping_all(
+        &mut self,
+        hosts: &[Host],
+        members: &[Listed],
+    ) -> Result<Vec<Answer>, Problem> {
+        self.seen
+            .retain(|id, _| hosts.iter().any(|host| host.id == *id));
+        // The copy was reported before the members were read, so its member has been removed.
+        let gone = |host: &Host| {
+            let copy = self.seen.get(&host.id)?.copy;
+            copy.filter(|copy| members.iter().all(|member| member.id != *copy))
+        };
+        if hosts.iter().any(|host| gone(host).is_some()) {
+            // Until a later entry is committed, a power cut could make the removed member's vote necessary again.
+            keys::write(
+                &self.handle,
+                Vec::new(),
+                vec![keys::delete(keys::single(PREFIX))],
+            )
+            .await?;
+        }
+        let node = &self.node;
+        let pings = hosts.iter().map(|host| {
+            let order = Order {
+                generation: self.generation,
+                members: members.to_vec(),
+                gone: gone(host),
+            };
+            async move {
+                if host.id != node.identity.id {
+                    return node.ping(host, Some(order)).await;
+                }
+                node.receive_order(order);
+                let report = node.report();
+                Ok((report, node.state().socket))
+            }
+        });
+        let answers = join_all(pings).await;
+        let now = Instant::now();
+        for (host, answer) in hosts.iter().zip(&answers) {
+            let is_current = answer
+                .as_ref()
+                .is_ok_and(|(report, _)| report.copy.is_none() || self.has_caught_up(report));
+            let first = Seen {
+                answered: now,
+                current: now,
+                copy: None,
+            };
+            let seen = self.seen.entry(host.id.clone()).or_insert(first);
+            let report = answer.as_ref().ok().map(|(report, _)| report);
+            seen.copy = report
+                .and_then(|report| report.copy)
+                .filter(|_| host.role == Role::Member);
+            if report.is_some() {
+                seen.answered = now;
+            }
+            if is_current {
+                seen.current = now;
+            }
+        }
+        Ok(answers)
+    }
+
+    fn has_caught_up(&self, report: &Report) -> bool {
+        report.version.generation == self.generation && report.applied >= Some(self.applied)
+    }
+
+    fn view(&self, stored: &Stored, members: &[Listed], answers: &[Answer]) -> View {
+        let replace_after_ms = stored.settings.replace_after_seconds.saturating_mul(1000);
+        let hosts = stored
+            .hosts
+            .iter()
+            .zip(answers)
+            .filter(|(host, _)| host.role == Role::Member);
+        let candidates = hosts.clone().map(|(host, answer)| {
+            let behind = self
+                .seen
+                .get(&host.id)
+                .map(|seen| seen.current.elapsed())
+                .unwrap_or_default();
+            let ms = u64::try_from(behind.as_millis()).unwrap_or(u64::MAX);
+            let contact = match answer {
+                // A member that never catches up, as with a full disk, is replaced like a silent one.
+                Ok((report, _)) if ms < replace_after_ms => Contact::Answered {
+                    copy: report.copy,
+                    caught_up: self.has_caught_up(report),
+                },
+                _ => Contact::Silent { ms },
+            };
+            Candidate {
+                id: host.id.clone(),
+                leaving: host.leaving,
+                contact,
+            }
+        });
+        let is_dismissed = |id| {
+            hosts.clone().any(|(_, answer)| {
+                answer
+                    .as_ref()
+                    .is_ok_and(|(report, _)| report.dismissed == Some(id))
+            })
+        };
+        let members = members.iter().map(|member| StoreMember {
+            id: member.id,
+            host: member.host.clone(),
+            learner: member.learner,
+            started: member.started || is_dismissed(member.id),
+        });
+        View {
+            leader: self.handle.member_id(),
+            members: members.collect(),
+            hosts: candidates.collect(),
+            voters_wanted: stored.settings.voters,
+            replace_after_ms,
+        }
+    }
+
+    /// Writes the hosts' addresses and statuses, and deletes the hosts that have left the store.
+    async fn write(
+        &self,
+        stored: &Stored,
+        members: &[Listed],
+        answers: &[Answer],
+    ) -> Result<(), Problem> {
+        let mut statuses = Vec::new();
+        for (host, answer) in stored.hosts.iter().zip(answers) {
+            let member = members.iter().find(|member| member.host == host.id);
+            let unchanged = vec![stored.unchanged(&host.key())];
+            if host.leaving && member.is_none() {
+                keys::revoke_records(&self.handle, &host.name).await?;
+                let deletes = [host.key(), keys::status_key(&host.name)]
+                    .map(|key| keys::delete(keys::single(&key)));
+                keys::write(&self.handle, unchanged, deletes.into()).await?;
+                continue;
+            }
+            if let Ok((report, socket)) = answer {
+                let hop_port = report.hop_port.and(socket.port().checked_add(1));
+                let found = Host {
+                    address: socket.ip(),
+                    port: socket.port(),
+                    hop_port,
+                    ..host.clone()
+                };
+                if found != *host {
+                    keys::write(&self.handle, unchanged, vec![keys::put(host.key(), &found)])
+                        .await?;
+                }
+            }
+            let before = stored.statuses.get(&host.name);
+            let status = self.status(host, member, answer, before.cloned().unwrap_or_default());
+            if before != Some(&status) {
+                statuses.push(keys::put(keys::status_key(&host.name), &status));
+            }
+        }
+        if !statuses.is_empty() {
+            keys::write(&self.handle, Vec::new(), statuses).await?;
+        }
+        Ok(())
+    }
+
+    fn status(
+        &self,
+        host: &Host,
+        member: Option<&Listed>,
+        answer: &Answer,
+        before: HostStatus,
+    ) -> HostStatus {
+        let vote = match member {
+            Some(member) if member.id == self.handle.member_id() => Vote::Leader,
+            Some(member) if !member.learner => Vote::Voter,
+            Some(member) if member.started => Vote::Copy,
+            _ => Vote::None,
+        };
+        let line = |text: &String| {
+            text.chars()
+                .filter(|one| !one.is_control())
+                .take(PROBLEM_CHARS_MAX)
+                .collect()
+        };
+        let silence = self
+            .seen
+            .get(&host.id)
+            .map(|seen| seen.answered.elapsed())
+            .unwrap_or_default();
+        let before = HostStatus {
+            version: VERSION,
+            vote,
+            ..before
+        };
+        match answer {
+            Ok((report, _)) => HostStatus {
+                program: line(&report.program),
+                parts: report.parts.iter().map(line).collect(),
+                silent_since: None,
+                problem: report.problem.as_ref().map(line),
+                ..before
+            },
+            Err(_) if silence < SILENT_AFTER || before.silent_since.is_some() => before,
+            Err(error) => HostStatus {
+                silent_since: Some(format_millis(
+                    now_ms().saturating_sub(silence.as_secs() * 1000),
+                )),
+                problem: Some(line(error)),
+                ..before
+            },
+        }
+    }
+
+    async fn apply(&mut self, change: Change) -> Result<(), Problem> {
+        tracing::info!(?change, "changing the store's members");
+        match change {
+            Change::Add { host } => {
+                let peer_urls = vec![peer_url(&host)];
+                // The index keeps ids apart even if the clock was set back.
+                let id = added_member_id(
+                    &peer_urls,
+                    Duration::from_millis(now_ms()) + Duration::from_nanos(self.applied),
+                );
+                self.propose(MemberChange::Add(MemberRecord {
+                    id,
+                    peer_urls,
+                    learner: true,
+                    ..MemberRecord::default()
+                }))
+                .await
+            }
+            Change::Promote { id } => self.propose(MemberChange::Promote { id }).await,
+            Change::Remove { id } => self.propose(MemberChange::Remove { id }).await,
+            Change::TransferLeadership { to } => {
+                Ok(self.handle.transfer_leadership(Some(to)).await.map(drop)?)
+            }
+        }
+    }
+
+    async fn propose(&mut self, change: MemberChange) -> Result<(), Problem> {
+        self.handle.propose(Command::Members(change)).await?;
+        self.busy_until = Instant::now() + BUSY_TIME;
+        Ok(())
+    }
+}

@@ -1,0 +1,251 @@
+//! The fleet's port. Identifies each caller by its key, serves what its role allows, and closes its connections when it
+//! leaves the table.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use catalog::fleet::{Host, Role};
+use tokio::time::timeout;
+use transport::{Listener, Remote, Socket, Stream};
+
+use crate::identity::Caller;
+use crate::message::{Command, Hello, PROTOCOL, Problem, Reply, Request};
+use crate::node::{Node, PROGRAM, lock};
+use crate::welcome::Welcome;
+use crate::{commands, relay, wire};
+
+/// For the handshake and the first message, so that silent connections do not stay.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Open connections per address before the hello, and per host after it. A host needs about ten; further ones are closed.
+const CONNECTIONS_MAX: usize = 256;
+/// Connections before the hello, from all addresses.
+const HANDSHAKES_MAX: usize = 2048;
+
+/// Counts the open connections of each caller.
+#[derive(Default)]
+struct Connections(Mutex<BTreeMap<String, usize>>);
+
+struct Slot<'a>(&'a Connections, String);
+
+impl Connections {
+    fn enter(&self, caller: String, total_max: usize) -> Option<Slot<'_>> {
+        let mut open = lock(&self.0);
+        if open.values().sum::<usize>() >= total_max || open.get(&caller) >= Some(&CONNECTIONS_MAX)
+        {
+            return None;
+        }
+        *open.entry(caller.clone()).or_default() += 1;
+        Some(Slot(self, caller))
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        let mut open = lock(&self.0.0);
+        if let Some(count) = open.remove(&self.1).filter(|count| *count > 1) {
+            open.insert(std::mem::take(&mut self.1), count - 1);
+        }
+    }
+}
+
+struct Service {
+    node: Arc<Node>,
+    welcome: Welcome,
+    handshakes: Connections,
+    hosts: Connections,
+}
+
+pub(crate) async fn run(node: Arc<Node>, listener: Listener) {
+    let service = Arc::new(Service {
+        node,
+        welcome: Welcome::default(),
+        handshakes: Connections::default(),
+        hosts: Connections::default(),
+    });
+    let serve = |socket, remote| {
+        let service = Arc::clone(&service);
+        async move {
+            if let Err(error) = Box::pin(service.serve(socket, remote)).await {
+                tracing::debug!(%remote, %error, "a connection from another host failed");
+            }
+        }
+    };
+    relay::accept(&listener, serve).await;
+}
+
+impl Service {
+    async fn serve(&self, socket: Socket, remote: Remote) -> io::Result<()> {
+        let address = remote.ip().map(|ip| ip.to_string()).unwrap_or_default();
+        let slot = self
+            .handshakes
+            .enter(address, HANDSHAKES_MAX)
+            .ok_or(io::ErrorKind::ResourceBusy)?;
+        let (mut stream, caller, hello) = timeout(HELLO_TIMEOUT, self.open(socket)).await??;
+        let node = &self.node;
+        let refusal = |text: String| Reply::Refused(Problem::new(text));
+        let is_own_fleet = hello.fleet == node.state().fleet;
+        let reply = match (&hello.request, node.host(&caller.id)) {
+            _ if hello.protocol != PROTOCOL => refusal(format!(
+                "it runs muster {PROGRAM}, which speaks another protocol between hosts"
+            )),
+            _ if !is_own_fleet => refusal("it belongs to another fleet".to_owned()),
+            (
+                Request::Join {
+                    application,
+                    commit,
+                },
+                _,
+            ) => {
+                let answer = self
+                    .welcome
+                    .answer(node, &caller, remote, application, *commit);
+                answer.await.unwrap_or_else(Reply::Refused)
+            }
+            (_, None) => Reply::Stranger(node.version()),
+            (_, Some(host)) => {
+                drop(slot);
+                let _slot = self
+                    .hosts
+                    .enter(caller.id, usize::MAX)
+                    .ok_or(io::ErrorKind::ResourceBusy)?;
+                node.note_address(&host, hello.socket);
+                return self.serve_host(stream, remote, &host, hello).await;
+            }
+        };
+        wire::send(&mut stream, &reply).await
+    }
+
+    async fn open(&self, socket: Socket) -> io::Result<(Stream, Caller, Hello)> {
+        wire::tune(&socket);
+        let (mut stream, caller) = self.node.identity.accept(socket).await?;
+        let bytes_max = match self.node.host(&caller.id).map(|host| host.role) {
+            Some(Role::Member) => wire::MEMBER_BYTES_MAX,
+            _ => wire::OTHER_BYTES_MAX,
+        };
+        let hello = wire::receive(&mut stream, bytes_max).await?;
+        Ok((stream, caller, hello))
+    }
+
+    async fn serve_host(
+        &self,
+        mut stream: Stream,
+        remote: Remote,
+        host: &Host,
+        hello: Hello,
+    ) -> io::Result<()> {
+        let node = &self.node;
+        let is_member = host.role == Role::Member;
+        let reply = match hello.request {
+            Request::Ping { table, order } => {
+                if is_member {
+                    table.into_iter().for_each(|table| node.adopt(table));
+                    match order {
+                        Some(order) => node.receive_order(order),
+                        None => node.wake_leader.notify_one(),
+                    }
+                }
+                let is_later = node.version() > hello.version && node.is_member();
+                let table = is_later.then(|| node.state().table.clone());
+                Reply::Pong {
+                    report: node.report(),
+                    table,
+                }
+            }
+            Request::Peer if is_member => {
+                let copy = node.copy.state();
+                if copy.running.is_some() && copy.generation == hello.version.generation {
+                    wire::send(&mut stream, &Reply::Open { has_leader: false }).await?;
+                    return self
+                        .while_listed(host, true, node.copy.tunnel.carry(stream, remote))
+                        .await;
+                }
+                Reply::NoVote
+            }
+            _ if host.leaving => {
+                Reply::Refused(Problem::new(format!("{} is being removed", host.name)))
+            }
+            Request::Store { loopback } => return self.serve_client(stream, host, loopback).await,
+            Request::Command(Command::Remove { name: None }) => {
+                let name = Some(host.name.clone());
+                self.execute(Command::Remove { name }).await
+            }
+            Request::Command(command) if is_member => self.execute(command).await,
+            Request::Unknown(_) => Reply::Refused(Problem::new(format!(
+                "muster {PROGRAM} does not know this request"
+            ))),
+            _ => Reply::Refused(
+                Problem::new(format!("{} is a worker", host.name)).hint("run this on a member"),
+            ),
+        };
+        wire::send(&mut stream, &reply).await
+    }
+
+    async fn execute(&self, command: Command) -> Reply {
+        match self.node.copy.voter().await {
+            Some(store) => commands::execute(&self.node, &store.handle, command)
+                .await
+                .map_or_else(Reply::Refused, Reply::Done),
+            None => Reply::NoVote,
+        }
+    }
+
+    async fn serve_client(
+        &self,
+        mut stream: Stream,
+        host: &Host,
+        loopback: bool,
+    ) -> io::Result<()> {
+        let Some(store) = self.node.copy.voter().await else {
+            return wire::send(&mut stream, &Reply::NoVote).await;
+        };
+        let has_leader = store.handle.counters().leader.get() != 0;
+        wire::send(&mut stream, &Reply::Open { has_leader }).await?;
+        let serve = async {
+            match host.role {
+                Role::Member => store.entrance.serve(stream, loopback).await,
+                // GUARD: serve a worker here, under its restrictions.
+                Role::Worker => {}
+            }
+            Ok(())
+        };
+        self.while_listed(host, false, serve).await
+    }
+
+    /// Runs `serve` until the host is removed, or begins to leave unless that is allowed.
+    async fn while_listed(
+        &self,
+        host: &Host,
+        may_leave: bool,
+        serve: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<()> {
+        let mut hosts = self.node.hosts.subscribe();
+        let is_listed =
+            |one: &Host| one.id == host.id && one.role == host.role && (may_leave || !one.leaving);
+        tokio::select! {
+            // Cancelling it closes the connection, which is the purpose.
+            served = serve => served,
+            // Safe to cancel: it only observes.
+            _ = hosts.wait_for(|hosts| !hosts.iter().any(is_listed)) => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_callers_connections_leave_room_for_the_others() {
+        let open = Connections::default();
+        let enter = |caller: &str| open.enter(caller.to_owned(), CONNECTIONS_MAX + 1);
+        let many: Vec<_> = std::iter::from_fn(|| enter("a")).collect();
+        assert_eq!(many.len(), CONNECTIONS_MAX);
+        let other = enter("b");
+        assert!(other.is_some() && enter("c").is_none());
+        drop((many, other));
+        assert!(lock(&open.0).is_empty());
+    }
+}

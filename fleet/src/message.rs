@@ -1,0 +1,225 @@
+//! What hosts say to each other. A connection opens with a [`Hello`] and a [`Reply`]. After that it ends, or carries the
+//! store's own protocol. Within one [`PROTOCOL`], fields are only ever added, so that hosts can be upgraded one by one.
+
+use std::net::SocketAddr;
+
+use agent::Failure;
+use catalog::fleet::{Limits, Settings};
+use serde::{Deserialize, Serialize};
+
+use crate::admission::{Application, Invitation};
+use crate::table::{Table, Version};
+
+pub(crate) const PROTOCOL: u32 = 1;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) protocol: u32,
+    pub(crate) fleet: String,
+    /// Of the sender's table.
+    pub(crate) version: Version,
+    /// Where the sender listens now.
+    pub(crate) socket: SocketAddr,
+    pub(crate) request: Request,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    /// Without `commit`, it is only checked.
+    Join {
+        application: Application,
+        commit: bool,
+    },
+    Ping {
+        /// The sender's, unless the receiver is known to have it.
+        table: Option<Table>,
+        /// Only from the leader.
+        order: Option<Order>,
+    },
+    /// For a client of the store. `loopback` says that it connected to a loopback address of the sender.
+    Store {
+        loopback: bool,
+    },
+    /// For the sender's member of the store.
+    Peer,
+    Command(Command),
+    #[serde(untagged)]
+    Unknown(serde_json::Value),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Reply {
+    Refused(Problem),
+    /// The sender is not in the receiver's table, which has this version.
+    Stranger(Version),
+    /// The receiver does not vote, so it serves no clients.
+    NoVote,
+    /// The store's protocol follows.
+    Open {
+        has_leader: bool,
+    },
+    /// The table is included if it is later than the sender's.
+    Pong {
+        report: Report,
+        table: Option<Table>,
+    },
+    /// The join would succeed. The joining host must be able to reach these ports of these hosts.
+    Checked {
+        ports: Vec<(String, SocketAddr)>,
+        sealing_key_id: String,
+    },
+    /// Only a member gets the sealing key.
+    Joined {
+        table: Table,
+        sealing_key: Option<String>,
+    },
+    Done(Outcome),
+}
+
+/// The store's members, as the leader has read them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    pub(crate) generation: u64,
+    pub(crate) members: Vec<Listed>,
+    /// The id of the receiver's copy, if that member has been removed.
+    pub(crate) gone: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Listed {
+    pub(crate) id: u64,
+    pub(crate) host: String,
+    pub(crate) learner: bool,
+    pub(crate) started: bool,
+}
+
+/// A host's answer to a ping.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    /// Of its table.
+    pub(crate) version: Version,
+    pub(crate) program: String,
+    pub(crate) parts: Vec<String>,
+    pub(crate) hop_port: Option<u16>,
+    /// The member id in its store's folder.
+    pub(crate) copy: Option<u64>,
+    /// The id of a member that its store has given up. It never starts that one again.
+    pub(crate) dismissed: Option<u64>,
+    /// Its store's applied index; `None` unless it runs.
+    pub(crate) applied: Option<u64>,
+    /// It votes and knows a leader.
+    pub(crate) has_leader: bool,
+    pub(crate) problem: Option<String>,
+}
+
+/// What an operator asks of the fleet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    Invite(Invite),
+    Invitations,
+    Revoke {
+        id: String,
+    },
+    /// `None` is the host that is asked.
+    Remove {
+        name: Option<String>,
+    },
+    /// Changes what is given, and returns the settings.
+    Voters {
+        count: Option<usize>,
+        replace_after_seconds: Option<u64>,
+    },
+    /// Without `confirmed`, it only says what would be lost.
+    Recover {
+        confirmed: bool,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Invite {
+    pub worker: bool,
+    pub limits: Limits,
+    pub replace: Option<String>,
+    pub lifetime_ms: u64,
+    pub uses_max: Option<u32>,
+    /// For the first invitation, which founds the fleet.
+    pub address: Option<crate::address::Given>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    Invited {
+        token: String,
+        invitation: Invitation,
+        /// The name and address of the host that made the token.
+        host: (String, SocketAddr),
+        has_proxy: bool,
+    },
+    Invitations(Vec<Invitation>),
+    Revoked,
+    /// `open_invitations` could let the host join again.
+    Removed {
+        name: String,
+        open_invitations: usize,
+    },
+    Voters(Settings),
+    /// The names of the members that do not answer, and the revision of this host's copy.
+    Recovery {
+        silent: Vec<String>,
+        revision: u64,
+    },
+}
+
+/// A [`Failure`] between processes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    pub message: String,
+    pub hint: Option<String>,
+    /// Asking again, or another member, may succeed, and the request may have taken effect.
+    #[serde(default)]
+    pub is_temporary: bool,
+}
+
+impl Problem {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            hint: None,
+            is_temporary: false,
+        }
+    }
+
+    pub(crate) fn temporary(message: impl Into<String>) -> Self {
+        Self {
+            is_temporary: true,
+            ..Self::new(message)
+        }
+    }
+
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
+        Self {
+            hint: Some(hint.into()),
+            ..self
+        }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        Self {
+            hint: failure.hint,
+            ..Self::new(failure.message)
+        }
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        Self::new(problem.message).maybe_hint(problem.hint)
+    }
+}

@@ -1,0 +1,328 @@
+//! What a host of a fleet knows while it runs, and its calls to the other hosts. All tasks share it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use catalog::fleet::{Host, Role};
+use certs::SealingKey;
+use rand::seq::SliceRandom as _;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use transport::Stream;
+
+use crate::address::Given;
+use crate::admission::is_reachable;
+use crate::copy::LocalCopy;
+use crate::folder::{Folder, SEALING_KEY, State};
+use crate::identity::Identity;
+use crate::message::{Hello, Order, PROTOCOL, Problem, Reply, Report, Request};
+use crate::table::{Table, Version};
+use crate::token::{Contact, Token};
+use crate::wire;
+
+pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
+
+/// For a reply that needs no work of the store.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// For one that does: its request timeout, and the checks of a join.
+pub(crate) const SLOW_REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub folder: Folder,
+    /// As for a single host.
+    pub store: store_server::config::Config,
+    /// The name with which it would found or join a fleet.
+    pub name: String,
+    pub address: Option<Given>,
+    /// The token of `--join`.
+    pub token: Option<Token>,
+    /// See [`catalog::fleet::HostStatus::parts`].
+    pub parts: Vec<String>,
+    /// The file of `--sealing-key`.
+    pub sealing_key: Option<PathBuf>,
+}
+
+impl Config {
+    pub(crate) fn hop_port(&self, socket: SocketAddr) -> Option<u16> {
+        let has_proxy = self.parts.iter().any(|part| part == "proxy");
+        socket.port().checked_add(1).filter(|_| has_proxy)
+    }
+
+    pub(crate) fn sealing_file(&self) -> PathBuf {
+        self.sealing_key
+            .clone()
+            .unwrap_or_else(|| self.folder.path(SEALING_KEY))
+    }
+
+    pub(crate) fn sealing_key(&self) -> Result<SealingKey, Problem> {
+        SealingKey::read(&self.sealing_file())
+            .map_err(|error| Problem::new(agent::chain(&error)).hint(error.hint()))
+    }
+}
+
+pub(crate) struct Node {
+    pub(crate) config: Arc<Config>,
+    pub(crate) identity: Identity,
+    pub(crate) copy: Arc<LocalCopy>,
+    state: Mutex<State>,
+    /// The hosts of the table. Also signals a new generation.
+    pub(crate) hosts: watch::Sender<Arc<Vec<Host>>>,
+    /// Addresses that hosts have announced and the table does not have yet, by host id.
+    moved: Mutex<BTreeMap<String, SocketAddr>>,
+    /// The last order, and when it came.
+    pub(crate) order: watch::Sender<Option<(Order, Instant)>>,
+    /// Starts the leader's next round early.
+    pub(crate) wake_leader: Notify,
+    /// Why this host has no contact with a leader, or why it cannot lead.
+    pub(crate) problem: Mutex<Option<Problem>>,
+    /// Cancelled when the host learns that it has been removed.
+    pub(crate) removed: CancellationToken,
+}
+
+impl Node {
+    pub(crate) fn new(
+        config: Arc<Config>,
+        identity: Identity,
+        copy: Arc<LocalCopy>,
+        state: State,
+        removed: CancellationToken,
+    ) -> Self {
+        Self {
+            config,
+            identity,
+            copy,
+            hosts: watch::Sender::new(Arc::new(state.table.hosts.clone())),
+            state: Mutex::new(state),
+            moved: Mutex::default(),
+            order: watch::Sender::default(),
+            wake_leader: Notify::new(),
+            problem: Mutex::default(),
+            removed,
+        }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// Changes the state on disk, and then in memory.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut State)) -> Result<(), Problem> {
+        let mut state = self.state();
+        let mut changed = state.clone();
+        change(&mut changed);
+        self.config.folder.save(&changed)?;
+        *state = changed;
+        Ok(())
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.state().table.version
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        self.state().role == Role::Member
+    }
+
+    pub(crate) fn host(&self, id: &str) -> Option<Host> {
+        self.state().table.by_id(id).cloned()
+    }
+
+    /// Takes a table from a member or from this host's store, if it is later than the known one.
+    pub(crate) fn adopt(&self, table: Table) {
+        let mut state = self.state();
+        if table.version <= state.table.version {
+            return;
+        }
+        if table.by_id(&self.identity.id).is_none() {
+            return self.removed.cancel();
+        }
+        let has_changed = table.hosts != state.table.hosts
+            || table.version.generation != state.table.version.generation;
+        state.table = table;
+        if has_changed {
+            // A removal must take effect even if the disk is full.
+            if let Err(failure) = self.config.folder.save(&state) {
+                tracing::warn!("failed to {}", failure.message);
+            }
+            self.hosts.send_replace(Arc::new(state.table.hosts.clone()));
+            self.wake_leader.notify_one();
+        }
+    }
+
+    /// Notes where a host says that it listens. A call checks its key there.
+    pub(crate) fn note_address(&self, host: &Host, socket: SocketAddr) {
+        let own = self.state().socket.ip();
+        let mut moved = lock(&self.moved);
+        if socket == host.socket() || !is_reachable(socket.ip(), own) {
+            moved.remove(&host.id);
+        } else if moved.insert(host.id.clone(), socket) != Some(socket) {
+            self.wake_leader.notify_one();
+        }
+    }
+
+    pub(crate) fn receive_order(&self, order: Order) {
+        if order.generation == self.version().generation {
+            self.order.send_replace(Some((order, Instant::now())));
+        }
+    }
+
+    /// The other members: the voters of the last order first, and otherwise in random order, which spreads the load.
+    pub(crate) fn members(&self) -> Vec<Host> {
+        let mut members: Vec<Host> = self.state().table.members().cloned().collect();
+        members.retain(|host| host.id != self.identity.id);
+        members.shuffle(&mut rand::rng());
+        if let Some((order, _)) = &*self.order.borrow() {
+            members.sort_by_key(|host| {
+                !order
+                    .members
+                    .iter()
+                    .any(|one| one.host == host.id && !one.learner)
+            });
+        }
+        members
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        let copy = self.copy.state();
+        let counters = copy
+            .running
+            .as_ref()
+            .map(|running| running.handle.counters());
+        let socket = self.state().socket;
+        Report {
+            version: self.version(),
+            program: PROGRAM.to_owned(),
+            parts: self.config.parts.clone(),
+            hop_port: self.config.hop_port(socket),
+            copy: copy.id,
+            dismissed: copy.dismissed,
+            applied: counters.map(|counters| counters.proposals_applied.get()),
+            has_leader: counters
+                .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
+            problem: copy.problem.as_ref().map(|problem| problem.message.clone()),
+        }
+    }
+
+    /// Calls a host of the table, at its announced address first. Also returns the address that answered.
+    pub(crate) async fn call(
+        &self,
+        host: &Host,
+        request: Request,
+    ) -> io::Result<(Reply, Stream, SocketAddr)> {
+        let moved = lock(&self.moved).get(&host.id).copied();
+        let connect = async |socket| {
+            Ok::<_, io::Error>((
+                wire::connect(&self.identity, &host.id, socket).await?,
+                socket,
+            ))
+        };
+        let (mut stream, socket) = match moved.filter(|socket| *socket != host.socket()) {
+            Some(socket) => match connect(socket).await {
+                Ok(connected) => connected,
+                Err(error) => connect(host.socket()).await.map_err(|_| error)?,
+            },
+            None => connect(host.socket()).await?,
+        };
+        let reply = self.exchange(&mut stream, host.role, request).await?;
+        Ok((reply, stream, socket))
+    }
+
+    async fn exchange(
+        &self,
+        stream: &mut Stream,
+        role: Role,
+        request: Request,
+    ) -> io::Result<Reply> {
+        let limit = match request {
+            Request::Command(_) => SLOW_REPLY_TIMEOUT,
+            _ => REPLY_TIMEOUT,
+        };
+        let hello = {
+            let state = self.state();
+            Hello {
+                protocol: PROTOCOL,
+                fleet: state.fleet.clone(),
+                version: state.table.version,
+                socket: state.socket,
+                request,
+            }
+        };
+        let bytes_max = match role {
+            Role::Member => wire::MEMBER_BYTES_MAX,
+            Role::Worker => wire::OTHER_BYTES_MAX,
+        };
+        let exchange = async {
+            wire::send(stream, &hello).await?;
+            wire::receive(stream, bytes_max).await
+        };
+        let mut reply = timeout(limit, exchange).await??;
+        match &mut reply {
+            _ if role == Role::Worker => {}
+            Reply::Stranger(version) if *version > self.version() => self.removed.cancel(),
+            Reply::Pong { table, .. } => {
+                table.take().into_iter().for_each(|table| self.adopt(table))
+            }
+            _ => {}
+        }
+        Ok(reply)
+    }
+
+    /// Asks a host for its report, and leaves both with the later table. Returns the address that answered.
+    pub(crate) async fn ping(
+        &self,
+        host: &Host,
+        order: Option<Order>,
+    ) -> Result<(Report, SocketAddr), String> {
+        let mut table = None;
+        loop {
+            let has_table = table.is_some();
+            let request = Request::Ping {
+                table,
+                order: order.clone(),
+            };
+            let (reply, _, socket) = self
+                .call(host, request)
+                .await
+                .map_err(|error| error.to_string())?;
+            match reply {
+                Reply::Pong { report, .. }
+                    if !has_table && report.version < self.version() && self.is_member() =>
+                {
+                    table = Some(self.state().table.clone());
+                }
+                Reply::Pong { report, .. } => return Ok((report, socket)),
+                Reply::Refused(problem) => return Err(problem.message),
+                _ => return Err("it does not know this host yet".to_owned()),
+            }
+        }
+    }
+
+    /// Gets the table from a member that a token names, when all members in this host's table are gone or have moved.
+    pub(crate) async fn ping_contact(&self, contact: &Contact) -> io::Result<()> {
+        let mut stream = wire::connect(&self.identity, &contact.id, contact.socket).await?;
+        let request = Request::Ping {
+            table: None,
+            order: None,
+        };
+        self.exchange(&mut stream, Role::Member, request)
+            .await
+            .map(drop)
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn now_ms() -> u64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,153 @@
+//! `muster recover`: one member continues alone, with its own copy or with a backup. That starts a new generation. The
+//! other members set their copies aside when they hear of it, and are added again; no host needs a new token.
+
+use std::path::Path;
+
+use agent::Failure;
+use catalog::fleet::{PREFIX, Role};
+use futures::future::join_all;
+use store_machine::request::RangeRequest;
+use store_server::replica::handle::Consistency;
+
+use crate::folder::{Folder, STORE};
+use crate::keys::{self, Stored};
+use crate::message::{Outcome, Problem};
+use crate::node::{Node, now_ms};
+use crate::table::{Table, Version, peer_url};
+use crate::voters::majority;
+
+const RESTORING: &str = "store.restoring";
+
+/// The time orders two recoveries that know nothing of each other.
+fn next_generation(version: Version) -> u64 {
+    now_ms().max(version.generation + 1)
+}
+
+pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Problem> {
+    let members = node.members();
+    let answers = join_all(members.iter().map(|host| node.ping(host, None))).await;
+    let reports = members
+        .iter()
+        .zip(&answers)
+        .filter_map(|(host, answer)| Some((host, &answer.as_ref().ok()?.0)));
+    let own = node.report();
+    let has_majority = || {
+        Problem::new("the store has a majority, so there is nothing to recover")
+            .hint("remove a lost host with `muster hosts remove NAME`")
+    };
+    if own.has_leader || reports.clone().any(|(_, report)| report.has_leader) {
+        return Err(has_majority());
+    }
+    let best = reports.clone().max_by_key(|(_, report)| report.applied);
+    if let Some((host, _)) = best.filter(|(_, report)| report.applied > own.applied) {
+        return Err(
+            Problem::new(format!("{} has a later copy of the store", host.name))
+                .hint(format!("run `muster recover` on {}", host.name)),
+        );
+    }
+    let Some(store) = node.copy.state().running.filter(|_| own.applied > Some(0)) else {
+        return Err(Problem::new("this host has no copy of the store, nor has any that answers")
+            .hint("start a member that has one, or restore a backup with `muster recover --from FILE`"));
+    };
+    let mut voters = store.handle.members(Consistency::Serializable).await?.body;
+    voters.retain(|member| !member.learner);
+    let is_present = |member: &&store_server::replica::handle::MemberInfo| {
+        let runs = |(host, report): (&catalog::fleet::Host, &crate::message::Report)| {
+            member.peer_urls == [peer_url(&host.id)]
+                && report.copy == Some(member.id)
+                && report.applied.is_some()
+        };
+        own.copy == Some(member.id) || reports.clone().any(runs)
+    };
+    if voters.iter().filter(is_present).count() >= majority(voters.len()) {
+        return Err(has_majority());
+    }
+    let silent = members
+        .iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_err());
+    let outcome = Outcome::Recovery {
+        silent: silent.map(|(host, _)| host.name.clone()).collect(),
+        revision: store.handle.counters().revision.get(),
+    };
+    if confirmed {
+        node.copy
+            .recover(node, next_generation(node.version()))
+            .await?;
+    }
+    Ok(outcome)
+}
+
+/// Replaces the store of a stopped member. `unpack` restores the backup into the folder that it is given, and `confirm`
+/// gets the names of the backup's hosts.
+pub fn restore(
+    folder: &Folder,
+    unpack: impl FnOnce(&Path) -> Result<(), Failure>,
+    confirm: impl FnOnce(&[String]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut state = folder
+        .state()?
+        .filter(|state| state.role == Role::Member)
+        .ok_or_else(|| {
+            Failure::new(format!(
+                "{} is not the data folder of a member",
+                folder.0.display()
+            ))
+            .hint("copy `fleet` and `sealing.key` from a member's backup into it")
+        })?;
+    if crate::control::is_running(folder) {
+        return Err(
+            Failure::new("muster up is running with this data folder").hint("stop it first")
+        );
+    }
+    let (id, path) = (folder.identity()?.id, folder.path(RESTORING));
+    let prepare = || {
+        unpack(&path)?;
+        let stored = read(&path)?;
+        if stored
+            .hosts
+            .iter()
+            .all(|host| host.id != id || host.leaving)
+        {
+            return Err(Failure::new(format!(
+                "the backup does not list this host, {}",
+                state.name
+            ))
+            .hint("restore it on a member that was in the fleet at that time"));
+        }
+        confirm(
+            &stored
+                .hosts
+                .iter()
+                .map(|host| host.name.clone())
+                .collect::<Vec<_>>(),
+        )?;
+        Ok(stored)
+    };
+    // A leftover makes `unpack` fail with the reason.
+    let _ = std::fs::remove_dir_all(&path);
+    let stored = prepare().inspect_err(|_| drop(std::fs::remove_dir_all(&path)))?;
+    // The old store goes first, so that it never runs under the new generation.
+    folder.set_aside(STORE)?;
+    let generation = next_generation(state.table.version);
+    state.store_generation = generation;
+    state.table = Table {
+        version: Version {
+            generation,
+            revision: stored.revision,
+        },
+        hosts: stored.hosts,
+    };
+    folder.save(&state)?;
+    std::fs::rename(&path, folder.path(STORE))
+        .map_err(|error| Failure::during("move the restored store into place", &error))
+}
+
+fn read(path: &Path) -> Result<Stored, Failure> {
+    let read = store_server::replica::store::read(path, None)
+        .map_err(|error| Failure::from_error(&error))?;
+    let (_, machine) = read.ok_or_else(|| Failure::new("the backup holds no store"))?;
+    let pairs = machine.range(&RangeRequest::latest(keys::prefix(PREFIX)));
+    let pairs = pairs.map_err(|refusal| Failure::during("read the backup", &refusal))?;
+    Ok(Stored::parse(machine.revision().0, &pairs.kvs)?)
+}

@@ -1,0 +1,140 @@
+//! The store's client port on a host of a fleet. A voter serves its clients itself. Any other host passes each connection
+//! to a voter, so agents, commands and the page need neither addresses nor certificates.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use store_server::config::address::Address;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use transport::{Bound, Listener, Remote, Reuse, Socket, Stream};
+
+use crate::message::{Problem, Reply, Request};
+use crate::node::Node;
+
+/// After a failed accept, which is nearly always "too many open files".
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Before a port that could not be taken over from the store is tried again.
+const BIND_PAUSE: Duration = Duration::from_secs(1);
+/// How long a member has to answer before the next one is asked too.
+const HEAD_START: Duration = Duration::from_millis(150);
+/// How long a client waits for a voter with a leader if there is something else to serve it. Commands wait 2 s.
+const FALLBACK_AFTER: Duration = Duration::from_millis(900);
+/// How long a client stays with a copy that has no vote. That is enough for a command, and agents try again.
+const COPY_TIME: Duration = Duration::from_secs(5);
+const BUFFER_BYTES: usize = 32 << 10;
+
+pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
+    let bind = |address: &Address| {
+        let bound = match (address.file(), address.bind_ip()) {
+            (Some(path), _) => Bound::unix(path),
+            (None, Some(ip)) => Bound::tcp((ip, address.port).into(), Reuse::default()),
+            (None, None) => Err(io::ErrorKind::AddrNotAvailable.into()),
+        };
+        bound.and_then(Bound::listen).map_err(|error| {
+            Problem::new(format!("listen on {address}: {error}"))
+                .hint("stop the other program, or choose another port with --listen-client-urls")
+        })
+    };
+    addresses.iter().map(bind).collect()
+}
+
+/// Without `listeners`, waits until the store gives up the ports.
+pub(crate) async fn run(node: Arc<Node>, mut listeners: Vec<Listener>) {
+    while listeners.is_empty() {
+        drop(
+            node.copy
+                .state
+                .subscribe()
+                .wait_for(|copy| !copy.has_ports)
+                .await,
+        );
+        match bind(&node.config.store.listen_client) {
+            Ok(bound) => listeners = bound,
+            Err(problem) => {
+                node.copy
+                    .state
+                    .send_modify(|copy| copy.problem = Some(problem));
+                sleep(BIND_PAUSE).await;
+            }
+        }
+    }
+    let ports = listeners
+        .iter()
+        .map(|listener| accept(listener, |socket, _| serve(Arc::clone(&node), socket)));
+    futures::future::join_all(ports).await;
+}
+
+/// Serves each connection in a task. Dropping the future ends them.
+pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
+    listener: &Listener,
+    serve: impl Fn(Socket, Remote) -> F,
+) {
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            // Safe to cancel: a pending connection stays in the backlog.
+            accepted = listener.accept() => match accepted {
+                Ok((socket, remote)) => drop(connections.spawn(serve(socket, remote))),
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            },
+            // Safe to cancel: a task stays in the set until it is returned.
+            Some(_) = connections.join_next() => {}
+        }
+    }
+}
+
+async fn serve(node: Arc<Node>, mut socket: Socket) {
+    let loopback = matches!(&socket, Socket::Tcp(socket)
+        if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
+    // Without it, replies are only later.
+    let _ = socket.set_nodelay();
+    if let Some(store) = node.copy.voter().await {
+        return store.entrance.serve(socket.into(), loopback).await;
+    }
+    if let Some(mut voter) = Box::pin(find_voter(&node, loopback)).await {
+        // The client notices a broken connection, and connects again.
+        let _ = pipe(&mut socket, &mut voter).await;
+    } else if let Some(copy) = node.copy.state().running {
+        let _ = timeout(COPY_TIME, copy.entrance.serve(socket.into(), loopback)).await;
+    }
+}
+
+/// Prefers a voter that has a leader. One without still answers serializable reads.
+async fn find_voter(node: &Node, loopback: bool) -> Option<Stream> {
+    let mut members = node.members().into_iter();
+    let mut calls = FuturesUnordered::new();
+    let mut leaderless = None;
+    let mut patience = pin!(sleep(FALLBACK_AFTER));
+    loop {
+        if let Some(host) = members.next() {
+            calls.push(async move { node.call(&host, Request::Store { loopback }).await });
+        }
+        let has_fallback = leaderless.is_some() || node.copy.state.borrow().running.is_some();
+        tokio::select! {
+            // All arms are safe to cancel: a call stays in the set until it is returned.
+            call = calls.next() => match call {
+                Some(Ok((Reply::Open { has_leader: true }, stream, _))) => return Some(stream),
+                Some(Ok((Reply::Open { .. }, stream, _))) => leaderless = Some(stream),
+                Some(_) => {}
+                None => return leaderless,
+            },
+            () = sleep(HEAD_START), if members.len() > 0 => {}
+            () = &mut patience, if has_fallback => return leaderless,
+        }
+    }
+}
+
+pub(crate) async fn pipe(
+    one: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    other: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> io::Result<()> {
+    tokio::io::copy_bidirectional_with_sizes(one, other, BUFFER_BYTES, BUFFER_BYTES)
+        .await
+        .map(drop)
+}

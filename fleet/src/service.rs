@@ -1,0 +1,382 @@
+//! The part of `muster up` that runs the store and, in a fleet, the tasks around it. The first invitation founds the
+//! fleet while everything keeps running.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote};
+use catalog::timestamp::format_millis;
+use store_machine::command::{Command as StoreCommand, MemberChange};
+use store_server::process::fatal::Exit;
+use store_server::replica::handle::{Consistency, Handle};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use transport::Listener;
+
+use crate::address::{self, Given};
+use crate::admission::{Refusal, is_name};
+use crate::control::{self, Control};
+use crate::copy::LocalCopy;
+use crate::folder::{FORMAT, State};
+use crate::identity::Identity;
+use crate::keys::{self, Stored};
+use crate::message::{Command, Outcome, Problem};
+use crate::node::{Config, Node, lock, now_ms};
+use crate::table::{Table, Version, peer_url};
+use crate::token::FLEET_ID_BYTES;
+use crate::{commands, contact, copy, leader, listener, recovery, relay, wire};
+
+/// How long a removal is awaited. Handing over a vote takes about five seconds.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_PAUSE: Duration = Duration::from_millis(200);
+/// For the reply to a command that is under way at the stop, such as `hosts leave`.
+const REPLY_GRACE: Duration = Duration::from_secs(1);
+
+pub struct Fleet {
+    service: Arc<Service>,
+    /// Requests of the operator.
+    requests: TaskTracker,
+    addresses: Vec<SocketAddr>,
+}
+
+/// A host's place in its fleet, for display.
+#[derive(Debug)]
+pub struct Status {
+    pub name: String,
+    pub role: Role,
+    pub socket: SocketAddr,
+    pub hosts: usize,
+    pub vote: Vote,
+    pub problems: Vec<Failure>,
+}
+
+struct Service {
+    config: Arc<Config>,
+    copy: Arc<LocalCopy>,
+    node: OnceLock<Arc<Node>>,
+    /// The name that the registrator uses, once it is known.
+    registered: OnceLock<watch::Receiver<Option<String>>>,
+    founding: tokio::sync::Mutex<()>,
+    tasks: Mutex<JoinSet<()>>,
+    removed: CancellationToken,
+}
+
+impl Fleet {
+    /// `state` is the result of [`crate::enter`]. Outside a fleet, it returns once the store serves.
+    pub async fn start(config: Config, state: Option<State>) -> Result<Self, Failure> {
+        let listen = config.store.listen_client.iter();
+        let addresses = listen
+            .filter_map(|url| Some((url.bind_ip()?, url.port).into()))
+            .collect();
+        let mut fleet = Self {
+            addresses,
+            service: Arc::new(Service {
+                config: Arc::new(config),
+                copy: Arc::new(LocalCopy::new()),
+                node: OnceLock::new(),
+                registered: OnceLock::new(),
+                founding: tokio::sync::Mutex::default(),
+                tasks: Mutex::default(),
+                removed: CancellationToken::new(),
+            }),
+            requests: TaskTracker::new(),
+        };
+        let service = &fleet.service;
+        let started = match state {
+            Some(state) => service.resume(state).await,
+            None => service
+                .copy
+                .start_alone(&service.config)
+                .await
+                .map(|bound| fleet.addresses = bound),
+        };
+        if let Err(problem) = started {
+            fleet.stop().await?;
+            return Err(problem.into());
+        }
+        match Control::bind(&service.config.folder) {
+            Ok(control) => drop(
+                lock(&service.tasks)
+                    .spawn(Arc::clone(service).serve(control, fleet.requests.clone())),
+            ),
+            Err(error) => tracing::warn!(%error, "failed to create the socket for `muster invite`"),
+        }
+        Ok(fleet)
+    }
+
+    /// A fleet that is founded here takes this name for the host.
+    pub fn follow_name(&self, registered: watch::Receiver<Option<String>>) {
+        self.service.registered.get_or_init(|| registered);
+    }
+
+    /// Where this host's clients reach the store. Excludes Unix sockets.
+    #[must_use]
+    pub fn client_addrs(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// This host's member of the store, if it runs one.
+    #[must_use]
+    pub fn store(&self) -> Option<Handle> {
+        Some(self.service.copy.state().running?.handle)
+    }
+
+    /// `None` outside a fleet.
+    #[must_use]
+    pub fn status(&self) -> Option<Status> {
+        let node = self.service.node.get()?;
+        let vote = match self.store() {
+            Some(_) if leader::leading(node).is_some() => Vote::Leader,
+            Some(store) if store.is_learner() || store.counters().proposals_applied.get() == 0 => {
+                Vote::Copy
+            }
+            Some(_) => Vote::Voter,
+            None => Vote::None,
+        };
+        let problem = lock(&node.problem).clone();
+        let problems = problem
+            .into_iter()
+            .chain(node.copy.state().problem)
+            .map(Failure::from)
+            .collect();
+        let state = node.state();
+        Some(Status {
+            name: state.name.clone(),
+            role: state.role,
+            socket: state.socket,
+            hosts: state.table.hosts.len(),
+            vote,
+            problems,
+        })
+    }
+
+    /// Completes when the host has been removed from its fleet.
+    pub fn removed(&self) -> impl Future<Output = ()> + use<> {
+        self.service.removed.clone().cancelled_owned()
+    }
+
+    /// A leader hands over first. A removed host gives up the fleet's data, and fails with the status of a removed member.
+    pub async fn stop(self) -> Result<(), Failure> {
+        let service = &self.service;
+        self.requests.close();
+        let _ = timeout(REPLY_GRACE, self.requests.wait()).await;
+        service.copy.close().await;
+        let mut tasks = std::mem::take(&mut *lock(&service.tasks));
+        tasks.shutdown().await;
+        if !service.removed.is_cancelled() {
+            return Ok(());
+        }
+        let aside = service.config.folder.leave()?;
+        Err(Failure::new(format!("this host was removed from its fleet; its keys and data are now in {}", aside.display()))
+            .hint("delete that folder; the next start is that of a single host, or joins with a new token")
+            .with_status(Exit::Removed as u8))
+    }
+}
+
+impl Service {
+    async fn resume(&self, mut state: State) -> Result<(), Problem> {
+        let folder = &self.config.folder;
+        if control::is_running(folder) {
+            let text = format!(
+                "another muster up runs with the data folder {}",
+                folder.0.display()
+            );
+            return Err(Problem::new(text).hint("stop it, or use another --data-dir"));
+        }
+        if let Some(given) = self
+            .config
+            .address
+            .filter(|given| given.socket() != state.socket)
+        {
+            (state.socket, state.is_own_address) =
+                (given.socket(), address::is_own(given.ip) == Some(true));
+            folder.save(&state)?;
+        }
+        let (listener, clients) = (
+            wire::listen(state.socket)?,
+            relay::bind(&self.config.store.listen_client)?,
+        );
+        let node = self.node(folder.identity()?, state);
+        self.copy.resume(&node).await?;
+        self.run(&node, listener, clients);
+        Ok(())
+    }
+
+    fn node(&self, identity: Identity, state: State) -> Arc<Node> {
+        let (config, copy) = (Arc::clone(&self.config), Arc::clone(&self.copy));
+        let node = self.node.get_or_init(|| {
+            Arc::new(Node::new(
+                config,
+                identity,
+                copy,
+                state,
+                self.removed.clone(),
+            ))
+        });
+        self.copy.tunnel.attach(node);
+        Arc::clone(node)
+    }
+
+    fn run(&self, node: &Arc<Node>, listener: Listener, clients: Vec<Listener>) {
+        let mut tasks = lock(&self.tasks);
+        tasks.spawn(listener::run(Arc::clone(node), listener));
+        tasks.spawn(relay::run(Arc::clone(node), clients));
+        tasks.spawn(contact::run(Arc::clone(node)));
+        if node.is_member() {
+            tasks.spawn(copy::follow_orders(Arc::clone(node)));
+            tasks.spawn(copy::follow_table(Arc::clone(node)));
+            tasks.spawn(leader::run(Arc::clone(node)));
+        }
+    }
+
+    async fn serve(self: Arc<Self>, control: Control, requests: TaskTracker) {
+        loop {
+            match control.accept().await {
+                Ok(stream) => drop(requests.spawn(Arc::clone(&self).reply(stream))),
+                Err(_) => sleep(POLL_PAUSE).await,
+            }
+        }
+    }
+
+    async fn reply(self: Arc<Self>, mut stream: UnixStream) {
+        if let Ok(command) = wire::receive(&mut stream, wire::OTHER_BYTES_MAX).await {
+            let outcome = Box::pin(self.execute(command)).await;
+            // The command may have been interrupted.
+            let _ = wire::send(&mut stream, &outcome).await;
+        }
+    }
+
+    async fn execute(&self, command: Command) -> Result<Outcome, Problem> {
+        let node = match (&command, self.node.get()) {
+            (Command::Invite(invite), _) if invite.replace.is_none() => {
+                self.found(invite.address).await?
+            }
+            (_, Some(node)) => Arc::clone(node),
+            (Command::Invitations, None) => return Ok(Outcome::Invitations(Vec::new())),
+            (_, None) => {
+                return Err(
+                    Problem::new("this host is not in a fleet").hint("`muster invite` starts one")
+                );
+            }
+        };
+        if let Command::Recover { confirmed } = command {
+            return recovery::recover(&node, confirmed).await;
+        }
+        let outcome = commands::submit(&node, command).await?;
+        if let Outcome::Removed { name, .. } = &outcome {
+            await_removal(&node, name).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Founds the fleet, unless the host is in one. Until the state is saved, a restart is that of a single host.
+    async fn found(&self, given: Option<Given>) -> Result<Arc<Node>, Problem> {
+        let _turn = self.founding.lock().await;
+        if let Some(node) = self.node.get() {
+            let socket = node.state().socket;
+            if given.is_some_and(|given| given.socket() != socket) {
+                return Err(
+                    Problem::new(format!("this host is in a fleet already, at {socket}"))
+                        .hint("to change the address, restart `muster up` with --fleet-address"),
+                );
+            }
+            return Ok(Arc::clone(node));
+        }
+        let socket = given.or(self.config.address).map(Given::socket);
+        let socket = socket
+            .or_else(|| Some((address::of_this_host()?, PORT_DEFAULT).into()))
+            .ok_or_else(|| {
+                Problem::new("this host's address is not clear, because it has no default route")
+                    .hint("give it with --fleet-address")
+            })?;
+        let registered = self.registered.get().and_then(|name| name.borrow().clone());
+        let name = registered.unwrap_or_else(|| self.config.name.clone());
+        if !is_name(&name) {
+            let refusal = Refusal::BadName(name);
+            return Err(Problem::new(refusal.to_string()).hint(refusal.hint()));
+        }
+        self.config.sealing_key()?;
+        let listener = wire::listen(socket)?;
+        let hop_port = self.config.hop_port(socket);
+        if let Some(port) = hop_port {
+            // A taken port would make the proxy reject every later configuration.
+            wire::listen((socket.ip(), port).into())?;
+        }
+        let handle = self
+            .copy
+            .state()
+            .running
+            .ok_or_else(keys::no_majority)?
+            .handle;
+        let identity = self.config.folder.identity_or_new()?;
+        let host = Host {
+            version: VERSION,
+            id: identity.id.clone(),
+            name: name.clone(),
+            role: Role::Member,
+            address: socket.ip(),
+            port: socket.port(),
+            hop_port,
+            certificate: identity.certificate.clone(),
+            limits: Limits::default(),
+            leaving: false,
+            joined_at: format_millis(now_ms()),
+        };
+        let peer_urls = vec![peer_url(&host.id)];
+        handle
+            .propose(StoreCommand::Members(MemberChange::Update {
+                id: handle.member_id(),
+                peer_urls,
+            }))
+            .await?;
+        // The store may be a backup of another fleet.
+        keys::write(
+            &handle,
+            Vec::new(),
+            vec![keys::delete(keys::prefix(PREFIX))],
+        )
+        .await?;
+        keys::write(&handle, Vec::new(), vec![keys::put(host.key(), &host)]).await?;
+        let stored = Stored::read(&handle, Consistency::Linearizable).await?;
+        let state = State {
+            format: FORMAT,
+            fleet: commands::random_hex::<FLEET_ID_BYTES>()?,
+            name,
+            role: Role::Member,
+            socket,
+            is_own_address: address::is_own(socket.ip()) == Some(true),
+            invitation: None,
+            store_generation: 0,
+            table: Table {
+                version: Version {
+                    generation: 0,
+                    revision: stored.revision,
+                },
+                hosts: stored.hosts,
+            },
+        };
+        self.config.folder.save(&state)?;
+        let node = self.node(identity, state);
+        self.run(&node, listener, Vec::new());
+        Ok(node)
+    }
+}
+
+async fn await_removal(node: &Node, name: &str) -> Result<(), Problem> {
+    let poll = async {
+        while node.state().table.by_name(name).is_some() {
+            sleep(POLL_PAUSE).await;
+            contact::ping_members(node).await;
+        }
+    };
+    timeout(REMOVAL_TIMEOUT, node.removed.run_until_cancelled(poll)).await.map(drop).map_err(|_| {
+        Problem::new(format!("{name} is being removed, but still has its vote"))
+            .hint("the removal finishes when the other members have caught up; `muster hosts` shows them")
+    })
+}

@@ -1,0 +1,8 @@
+//! Fleets on loopback: each host is a `muster up` with its own address, data folder and client port.
+
+mod host;
+mod joining;
+mod recovery;
+mod voters;
+
+pub(crate) use self::host::{Host, fleet_of};

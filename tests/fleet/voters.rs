@@ -1,0 +1,156 @@
+//! The fleet looks after its voters while hosts die, leave, move and lose their disks.
+
+use std::fs;
+
+use end_to_end::process::Process;
+use end_to_end::wait;
+
+use super::host::free_address;
+use super::{Host, fleet_of};
+
+#[test]
+fn any_one_of_three_may_die_and_changes_still_apply() {
+    let mut hosts: [Host; 3] = fleet_of();
+    for dead in 0..3 {
+        hosts[dead].kill();
+        let key = format!("without {dead}");
+        hosts[(dead + 1) % 3].put(&key, "written");
+        hosts[dead].start();
+        assert_eq!(hosts[dead].get(&key), "written");
+    }
+}
+
+#[test]
+fn a_dead_voter_is_replaced_only_when_a_substitute_exists_and_may_return() {
+    let [mut h1, h2, _h3] = fleet_of();
+    h2.ask(&["hosts", "voters", "--replace-after=5s"]);
+    h1.kill();
+    h2.await_votes("h1=voter? h2=voter h3=voter");
+    let mut h4 = Host::new("h4");
+    h4.join(&h2.invite(&[]));
+    h2.await_votes("h1=none? h2=voter h3=voter h4=voter");
+    h4.put("key", "while h1 was away");
+    h1.start();
+    h2.await_votes("h1=copy h2=voter h3=voter h4=voter");
+    assert_eq!(h1.get("key"), "while h1 was away");
+}
+
+#[test]
+fn five_members_vote_on_request() {
+    let hosts: [Host; 5] = fleet_of();
+    hosts[4].ask(&["hosts", "voters", "5"]);
+    hosts[0].await_votes("h1=voter h2=voter h3=voter h4=voter h5=voter");
+}
+
+#[test]
+fn a_voter_that_lost_its_store_or_its_whole_disk_comes_back() {
+    let [h1, mut h2, mut h3] = fleet_of();
+    h1.put("key", "value");
+    h2.kill();
+    fs::remove_dir_all(h2.data().join("store")).unwrap();
+    h2.start();
+    wait::until("a new copy", wait::LONG, || {
+        fs::metadata(h2.data().join("store")).map_err(|error| error.to_string())
+    });
+    h1.await_votes("h1=voter h2=voter h3=voter");
+
+    let token = h1.invite(&["--replace", "h3"]);
+    let mut reinstalled = Host::new("h3");
+    assert!(reinstalled.refused(&token).contains("h3 still answers"));
+    h3.kill();
+    assert!(
+        reinstalled
+            .refused(&h1.invite(&[]))
+            .contains("muster invite --replace h3")
+    );
+    reinstalled.join(&token);
+    h1.await_votes("h1=voter h2=voter h3=voter");
+    assert_eq!(reinstalled.get("key"), "value");
+    h3.spawn(&[]);
+    h3.ends_as_removed();
+}
+
+#[test]
+fn hosts_leave_down_to_one_and_the_first_may_go_too() {
+    let [mut h1, mut h2, mut h3] = fleet_of();
+    h1.put("key", "value");
+    h3.kill();
+    let refusal = h1.try_ask(&["hosts", "remove", "h2"]).unwrap_err();
+    assert!(
+        refusal.contains("no majority: no answer from h3"),
+        "{refusal}"
+    );
+    assert!(h2.ask(&["hosts", "remove", "H3"]).starts_with("removed h3"));
+    assert!(h1.ask(&["hosts", "leave"]).starts_with("removed h1"));
+    h1.ends_as_removed();
+    h2.await_votes("h2=voter");
+    assert_eq!(h2.get("key"), "value");
+    assert!(
+        h2.try_ask(&["hosts", "leave"])
+            .unwrap_err()
+            .contains("the last member")
+    );
+    // A host that has left is a single host again, and can join with a new token.
+    h1.start();
+    assert_eq!(h1.get("key"), "");
+    h1.stop();
+    h1.join(&h2.invite(&[]));
+    h2.await_votes("h1=copy h2=voter");
+    h2.stop();
+}
+
+#[test]
+fn a_removed_hosts_connections_are_closed_and_its_token_is_not_used_again() {
+    let [h1] = fleet_of();
+    let (token, mut h2) = (h1.invite(&[]), Host::new("h2"));
+    h2.join(&token);
+    let mut watch = Process::spawn(
+        "watch",
+        &mut h2.command(&["ctl", "watch", "--prefix", "--rev=1", "key"]),
+    );
+    h1.put("key", "before");
+    watch.wait_line("before", wait::LONG);
+    h1.ask(&["hosts", "remove", "h2"]);
+    h1.put("key", "secret");
+    h2.ends_as_removed();
+    assert!(!watch.tail().contains("secret"), "{}", watch.tail());
+    assert!(
+        h2.refused(&token)
+            .contains("was removed from the fleet after it had used this token")
+    );
+    assert_eq!(h1.names(), ["h1"]);
+}
+
+#[test]
+fn voters_that_move_find_each_other_without_a_majority() {
+    let [h1, mut h2, mut h3] = fleet_of();
+    for host in [&mut h2, &mut h3] {
+        host.kill();
+        host.address = free_address();
+    }
+    h2.start();
+    h3.start();
+    h3.put("key", "value");
+    wait::until("the new addresses", wait::LONG, || {
+        let table = h1.entries("hosts")?;
+        let has_moved = [&h2, &h3]
+            .iter()
+            .all(|host| table[&host.name]["address"] == host.address.to_string());
+        has_moved.then_some(()).ok_or(format!("{table:?}"))
+    });
+}
+
+#[test]
+fn a_host_that_knows_no_member_any_more_returns_with_a_new_token() {
+    let [mut h1, mut h2] = fleet_of();
+    h2.stop();
+    let mut h3 = Host::new("h3");
+    h3.join(&h1.invite(&[]));
+    h1.await_votes("h1=voter h2=copy? h3=copy");
+    h1.put("key", "value");
+    h1.ask(&["hosts", "leave"]);
+    h1.ends_as_removed();
+    h2.join(&h3.invite(&[]));
+    h3.await_votes("h2=copy h3=voter");
+    assert_eq!(h2.get("key"), "value");
+}
