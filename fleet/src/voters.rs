@@ -149,7 +149,8 @@ impl View {
         let worst = self.learners().min_by_key(|member| self.health(member))?;
         let is_due = match self.health(worst) {
             Health::Lost | Health::Leaving => true,
-            Health::Dead => self.kept() > self.target(),
+            // A joining member needs answers from a majority of all started members, so a dead learner can block it.
+            Health::Dead => self.kept() > self.target() || self.has_substitute(),
             _ => self.kept() > self.target() + 1 && self.voters().count() <= self.target(),
         };
         is_due.then_some(Change::Remove { id: worst.id })

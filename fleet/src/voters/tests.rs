@@ -67,7 +67,8 @@ const TABLE: &str = "
     3 | voter, voter, voter, spare | add 4
     3 | voter, voter, voter, learner, spare | none
     3 | voter, voter, voter, learner, learner behind | remove 5
-    3 | voter, voter, voter, learner dead, spare | add 5
+    3 | voter, voter, voter, learner dead, spare | remove 4
+    3 | voter, voter, voter dead, learner dead, learner new | remove 4
     3 | voter, voter, voter, learner dead, learner | remove 4
     3 | voter, voter, voter silent, learner | none
     3 | voter, voter, voter dead | none
@@ -226,6 +227,10 @@ fn step(view: &mut View, change: &Change) {
 
 /// Members start and catch up, removed copies are discarded, hosts without a member leave, and silent hosts return or die.
 fn wait(view: &mut View, silent_return: bool) {
+    let started = || view.members.iter().filter(|member| member.started);
+    let running = started().filter(|member| view.is_current(member));
+    // The store's rule for a joining member.
+    let may_join = running.count() * 2 > started().count();
     for host in &mut view.hosts {
         let member = view.members.iter_mut().find(|it| it.host == host.id);
         let copy = match host.contact {
@@ -239,7 +244,7 @@ fn wait(view: &mut View, silent_return: bool) {
             }
         };
         host.contact = match member {
-            Some(member) if !member.started || copy == Some(member.id) => {
+            Some(member) if !member.started && may_join || copy == Some(member.id) => {
                 member.started = true;
                 answered(Some(member.id), true)
             }
