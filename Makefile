@@ -148,7 +148,7 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 .PHONY: bench-proxies
 bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load and the tools of `make peers`; writes docs/benchmarks.md
 	scripts/peers.sh
-	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https routes change certificate)
+	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https hop routes change certificate)
 	$(BENCH) --rounds 1 --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 
 .PHONY: instructions

@@ -3,10 +3,13 @@
 //!
 //! A reader leaves an address out only if both facts are certain: the record is of another host, and this host would
 //! deliver the address to itself. Overlay, macvlan and routed bridge networks never meet the second.
+//! Between the hosts of a fleet, the stricter [`is_direct`] applies.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
+
+use crate::fleet::{Host, Role};
 
 /// The host of a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +46,20 @@ pub fn local_network(address: IpAddr, bridges: &[IpNet]) -> Option<IpNet> {
     let mut all = loopback.iter().chain(bridges);
     all.find(|network| network.contains(&address))
         .map(IpNet::trunc)
+}
+
+/// Whether a reader may connect to `address` in a record of `host`, another host of its fleet. `is_containers` says that
+/// the record has a [`crate::record::Container::engine`]. `bridges` lists the reader's.
+pub fn is_direct<'a>(
+    host: &Host,
+    address: IpAddr,
+    is_containers: bool,
+    bridges: impl FnOnce() -> &'a [IpNet],
+) -> bool {
+    address == host.address
+        || (host.role == Role::Member
+            && !is_containers
+            && local_network(address, bridges()).is_none())
 }
 
 /// Whether an interface is a bridge that Docker or Podman made. `ports` lists its ports: any but a container's, such as

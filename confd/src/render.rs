@@ -3,6 +3,7 @@
 pub mod calls;
 pub mod engine;
 pub mod explain;
+pub(crate) mod fleet;
 pub mod glob;
 pub mod hash;
 pub mod left_out;

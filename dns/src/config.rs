@@ -48,6 +48,8 @@ pub struct Config {
     /// Where to serve the HTTP API.
     pub status_listen: Option<SocketAddr>,
     pub store: Options,
+    /// Whether it reads the table of a fleet's hosts, as under `muster up`.
+    pub follows_fleet: bool,
     /// Set if this process runs a registrator: its node's name, while it sees the engine and has registered its containers.
     pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
 }
@@ -120,6 +122,7 @@ impl Config {
                 .map_err(|_| invalid("status-listen", &text, expected))
         });
         Ok(Self {
+            follows_fleet: false,
             settings: Settings {
                 domains: domains(registry.domain.as_deref().unwrap_or(DOMAIN_DEFAULT))?,
                 prefix: registry

@@ -26,7 +26,7 @@ pub(crate) struct CopyFile {
     path: PathBuf,
     origin: Origin,
     /// The keys that are not saved yet: the registrations, and the others.
-    unsaved: Mutex<Option<[Snapshot; 3]>>,
+    unsaved: Mutex<Option<[Snapshot; 4]>>,
     /// Locked during a save.
     written: Mutex<Written>,
 }
@@ -87,7 +87,7 @@ impl CopyFile {
     }
 
     /// Sets the keys for the next save.
-    pub(crate) fn update(&self, snapshots: [Snapshot; 3]) {
+    pub(crate) fn update(&self, snapshots: [Snapshot; 4]) {
         *lock(&self.unsaved) = Some(snapshots);
     }
 
@@ -127,7 +127,7 @@ impl CopyFile {
         SAVE_INTERVAL + SAVE_INTERVAL_PER_KEY * u32::try_from(keys).unwrap_or(u32::MAX)
     }
 
-    fn write(&self, snapshots: &[Snapshot; 3], current_at: SystemTime) -> io::Result<()> {
+    fn write(&self, snapshots: &[Snapshot; 4], current_at: SystemTime) -> io::Result<()> {
         // The table ignores keys and values that are not text.
         let text = |bytes: &[u8]| str::from_utf8(bytes).ok().map(str::to_owned);
         let entries = snapshots.iter().flat_map(Snapshot::iter);

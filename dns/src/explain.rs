@@ -161,7 +161,7 @@ fn state(member: &Member, best: Option<u32>) -> String {
     let priority = member.instance.priority;
     match member.weight {
         0 if member.instance.v4.is_none() && member.instance.v6.is_none() => {
-            "left out: its address is in a local network of this host".to_owned()
+            "left out: its address is in a local network of this host or of another".to_owned()
         }
         0 if member.state == State::Up => "left out: its weight is 0".to_owned(),
         0 => format!("left out: {}", member.state),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use catalog::overrides;
+use catalog::{fleet, overrides};
 use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ use crate::table::HOSTS;
 /// replaces the restored keys.
 pub(crate) async fn follow(
     handler: Arc<Handler>,
-    connect: connect::Options,
+    (connect, follows_fleet): (connect::Options, bool),
     prefix: String,
     publish: watch::Sender<FeedStatus>,
     file: Option<Arc<CopyFile>>,
@@ -28,10 +28,15 @@ pub(crate) async fn follow(
     // A feed for each, because the user may be allowed to read only one of them.
     let [mut overrides, mut hosts] = [overrides::PREFIX, HOSTS]
         .map(|prefix| Feed::start(options(&connect, KeyRange::prefix(prefix.as_bytes()))));
+    let table = KeyRange::prefix(fleet::HOSTS_PREFIX.as_bytes());
+    let mut table = follows_fleet.then(|| Feed::start(options(&connect, table)));
     let mut status = registrations.status();
     let mut next_ms = handler.table_mut().apply_pending(now_ms());
     // The latest snapshots of the feeds.
-    let (mut registered, mut other) = (None::<Snapshot>, <[Snapshot; 2]>::default());
+    let (mut registered, mut other) = (None::<Snapshot>, <[Snapshot; 3]>::default());
+    // These stay until the table itself has been read: without them, other hosts' containers would be served.
+    let is_host = |key: &mut String| follows_fleet && key.starts_with(fleet::HOSTS_PREFIX);
+    let mut saved_hosts = Vec::from_iter(local.restored.extract_if(.., is_host));
     loop {
         let mut has_changed = false;
         tokio::select! {
@@ -58,6 +63,13 @@ pub(crate) async fn follow(
                 next_ms = apply(&handler, &event, None, &[]);
                 other[1] = event.snapshot().clone();
             }
+            Some(event) = async { table.as_mut()?.next().await } => {
+                has_changed = !event.changes().is_empty();
+                let gone = saved_hosts.extract_if(.., |key| event.snapshot().get(key.as_bytes()).is_none());
+                next_ms = apply(&handler, &event, None, &Vec::from_iter(gone));
+                saved_hosts.clear();
+                other[2] = event.snapshot().clone();
+            }
             // Cancel-safe: a change stays pending until it is read.
             Ok(()) = status.changed() => {
                 let now = status.borrow_and_update().clone();
@@ -81,7 +93,8 @@ pub(crate) async fn follow(
             else => return,
         }
         if let (true, Some(file), Some(registered)) = (has_changed, &file, &registered) {
-            file.update([registered.clone(), other[0].clone(), other[1].clone()]);
+            let [overrides, hosts, table] = other.clone();
+            file.update([registered.clone(), overrides, hosts, table]);
         }
         handler.changed.notify_one();
     }

@@ -31,6 +31,8 @@ pub(crate) struct Instance {
     pub(crate) registered: (Option<Ipv4Addr>, Option<Ipv6Addr>),
     /// See [`catalog::record::Container::engine`].
     pub(crate) engine: Option<String>,
+    /// Whether its host has left the fleet since the registration was written.
+    pub(crate) is_of_former_host: bool,
     /// The addresses to serve; `reach.rs` selects them.
     pub(crate) v4: Option<Ipv4Addr>,
     pub(crate) v6: Option<Ipv6Addr>,
@@ -69,6 +71,7 @@ impl Instance {
                 addresses.iter().find_map(|one| v6(*one)),
             ),
             engine: record.container.as_ref().and_then(|one| one.engine.clone()),
+            is_of_former_host: false,
             v4: None,
             v6: None,
             ports: ports(&record.port_name, inside),
@@ -101,6 +104,7 @@ impl Instance {
         Self {
             registered: (v4(found.address), v6(found.address)),
             engine: None,
+            is_of_former_host: false,
             v4: None,
             v6: None,
             ports: ports(&inside.to_string(), inside),

@@ -703,3 +703,48 @@ fn the_cost_of_a_query_does_not_grow_with_the_service() {
         assert!(large < small * 5, "{name} {kind}: {small:?}, {large:?}");
     }
 }
+
+#[test]
+fn a_fleet_s_host_is_answered_only_with_addresses_that_others_may_use() {
+    let mut table = table(&[]);
+    table.reach.place.node = "n1".into();
+    table.set_networks(vec!["172.17.0.1/16".parse().unwrap()], Vec::new());
+    let host = |name: &str| format!("{}{name}", catalog::fleet::HOSTS_PREFIX);
+    for (name, role) in [("n1", "member"), ("n2", "member"), ("n3", "worker")] {
+        let entry = format!(
+            r#"{{"version":1,"id":"","name":"{name}","role":"{role}","address":"10.0.0.{}","port":1,"certificate":"","joined_at":""}}"#,
+            &name[1..]
+        );
+        table.record_change(host(name).as_bytes(), Some(entry.as_bytes()));
+    }
+    let rows: [(_, _, &[&str], _, _); 7] = [
+        ("own", "n1", &["172.17.0.2"], true, true),
+        ("published", "n2", &["10.0.0.2"], false, true),
+        ("static", "n2", &["10.0.0.77"], false, true),
+        ("bridged", "n2", &["172.30.0.2"], true, false),
+        ("workers", "n3", &["10.0.0.3"], false, true),
+        ("foreign", "n3", &["10.0.0.78"], false, false),
+        ("outside", "n4", &["172.30.0.3"], true, true),
+    ];
+    let is_answered = |table: &mut Table, service: &str| {
+        table.apply_pending(0);
+        let lines = records_of(table, &format!("A {service}.muster.internal"));
+        lines.iter().any(|line| line.starts_with(service))
+    };
+    for (service, node, addresses, is_containers, expected) in rows {
+        let entry = Entry {
+            service,
+            node,
+            addresses,
+            ..BASE
+        };
+        let mut text = value(&entry);
+        if is_containers {
+            text = text.replace(r#""image""#, r#""engine":"b","image""#);
+        }
+        table.record_change(key(&entry).as_bytes(), Some(text.as_bytes()));
+        assert_eq!(is_answered(&mut table, service), expected, "{service}");
+    }
+    table.record_change(host("n2").as_bytes(), None);
+    assert!(!is_answered(&mut table, "bridged"));
+}

@@ -112,7 +112,7 @@ impl Agent {
         let prefix = config.settings.prefix.trim_end_matches('/').to_owned();
         tasks.spawn(follow(
             handler.clone(),
-            config.store,
+            (config.store, config.follows_fleet),
             prefix,
             feed_sender,
             file.clone(),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use catalog::agent::Agent;
+use catalog::fleet;
 use catalog::overrides::{self, Overrides};
 use catalog::record::State;
 use hickory_proto::rr::Name;
@@ -135,6 +136,16 @@ impl Table {
                 Some(value) => self.raw_overrides.insert(key.to_owned(), value.to_vec()),
                 None => self.raw_overrides.remove(key),
             };
+            self.all_are_stale = true;
+        } else if let Some(name) = key.strip_prefix(fleet::HOSTS_PREFIX) {
+            if value.is_none() {
+                let members = self.services.values_mut();
+                let members = members.flat_map(|service| service.members.values_mut());
+                for member in members.filter(|member| member.instance.node == name) {
+                    member.instance.is_of_former_host |= self.reach.is_other_host(&member.instance);
+                }
+            }
+            self.reach.set_host(name, value);
             self.all_are_stale = true;
         } else if key.starts_with(HOSTS) {
             self.host_changed(key, value);

@@ -76,7 +76,8 @@ pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
 async fn read(config: Config) -> Result<Table, String> {
     let prefix = config.settings.prefix.trim_end_matches('/');
     let mut ranges = vec![KeyRange::tree(&format!("{prefix}/"))];
-    let others = [overrides::PREFIX, HOSTS].map(|prefix| KeyRange::prefix(prefix.as_bytes()));
+    let others = [overrides::PREFIX, HOSTS, catalog::fleet::HOSTS_PREFIX]
+        .map(|prefix| KeyRange::prefix(prefix.as_bytes()));
     // If the user may not read overrides or hosts, explain from the registrations alone.
     let allowed = may_read(&config.store, &others).await?;
     let others = others.into_iter().zip(allowed);

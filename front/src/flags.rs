@@ -105,6 +105,7 @@ impl FrontArgs {
             keep: self.proxy_keep,
             certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
             wants_https: false,
+            hop_only: false,
             trusted_proxies,
             requests,
         }))

@@ -15,7 +15,7 @@ use crate::process::Process;
 use crate::proxy::NAME;
 use crate::setup::Service;
 use crate::supervisor::Supervisor;
-use crate::{output, refusals};
+use crate::{output, refusals, sockets};
 
 impl BuiltIn for Service {
     fn name(&self) -> &'static str {
@@ -49,13 +49,18 @@ impl BuiltIn for Service {
         self.certificates.as_deref()
     }
 
-    fn addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
-        (self.front.listen(), self.front.listen_tls())
+    fn addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)> {
+        Some((self.front.listen()?, self.front.listen_tls()))
     }
 
     fn started(&self) {
         output::relay(&self.front.folder);
         self.ports.save();
+        let folder = sockets::folder(&self.front.folder);
+        if let Err(error) = sockets::create(&folder, self.front.user) {
+            tracing::warn!(%error, folder = %folder.display(), "cannot create the folder for requests to other hosts");
+        }
+        tokio::spawn(sockets::sweep(folder));
         if let Some(socket) = self.front.refusal_socket() {
             tokio::spawn(refusals::log(socket));
         }

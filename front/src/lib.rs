@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `output`, `folder`, `ports`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `output`, `folder`, `sockets`, `ports`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
 
 mod flags;
 mod folder;
@@ -13,6 +13,7 @@ mod proxy;
 mod refusals;
 mod requests;
 mod setup;
+mod sockets;
 mod supervisor;
 
 pub use flags::{FrontArgs, RequestArgs};

@@ -80,9 +80,14 @@ impl Process {
     pub(crate) fn serves(&self, front: &Front) -> bool {
         // A master that is shutting down has closed its ports.
         self.has_master()
-            && !self.sockets.iter().all(is_free)
+            && !self.has_closed_ports()
             && self.identity == identity(front)
             && self.sockets.iter().all(|one| front.sockets().contains(one))
+    }
+
+    /// False for a proxy with only a hop port, which is not recorded.
+    fn has_closed_ports(&self) -> bool {
+        !self.sockets.is_empty() && self.sockets.iter().all(is_free)
     }
 
     fn has_master(&self) -> bool {
@@ -148,7 +153,7 @@ impl Process {
             Proxy::Nginx => Signal::QUIT,
             Proxy::Haproxy => Signal::USR1,
         };
-        let is_released = || self.sockets.iter().all(is_free) || self.is_gone();
+        let is_released = || self.has_closed_ports() || self.is_gone();
         // haproxy's master ignores the signal while it reloads.
         let stops = |_| {
             match self.has_master() {
@@ -157,7 +162,7 @@ impl Process {
             }
             wait_until(RELEASE_TIMEOUT / STOP_SIGNALS, is_released)
         };
-        if (0..STOP_SIGNALS).any(stops) {
+        if (0..STOP_SIGNALS).any(stops) || self.sockets.is_empty() {
             let rest = STOP_TIMEOUT.saturating_sub(wait);
             if wait_until(wait, || self.is_gone())
                 || (!rest.is_zero() && self.kill_after(rest).is_ok())

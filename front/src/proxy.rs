@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::ports::{Listen, Wanted};
 use crate::requests::{RequestOptions, Requests};
+use crate::sockets;
 
 /// Name of the resource.
 pub const NAME: &str = "proxy";
@@ -62,6 +63,8 @@ pub struct ProxyOptions {
     pub certificates: Option<PathBuf>,
     /// Opens the HTTPS port although only an HTTP address is given.
     pub wants_https: bool,
+    /// For a worker of a fleet: the proxy serves only other hosts' front ends, and has no other port and no certificates.
+    pub hop_only: bool,
     /// The senders whose forwarding headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     pub(crate) requests: RequestOptions,
@@ -74,8 +77,8 @@ pub struct Front {
     pub(crate) program: PathBuf,
     /// Folder for everything that it reads and writes.
     pub(crate) folder: PathBuf,
-    /// HTTP address.
-    pub(crate) listen: Listen,
+    /// HTTP address; `None` for [`ProxyOptions::hop_only`].
+    pub(crate) listen: Option<Listen>,
     /// HTTPS address.
     pub(crate) tls: Option<Listen>,
     /// The senders whose forwarding headers are believed.
@@ -95,23 +98,25 @@ impl Front {
     /// One line with the listen addresses, and the reason for any fallback port.
     #[must_use]
     pub fn summary(&self) -> String {
+        let Some(listen) = self.listen else {
+            return format!("{} serves the front ends of other hosts", self.proxy.name());
+        };
         let reason = self
             .fallback_reason
             .as_ref()
             .map(|reason| format!(" ({reason})"));
         let tls = self.tls.map(|address| format!(" and https://{address}"));
         format!(
-            "{} serves routes at http://{}{}{}",
+            "{} serves routes at http://{listen}{}{}",
             self.proxy.name(),
-            self.listen,
             tls.unwrap_or_default(),
             reason.unwrap_or_default()
         )
     }
 
     #[must_use]
-    pub fn listen(&self) -> SocketAddr {
-        self.listen.address
+    pub fn listen(&self) -> Option<SocketAddr> {
+        self.listen.map(|listen| listen.address)
     }
 
     #[must_use]
@@ -119,9 +124,9 @@ impl Front {
         self.tls.map(|listen| listen.address)
     }
 
-    /// All addresses that the proxy may listen on.
+    /// All addresses that the proxy may listen on, except the hop's.
     pub(crate) fn sockets(&self) -> Vec<SocketAddr> {
-        let all = [Some(self.listen), self.tls]
+        let all = [self.listen, self.tls]
             .into_iter()
             .chain(self.requests.proxy_protocol);
         all.flatten().flat_map(Listen::all).collect()
@@ -155,6 +160,15 @@ impl Front {
     fn quote_path(path: &Path) -> String {
         // Quoting fails only for NUL, which a path cannot contain.
         shell_quote(&path.to_string_lossy()).unwrap_or_default()
+    }
+
+    /// The start of a shell command that may open all files that a worker may. nginx raises only its workers' limit,
+    /// but in a fleet its master and its check open a socket for each pool.
+    pub(crate) fn raise_limit(&self) -> String {
+        match (self.proxy, self.requests.files) {
+            (Proxy::Nginx, files @ 1..) => format!("ulimit -S -n {files}; "),
+            _ => String::new(),
+        }
     }
 
     /// The program with the flags that every invocation needs.
@@ -225,7 +239,8 @@ impl Front {
         resource["reload_cmd_timeout"] = json!(RELOAD_TIMEOUT);
         let vars = &mut resource["vars"];
         self.requests.set_vars(vars, &self.folder);
-        vars["listen"] = self.listen.to_json();
+        vars["listen"] = self.listen.map_or(json!([]), Listen::to_json);
+        vars["hop_sockets"] = json!(sockets::folder(&self.folder));
         vars["routes"] = json!([]);
         vars["trusted_proxies"] = self
             .trusted_proxies
@@ -247,7 +262,8 @@ impl Front {
                 vars["refusal_socket"] = json!(self.refusal_socket());
                 // Only this nginx reads the file, and its master checks it on reload. A check before would take as long again.
                 let command = format!(
-                    "{} -q -c {}",
+                    "{}{} -q -c {}",
+                    self.raise_limit(),
                     self.program(),
                     Self::quote_path(&self.file())
                 );
@@ -289,7 +305,7 @@ mod tests {
                 proxy,
                 program: "/usr/sbin/x y".into(),
                 folder: "/run/a b".into(),
-                listen: Listen::only("127.0.0.1:8080".parse().unwrap()),
+                listen: Some(Listen::only("127.0.0.1:8080".parse().unwrap())),
                 has_error_flag: true,
                 has_http_client: true,
                 user: None,

@@ -46,7 +46,7 @@ pub(crate) struct Requests {
     /// The addresses of `options.proxy_protocol` on this host.
     pub(crate) proxy_protocol: [Option<Listen>; 2],
     /// Files that one process of the proxy may open.
-    files: u64,
+    pub(crate) files: u64,
     /// `None` for haproxy.
     nginx: Option<Nginx>,
 }

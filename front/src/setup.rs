@@ -129,18 +129,20 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         let chosen = ports.choose(scheme, wanted);
         chosen.map_err(|(address, source)| FrontError::Listen { address, source })
     };
-    let listen = choose(Scheme::Http, options.listen)?;
+    let is_public = !options.hop_only;
+    let listen = is_public.then(|| choose(Scheme::Http, options.listen));
+    let listen = listen.transpose()?;
     let has_https = options.listen.is_none()
         || options.listen_tls.is_some()
         || options.wants_https
         || options.certificates.is_some()
         || !config.private_domains.is_empty();
-    let tls = has_https.then(|| choose(Scheme::Https, options.listen_tls));
+    let tls = (is_public && has_https).then(|| choose(Scheme::Https, options.listen_tls));
     let tls = tls.transpose()?;
     let nginx = (proxy == Proxy::Nginx).then_some(program.as_path());
     let mut requests = Requests::detect(&options.requests, nginx);
     for scheme in [Scheme::Http, Scheme::Https] {
-        let wanted = options.requests.proxy_protocol[scheme as usize];
+        let wanted = options.requests.proxy_protocol[scheme as usize].filter(|_| is_public);
         let chosen = wanted.map(|wanted| choose(scheme, Some(wanted)));
         requests.proxy_protocol[scheme as usize] = chosen.transpose()?;
     }
@@ -168,7 +170,7 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     }
     Ok(Service {
         is_adopted,
-        certificates: options.certificates.clone(),
+        certificates: options.certificates.clone().filter(|_| is_public),
         keep: options.keep,
         front,
         folder,

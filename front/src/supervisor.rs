@@ -13,9 +13,9 @@ use rustix::process::{getpid, getppid};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::output;
 use crate::process::{self, Process};
 use crate::proxy::{Front, STOP_TIMEOUT};
+use crate::{output, sockets};
 
 /// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
 const RESTART: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
@@ -151,9 +151,11 @@ impl<'a> Supervisor<'a> {
     async fn start(&self) -> io::Result<(Process, Exit)> {
         self.retire(Duration::ZERO).await;
         let folder = &self.front.folder;
+        sockets::clear(&sockets::folder(folder));
         let mut command = Command::new("/bin/sh");
         // `exec` replaces the shell, so that the master leads the group.
-        command.args(["-c", &format!("exec {}", self.front.process().command)]);
+        let (limit, line) = (self.front.raise_limit(), self.front.process().command);
+        command.args(["-c", &format!("{limit}exec {line}")]);
         command.process_group(0).stdin(Stdio::null());
         command.stdout(output::writer(folder, output::STDOUT)?);
         command.stderr(output::writer(folder, output::STDERR)?);

@@ -234,7 +234,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Port of the proxy that confd runs.
     pub(crate) fn front_port(&self) -> Option<u16> {
-        Some(self.front.as_ref()?.front().listen().port())
+        Some(self.front.as_ref()?.front().listen()?.port())
     }
 
     pub(crate) fn front_tls_port(&self) -> Option<u16> {
@@ -464,6 +464,7 @@ fn confd(
         .resolve()
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
     config.node.clone_from(&args.node);
+    config.fleet_data = Some(data_dir.to_owned());
     Ok(Some(config))
 }
 
@@ -486,8 +487,10 @@ fn dns(
         ..flags.registry
     };
     flags.docker_host.clone_from(&args.docker_host);
-    dns::Config::resolve(&flags)
-        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
+    let mut config = dns::Config::resolve(&flags)
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    config.follows_fleet = true;
+    Ok(config)
 }
 
 /// The fallback hint, for errors that already state the expected value.

@@ -13,9 +13,10 @@ use end_to_end::authority::{Authority, Holder};
 use end_to_end::confdir::Confdir;
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, port, programs, wait};
+use end_to_end::{http, pinned, port, programs, wait};
 use serde_json::{Value, json};
 
+use super::hop::Host;
 use super::{MUSTER, echo};
 
 /// The names of the one certificate.
@@ -29,13 +30,22 @@ pub(super) enum Kind {
     /// `--proxy` with the newest nginx of `make peers`.
     NewNginx,
     Shipped(&'static str),
+    /// The built-in proxies of two hosts of a fleet: the front end's, and that of the instances.
+    Hop(&'static str, &'static str),
     Traefik,
 }
 
 impl Kind {
+    pub(super) const HOPS: [Self; 4] = [
+        Self::Hop("nginx", "nginx"),
+        Self::Hop("haproxy", "haproxy"),
+        Self::Hop("nginx", "haproxy"),
+        Self::Hop("haproxy", "nginx"),
+    ];
+
     pub(super) fn proxy(self) -> &'static str {
         match self {
-            Self::BuiltIn(proxy) | Self::Shipped(proxy) => proxy,
+            Self::BuiltIn(proxy) | Self::Shipped(proxy) | Self::Hop(proxy, _) => proxy,
             Self::NewNginx => "nginx",
             Self::Traefik => "traefik",
         }
@@ -51,6 +61,8 @@ pub(super) struct Front {
     pub(super) status: SocketAddr,
     pub(super) process: Process,
     command: Command,
+    /// The host of the instances, for [`Kind::Hop`].
+    _far: Option<Host>,
     pub(super) store: Store,
     folder: Confdir,
 }
@@ -87,6 +99,15 @@ impl Front {
         folder.write("certificates/all.pem", &bundle.concat());
         folder.write("sealing.key", SEALING_KEY);
         folder.write("page.html", UNAVAILABLE_PAGE);
+        let mut far = None;
+        if let Kind::Hop(_, proxy) = kind {
+            let hop = SocketAddr::from(([127, 0, 0, 1], port::free()));
+            let (key, entry) = pinned::member(&home.join("data"), "near", hop);
+            echo::put_value(&store.endpoint(), &key, &entry);
+            // The records name this node, and a loopback address that only its own proxy may use.
+            far.insert(Host::start(proxy, &store.endpoint(), "n", 2))
+                .join("worker");
+        }
         let addresses = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
         let mut command = match kind {
             Kind::Traefik => traefik(&folder, &store, addresses),
@@ -103,6 +124,7 @@ impl Front {
             status,
             process: Process::spawn(format!("{kind:?}"), &mut command),
             command,
+            _far: far,
             store,
             folder,
         };
@@ -244,8 +266,12 @@ fn built_in(
 ) -> Command {
     // The usual soft limit of open files.
     let mut command = Command::new("prlimit");
-    command.args(["--nofile=1024:", MUSTER, "confd", "--proxy", kind.proxy()]);
-    command.args(["--endpoints", &store.endpoint(), "--state-dir", "state"]);
+    command.args(["--nofile=1024:", MUSTER]);
+    match kind {
+        Kind::Hop(..) => command.args(["up", "--without=registrator", "--data-dir=data"]),
+        _ => command.args(["confd", "--state-dir", "state"]),
+    };
+    command.args(["--proxy", kind.proxy(), "--endpoints", &store.endpoint()]);
     command.args(["--sealing-key", "sealing.key"]);
     command.args(["--proxy-listen", &format!("{plain},{tls}"), "--proxy-certs"]);
     command.arg(home.join("certificates")).current_dir(home);

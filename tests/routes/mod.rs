@@ -7,6 +7,7 @@ mod chain;
 mod echo;
 mod fronts;
 mod held;
+mod hop;
 mod hosts;
 mod https;
 mod life_cycle;

@@ -194,6 +194,13 @@ fn haproxy_enforces_the_options_or_closes_the_route() {
 }
 
 #[test]
+fn the_options_hold_across_a_hop() {
+    options_hold_for(Kind::Hop("nginx", "nginx"));
+    options_hold_for(Kind::Hop("nginx", "haproxy"));
+    options_hold_for(Kind::Hop("haproxy", "nginx"));
+}
+
+#[test]
 #[ignore = "run by `make peers`"]
 fn peer_nginx_enforces_the_options() {
     options_hold_for(Kind::NewNginx);

@@ -309,6 +309,13 @@ fn the_shipped_templates_give_the_same_results() {
 }
 
 #[test]
+fn a_hop_changes_no_result() {
+    for kind in Kind::HOPS {
+        table_holds_without_trusted_proxies(kind);
+    }
+}
+
+#[test]
 #[ignore = "run by `make peers`"]
 fn peer_nginx_gives_the_same_results() {
     table_holds_without_trusted_proxies(Kind::NewNginx);

@@ -273,6 +273,16 @@ fn built_in_haproxy_carries_the_traffic() {
 }
 
 #[test]
+fn a_hop_between_equal_proxies_carries_the_traffic() {
+    Kind::HOPS[..2].iter().copied().for_each(table_holds_for);
+}
+
+#[test]
+fn a_hop_between_nginx_and_haproxy_carries_the_traffic() {
+    Kind::HOPS[2..].iter().copied().for_each(table_holds_for);
+}
+
+#[test]
 fn the_shipped_nginx_template_carries_the_traffic() {
     table_holds_for(Kind::Shipped("nginx"));
 }

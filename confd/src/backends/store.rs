@@ -3,12 +3,13 @@
 //! Every successful read is complete: the store denies a range unless the user may read all of it (etcd documentation,
 //! "Role-based access control"), and marks unfinished pages with `more`. An open watch stays correct when permissions
 //! are revoked. A denied range keeps its last known keys until access returns, while the others are still mirrored.
-//! The locks of routes and the certificates are optional: their denial is no error of the source, and the render reports it.
+//! The locks of routes, the certificates and a fleet's hosts are optional: their denial is no error of the source.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use catalog::certificate::SERVED_PREFIX;
+use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
 use futures::future::OptionFuture;
 use store_client::backoff::Backoff;
@@ -231,7 +232,7 @@ impl Follower {
 }
 
 fn is_optional(range: &KeyRange) -> bool {
-    [lock::PREFIX, SERVED_PREFIX]
+    [lock::PREFIX, SERVED_PREFIX, HOSTS_PREFIX]
         .iter()
         .any(|prefix| *range == KeyRange::prefix(prefix.as_bytes()))
 }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use catalog::certificate::SERVED_PREFIX;
+use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
 use store_client::mirror::ChangeKind;
 
@@ -31,6 +32,8 @@ pub struct ReadSet {
     time: bool,
     /// Whether the template queried the host. The results can change without notification.
     host: bool,
+    /// Whether the table of a fleet's hosts was read.
+    pub(crate) has_fleet: bool,
     /// The roots below which the template looked for services.
     pub(crate) registries: BTreeSet<String>,
     /// Present if the template asked for routes.
@@ -86,6 +89,8 @@ pub struct RoutesRead {
     pub registry: String,
     /// Instances that are draining or in maintenance.
     pub drained: BTreeSet<SocketAddr>,
+    /// Like `drained`, for addresses that this host does not connect to. The proxy of their own host counts the requests.
+    pub drained_elsewhere: BTreeSet<SocketAddr>,
     /// See [`catalog::agent::Proxy::unreachable`].
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
     /// Whether the locks of routes were read.
@@ -205,6 +210,7 @@ impl ReadSet {
         self.routes = self.routes.take().or(other.routes);
         self.time |= other.time;
         self.host |= other.host;
+        self.has_fleet |= other.has_fleet;
     }
 
     /// Whether a key below `folder` could change what was read.
@@ -235,6 +241,7 @@ impl ReadSet {
         self.exact.contains(path)
             || (has_locks && path.starts_with(lock::PREFIX))
             || (self.has_certificates() && path.starts_with(SERVED_PREFIX))
+            || (self.has_fleet && path.starts_with(HOSTS_PREFIX))
             || self.globs.iter().any(|glob| glob.matches(path))
             || contains_ancestor(&self.trees, path)
             || (existence && contains_ancestor(&self.names, path))

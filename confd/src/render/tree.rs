@@ -1,17 +1,18 @@
 //! Pure: A template's view of the keys: limited to the resource's `keys`, with its prefix stripped. Every read is
 //! recorded. The functions match those of confd's key store, including edge cases.
 
+mod optional;
 mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::certificate::SERVED_PREFIX;
 use catalog::record::Record;
-use catalog::route::{Route, Table, lock};
+use catalog::route::Table;
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
+pub(crate) use self::optional::optional_path;
 pub use self::registration::Registration;
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
@@ -147,14 +148,6 @@ impl Scope {
         let is_visible = path.starts_with('/') && self.keys.iter().any(is_selected);
         is_visible.then_some(path)
     }
-}
-
-/// The key, if it is the lock of a route or something that front ends need for HTTPS.
-pub(crate) fn optional_path(key: &[u8]) -> Option<&str> {
-    let is_lock = |key: &str| key.starts_with(lock::PREFIX) && !key.contains(lock::HOST_SEPARATOR);
-    std::str::from_utf8(key)
-        .ok()
-        .filter(|key| is_lock(key) || key.starts_with(SERVED_PREFIX))
 }
 
 /// Whether two ranges overlap.
@@ -313,61 +306,12 @@ impl Reader {
         self.reads.record_host();
     }
 
-    /// Records that routes were built from these records below `root`.
-    pub fn record_routes(&mut self, root: &str, found: &[Registration]) {
+    /// Records that routes were built from the records that were last read below `root`.
+    pub fn record_routes(&mut self, root: &str) {
         let routes = self.reads.routes.get_or_insert_default();
         routes.registry = format!("{}{}/", self.scope.prefix, clean(root));
-        routes.drained = self.reach.drained(found.iter().map(|one| &one.record));
+        (routes.drained, routes.drained_elsewhere) = self.reach.drained();
         routes.unreachable.clone_from(&self.reach.unreachable);
-    }
-
-    /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.
-    pub(crate) fn held_routes(&mut self, root: &str) -> Vec<(Route, String)> {
-        self.reads.routes.get_or_insert_default().has_locks = true;
-        if !self.scope.space.is_empty() {
-            return Vec::new();
-        }
-        if self
-            .snapshot
-            .get(unread_marker(lock::PREFIX).as_bytes())
-            .is_some()
-        {
-            self.note(format!(
-                "a wider route gets the requests of a route without instances, because this user may not read {0}; \
-                 run `muster ctl role grant-permission ROLE read {0} --prefix`",
-                lock::PREFIX
-            ));
-        }
-        let prefix = lock::registry_prefix(&format!("{}{}/", self.scope.prefix, clean(root)));
-        let locks = self
-            .snapshot
-            .prefix(prefix.as_bytes())
-            .filter_map(|(key, entry)| {
-                lock::held(
-                    std::str::from_utf8(&key[prefix.len()..]).ok()?,
-                    &entry.value,
-                )
-            });
-        locks.collect()
-    }
-
-    /// The certificates and the challenge in the store, which lie outside the view; `None` for another key space.
-    /// `is_needed` reports a refusal.
-    pub(crate) fn served_certificates(&mut self, is_needed: bool) -> Option<Vec<Pair>> {
-        self.reads.routes.get_or_insert_default().has_certificates = true;
-        if !self.scope.space.is_empty() {
-            return None;
-        }
-        let marker = unread_marker(SERVED_PREFIX);
-        if is_needed && self.snapshot.get(marker.as_bytes()).is_some() {
-            self.note(format!(
-                "certificates in the store do not arrive, because this user may not read {SERVED_PREFIX}; run \
-                 `muster ctl role grant-permission ROLE read {SERVED_PREFIX} --prefix`"
-            ));
-        }
-        let all = self.snapshot.prefix(SERVED_PREFIX.as_bytes());
-        let all = all.filter_map(|(key, entry)| Some(pair(std::str::from_utf8(key).ok()?, entry)));
-        Some(all.collect())
     }
 
     /// Records a certificate as a suspect for a rejected file. Returns false if it is left out.
@@ -514,6 +458,17 @@ impl Reader {
     /// The native records of one or all services below `root`, sorted by service and instance. An invalid record is
     /// skipped with a note, so that one bad writer cannot break the whole configuration.
     pub fn services(&mut self, root: &str, name: Option<&str>) -> Vec<Registration> {
+        self.registrations(root, name, false)
+    }
+
+    /// Like [`Self::services`]. With `has_hop`, an instance behind another host's proxy counts as reachable.
+    pub(crate) fn registrations(
+        &mut self,
+        root: &str,
+        name: Option<&str>,
+        has_hop: bool,
+    ) -> Vec<Registration> {
+        self.fleet();
         let root = clean(root);
         self.reads.registries.insert(root.clone());
         let directory = match name {
@@ -546,7 +501,7 @@ impl Reader {
                 Err(error) => notes.push(format!("{key} left out: {error}")),
             }
         }
-        notes.extend(self.reach.mark(found.iter_mut().map(|one| &mut one.record)));
+        notes.extend(self.reach.mark(&mut found, has_hop));
         self.notes.extend(notes);
         found.sort_by(|a, b| {
             (&a.record.name, &a.record.instance, &a.key).cmp(&(

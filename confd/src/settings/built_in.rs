@@ -38,8 +38,8 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
     /// The folder with the operator's certificates.
     fn certificates(&self) -> Option<&Path>;
 
-    /// Its HTTP and HTTPS addresses, for the published status.
-    fn addresses(&self) -> (SocketAddr, Option<SocketAddr>);
+    /// Its HTTP and HTTPS addresses, for the published status; `None` if it serves only other hosts' front ends.
+    fn addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)>;
 
     /// Called on the agent's runtime before the first render. Tasks that it spawns end with the agent.
     fn started(&self);

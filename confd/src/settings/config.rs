@@ -221,6 +221,8 @@ pub struct Config {
     pub is_sealing_key_given: bool,
     /// The domains of the local CA besides [`catalog::certificate::PRIVATE_DOMAINS`].
     pub private_domains: Vec<String>,
+    /// The data folder of `muster up`. With it, templates follow the table of a fleet's hosts.
+    pub fleet_data: Option<PathBuf>,
     /// Run one pass per resource, then exit.
     pub onetime: bool,
     /// Change nothing.
@@ -281,6 +283,7 @@ impl Config {
             sealing_key: None,
             is_sealing_key_given: false,
             private_domains: Vec::new(),
+            fleet_data: None,
             onetime: false,
             noop: false,
             sync_only: false,
@@ -371,6 +374,7 @@ impl Args {
             sealing_key: self.certificates.key()?,
             is_sealing_key_given: self.certificates.key_file().is_some(),
             private_domains: self.certificates.domains()?,
+            fleet_data: None,
             onetime: self.onetime || file.flag("onetime")?,
             noop: self.noop || file.flag("noop")?,
             sync_only: self.sync_only || file.flag("sync-only")?,

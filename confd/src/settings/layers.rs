@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use catalog::certificate::SERVED_PREFIX;
+use catalog::fleet::HOSTS_PREFIX;
 use store_client::mirror::KeyRange;
 
 use crate::backends::{Backend, Overlays, Source, from_kind};
@@ -58,16 +60,21 @@ fn is_store(backend: &str) -> bool {
     matches!(backend, "store" | "etcd" | "etcdv3")
 }
 
-/// The ranges with the locks of routes and with certificates, if a resource needs them. Only the store has them.
+/// The ranges with the locks of routes, certificates and a fleet's hosts, if a resource needs them. Only the store has them.
 pub(crate) fn optional_ranges<'a>(
     config: &Config,
     resources: impl Iterator<Item = &'a CompiledResource>,
 ) -> Vec<KeyRange> {
+    let hosts = config.fleet_data.as_ref().map(|_| HOSTS_PREFIX);
+    // A worker of a fleet may not read certificates.
+    let built_in = config.built_in.as_ref();
+    let is_worker = built_in.is_some_and(|one| one.addresses().is_none());
     let prefixes = resources
         .filter(|compiled| compiled.resource.layers.is_empty() && is_store(config.backend.name()))
         .flat_map(CompiledResource::parts)
-        .flat_map(|part| part.template.optional_prefixes());
+        .flat_map(|part| part.template.optional_prefixes().into_iter().chain(hosts));
     prefixes
+        .filter(|prefix| !(is_worker && *prefix == SERVED_PREFIX))
         .map(|prefix| KeyRange::prefix(prefix.as_bytes()))
         .collect()
 }

@@ -1,12 +1,13 @@
 //! Implements the host queries of templates: files, DNS, interfaces and decryption. Lookups use the system's resolver
 //! and may block for seconds, which is acceptable because renders run outside the agent's task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
 use catalog::reach::{Place, is_engine_bridge};
 use certs::Supply;
 use if_addrs::IfAddr;
@@ -24,6 +25,10 @@ pub(crate) struct OsHost {
     /// The registries that have had keys; one for each root that templates name.
     pub(crate) registries: Mutex<BTreeSet<String>>,
     pub(crate) certificates: Arc<Supply>,
+    /// The name of this host, and the data folder of `muster up`.
+    pub(crate) fleet: Option<(String, PathBuf)>,
+    /// Every name that the table of hosts has had, with the revision at which it was first missing.
+    pub(crate) fleet_names: Mutex<BTreeMap<String, Option<i64>>>,
 }
 
 impl Host for OsHost {
@@ -85,6 +90,27 @@ impl Host for OsHost {
             boot: agent::process::boot_id().to_owned(),
             namespace: namespace.display().to_string(),
         }
+    }
+
+    fn fleet_node(&self) -> Option<&str> {
+        Some(&self.fleet.as_ref()?.0)
+    }
+
+    fn fleet_files(&self) -> Option<(String, String)> {
+        let read = |name| std::fs::read_to_string(self.fleet.as_ref()?.1.join(name)).ok();
+        read(CERTIFICATE_FILE).zip(read(KEY_FILE))
+    }
+
+    fn former_hosts(&self, names: &[&str], revision: i64) -> BTreeMap<String, i64> {
+        let seen = self.fleet_names.lock();
+        let mut seen = seen.unwrap_or_else(PoisonError::into_inner);
+        seen.extend(names.iter().map(|name| ((*name).to_owned(), None)));
+        let missing = seen
+            .iter_mut()
+            .filter(|(name, _)| !names.contains(&name.as_str()));
+        missing
+            .map(|(name, end)| (name.clone(), *end.get_or_insert(revision)))
+            .collect()
     }
 
     fn bridges(&self) -> Vec<IpNet> {

@@ -196,6 +196,13 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         run: |args, proxy| Box::pin(proxies::requests(args, proxy, Scheme::Https)),
     },
     ProxyCase {
+        name: "proxy-hop",
+        about: "HTTP with muster over two hosts, both counted; the others on one",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::two_hosts(args, proxy)),
+    },
+    ProxyCase {
         name: "proxy-routes",
         about: "CPU per request at 2,000 routes; as a multiple of one route",
         headline: &[Metric::CpuUs, Metric::OverOneRoute],

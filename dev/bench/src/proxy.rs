@@ -11,16 +11,16 @@ use end_to_end::authority::{Authority, Holder, Pair};
 use end_to_end::nginx::Nginx;
 use end_to_end::pebble::{Pebble, Release};
 use end_to_end::process::{Process, Signal};
-use end_to_end::{http, port, programs, wait};
+use end_to_end::{http, pinned, port, programs, wait};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use tempfile::TempDir;
 
-use crate::Result;
 use crate::args::Args;
-use crate::grpc::{Client, TXN};
+use crate::grpc::{Client, PUT, TXN};
+use crate::{Result, usage};
 
 /// The host of the last route: last in the alphabet, and the shortest rule, which Traefik tries last.
 pub(crate) const HOST: &str = "z.test";
@@ -93,6 +93,8 @@ pub(crate) enum Scheme {
 pub(crate) struct Front {
     proxy: Proxy,
     pub(crate) process: Process,
+    /// The second host of a fleet.
+    far: Option<Process>,
     setup: Setup,
 }
 
@@ -118,6 +120,7 @@ impl Front {
         let mut front = Self {
             proxy,
             process,
+            far: None,
             setup,
         };
         if matches!(proxy, Proxy::Nginx | Proxy::Haproxy) {
@@ -137,6 +140,47 @@ impl Front {
             })
         })?;
         Ok(front)
+    }
+
+    /// Makes muster's backend that of a second host, which is a second `muster up` on loopback. The peers stay as they are.
+    pub(crate) async fn move_backend(&mut self, args: &Args) -> Result<()> {
+        let proxy = match self.proxy {
+            Proxy::Nginx => "nginx",
+            Proxy::Haproxy => "haproxy",
+            Proxy::Traefik | Proxy::Caddy => return Ok(()),
+        };
+        let setup = &self.setup;
+        let mut command = Command::new(&args.muster);
+        command.args(["up", "--without=registrator", "--proxy", proxy]);
+        command.arg(format!("--endpoints=http://{}", setup.control));
+        command.arg(format!("--proxy-listen=127.0.0.2:{}", port::free()));
+        command.arg("--data-dir").arg(setup.path("far"));
+        self.far = Some(Process::spawn("the second host", &mut command));
+        let mut client = Client::connect(setup.control).await?;
+        // The records name the node `n`.
+        for (data, name, number) in [("far", "n", 2), ("data", "near", 1)] {
+            let hop = SocketAddr::from(([127, 0, 0, number], port::free()));
+            let (key, entry) = pinned::member(&setup.path(data), name, hop);
+            let put = PutRequest {
+                key: key.into(),
+                value: entry.to_string().into(),
+                ..Default::default()
+            };
+            client.call::<()>(PUT, &put).await?;
+            wait::try_until("the hop port", wait::LONG, || {
+                std::net::TcpStream::connect(hop).map_err(|error| error.to_string())
+            })?;
+        }
+        drop(client);
+        // Lets the workers of earlier configurations end.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        Ok(())
+    }
+
+    /// The CPU time of all hosts.
+    pub(crate) fn cpu_seconds(&self) -> Result<f64> {
+        let all = self.far.iter().chain([&self.process]);
+        all.map(|one| usage::tree_cpu_seconds(one.pid())).sum()
     }
 
     pub(crate) fn http(&self) -> SocketAddr {
@@ -173,8 +217,10 @@ impl Drop for Front {
     fn drop(&mut self) {
         // A killed muster would leave its proxy running.
         if matches!(self.proxy, Proxy::Nginx | Proxy::Haproxy) {
-            self.process.signal(Signal::TERM);
-            self.process.wait_exit(wait::LONG);
+            for process in self.far.iter_mut().chain([&mut self.process]) {
+                process.signal(Signal::TERM);
+                process.wait_exit(wait::LONG);
+            }
         }
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod address;
 mod compose;
 mod drain;
 mod front_ends;
+mod hops;
 mod inspector;
 mod lint;
 mod migration;

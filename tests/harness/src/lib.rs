@@ -23,6 +23,7 @@ pub mod neighbours;
 pub mod net;
 pub mod own_engine;
 pub mod pebble;
+pub mod pinned;
 pub mod podman;
 pub mod processor;
 pub mod redis;

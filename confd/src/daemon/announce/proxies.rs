@@ -1,7 +1,7 @@
 //! The published status of the proxies that confd configures: their addresses, and which drained instances still have
 //! requests in flight. `muster routes`, `muster explain` and `muster drain` read it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
@@ -22,6 +22,8 @@ pub(super) struct Proxies {
     pub(super) authority: Option<String>,
     /// By resource name.
     pub(super) by_resource: BTreeMap<String, Proxy>,
+    /// By resource name: the drained addresses that were confirmed without a count.
+    uncounted: BTreeMap<String, BTreeSet<SocketAddr>>,
 }
 
 impl Proxies {
@@ -36,7 +38,9 @@ impl Proxies {
             }
             _ => listen,
         };
-        let (http, https) = built_in.addresses();
+        let Some((http, https)) = built_in.addresses() else {
+            return Self::default();
+        };
         let proxy = Proxy {
             http: Some(reachable_address(http)),
             https: https.map(reachable_address),
@@ -51,6 +55,7 @@ impl Proxies {
     /// Updates the proxies. Recounts the requests of each drained instance until the count reaches zero.
     pub(super) async fn update(&mut self, routings: Vec<(String, Routing)>) {
         let mut before = std::mem::take(&mut self.by_resource);
+        let mut uncounted = std::mem::take(&mut self.uncounted);
         for (name, routing) in routings {
             let mut proxy = before
                 .remove(&name)
@@ -70,7 +75,18 @@ impl Proxies {
                 .map(|(route, reason)| (route.clone(), agent::line(reason)))
                 .collect();
             let drained = &routing.read.drained;
-            proxy.drained.retain(|address, _| drained.contains(address));
+            let elsewhere = &routing.read.drained_elsewhere;
+            let was_uncounted = uncounted.remove(&name).unwrap_or_default();
+            proxy
+                .drained
+                .retain(|address, _| match drained.contains(address) {
+                    true => !was_uncounted.contains(address),
+                    false => elsewhere.contains(address),
+                });
+            if routing.is_applied {
+                proxy.drained.extend(elsewhere.iter().map(|one| (*one, 0)));
+            }
+            self.uncounted.insert(name.clone(), elsewhere.clone());
             let is_open = |address: &&SocketAddr| {
                 proxy
                     .drained

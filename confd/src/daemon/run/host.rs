@@ -23,6 +23,10 @@ pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) ->
         host: Arc::new(host::OsHost {
             keyring: config.secret_keyring.clone(),
             certificates,
+            fleet: config
+                .fleet_data
+                .clone()
+                .map(|data| (hostname(config), data)),
             ..host::OsHost::default()
         }),
         timer: Some(time_limit()),

@@ -14,6 +14,8 @@ pub(super) struct Frame {
     pub(super) globals: Globals,
     /// The value of `route_certificates()`, once `routes()` has been called.
     pub(super) certificates: Option<serde_json::Value>,
+    /// The value of `route_hop()`.
+    pub(super) hop: Option<serde_json::Value>,
 }
 
 impl Frame {
@@ -38,6 +40,7 @@ impl FrameGuard {
             reader,
             globals,
             certificates: None,
+            hop: None,
         }));
         Self
     }

@@ -45,6 +45,7 @@ pub(super) const NAMES: &[&str] = &[
     "service_names",
     "routes",
     "route_certificates",
+    "route_hop",
     "range",
     "throw",
 ];
@@ -73,6 +74,7 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_function("service_names", service_names);
     tera.register_function("routes", routes);
     tera.register_function("route_certificates", route_certificates);
+    tera.register_function("route_hop", route_hop);
 }
 
 /// An error with a hint.
@@ -452,6 +454,7 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             "map_folder",
             "certificate_folder",
             "https",
+            "hop_sockets",
         ],
     )?;
     let auth = AuthSupport::new(
@@ -473,6 +476,9 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         per_host: kwargs.get("per_host")?.unwrap_or(false),
         held: kwargs.get("held")?.unwrap_or(false),
         https: None,
+        hop_sockets: kwargs
+            .get("hop_sockets")?
+            .filter(|path: &&str| !path.is_empty()),
     };
     let folder = kwargs.get("certificate_folder")?.map(routes::folder_name);
     let folder = folder.transpose().map_err(Error::message)?;
@@ -485,14 +491,16 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             supply,
         });
         let selection = Selection { https, ..selection };
-        let (found, certificates) = routes::routes(&mut frame.reader, root, selection, &auth);
-        frame.certificates = Some(certificates);
+        let (found, certificates, hop) = routes::routes(&mut frame.reader, root, selection, &auth);
+        (frame.certificates, frame.hop) = (Some(certificates), hop);
         Ok(found)
     })?;
     let value = |route: routes::TemplateRoute| {
         let fields = Value::try_from_serializable(&route.fields)?;
         let mut map = fields.into_map().unwrap_or_default();
-        let instances: TeraResult<Vec<Value>> = route.instances.iter().map(service_value).collect();
+        let relays = route.relays.iter().map(Value::try_from_serializable);
+        let instances = route.instances.iter().map(service_value).chain(relays);
+        let instances: TeraResult<Vec<Value>> = instances.collect();
         map.insert("instances".into(), Value::from(instances?));
         Ok(Value::from(map))
     };
@@ -506,6 +514,12 @@ fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let found = with_frame(|frame| Ok(frame.certificates.clone()))?;
     let found = found.ok_or_else(|| Error::message("call `routes` before `route_certificates`"))?;
     Value::try_from_serializable(&found)
+}
+
+/// The relays, the listener and the pools that the last call of `routes()` found; none outside a fleet.
+fn route_hop(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
+    check("route_hop", &kwargs, &[])?;
+    Value::try_from_serializable(&with_frame(|frame| Ok(frame.hop.clone()))?)
 }
 
 /// Parses a list of maps with `names` and `file`.

@@ -1,6 +1,7 @@
 //! Pure: The queries that templates can make about the host: files, DNS, interfaces and the keyring. A trait keeps the
 //! engines pure; `system/host.rs` has the real implementation.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use catalog::reach::Place;
@@ -37,6 +38,22 @@ pub trait Host: Send + Sync + std::fmt::Debug {
     /// Tells this host from those of other hosts' records.
     fn place(&self) -> Place {
         Place::default()
+    }
+
+    /// The name of this host, if it follows the table of a fleet's hosts.
+    fn fleet_node(&self) -> Option<&str> {
+        None
+    }
+
+    /// This host's certificate and key in a fleet, in PEM.
+    fn fleet_files(&self) -> Option<(String, String)> {
+        None
+    }
+
+    /// Notes the names in the table of hosts at a revision. Returns the names that it had earlier in this process, each
+    /// with the first revision at which it was seen to be missing.
+    fn former_hosts(&self, _names: &[&str], _revision: i64) -> BTreeMap<String, i64> {
+        BTreeMap::new()
     }
 
     /// The networks of this host's container bridges.

@@ -1,6 +1,7 @@
 //! Pure: Builds the route list for both engines from the template's fixed routes and the routes that records claim.
 //! Each rejected claim becomes a note of the render.
 
+mod hop;
 mod hosts;
 mod https;
 mod listing;
@@ -12,11 +13,13 @@ use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Route, Table};
 use serde_json::{Map, Value, json};
 
+use self::hop::{Group, Hop};
 pub(super) use self::hosts::Certificate;
 use self::https::Https;
 pub(super) use self::https::Setup;
 pub(super) use self::listing::Format;
 pub(super) use self::protection::AuthSupport;
+use self::protection::Login;
 use crate::render::hash::ContentHash;
 use crate::render::reads::SideFileKind;
 use crate::render::tree::{Reader, Registration};
@@ -31,6 +34,8 @@ pub(super) struct TemplateRoute {
     pub(super) fields: Map<String, Value>,
     /// The instances that serve the route, in any state.
     pub(super) instances: Vec<Registration>,
+    /// The pools of other hosts that stand for further instances; see [`Hop::relays`].
+    pub(super) relays: Vec<Value>,
 }
 
 impl TemplateRoute {
@@ -92,15 +97,17 @@ pub(super) struct Selection<'a> {
     /// The folder for a map of the claimed routes, next to the destination.
     pub(super) map_folder: Option<&'a str>,
     pub(super) https: Option<Setup<'a>>,
+    /// The folder of the Unix sockets, for a proxy that takes part in a fleet's hop.
+    pub(super) hop_sockets: Option<&'a str>,
 }
 
-/// Returns all routes in matching order, and the value of `route_certificates()`.
+/// Returns all routes in matching order, and the values of `route_certificates()` and `route_hop()`.
 pub(super) fn routes(
     reader: &mut Reader,
     root: &str,
     selection: Selection<'_>,
     support: &AuthSupport,
-) -> (Vec<TemplateRoute>, Value) {
+) -> (Vec<TemplateRoute>, Value, Option<Value>) {
     let Selection {
         fixed,
         per_host,
@@ -108,12 +115,22 @@ pub(super) fn routes(
         map_folder,
         ..
     } = selection;
-    for folder in support.folder.as_deref().into_iter().chain(map_folder) {
+    let sockets = selection.hop_sockets;
+    let folders = [
+        support.folder.as_deref(),
+        map_folder,
+        sockets.map(|_| hop::FOLDER),
+    ];
+    for folder in folders.into_iter().flatten() {
         // The folder is cleaned even when no route needs it any more.
         reader.side_files(folder);
     }
-    let found = reader.services(root, None);
-    reader.record_routes(root, &found);
+    let fleet = reader.fleet();
+    let mut hop = sockets.and_then(|sockets| Hop::new(reader, sockets));
+    let found = reader.registrations(root, None, hop.is_some());
+    reader.record_routes(root);
+    let is_direct = |one: &&Registration| !hop.as_ref().is_some_and(|hop| hop.carries(&one.record));
+    let direct: Vec<&Registration> = found.iter().filter(is_direct).collect();
     let claims = found.iter().map(|one| Claim {
         since: one.created,
         record: &one.record,
@@ -140,7 +157,7 @@ pub(super) fn routes(
     let folder = |service: &str| format!("{}/{service}/", root.trim_end_matches('/'));
     let fixed_routes = fixed.iter().map(|route| {
         let folder = folder(&route.service);
-        let instances = found.iter().filter(|one| one.key.starts_with(&folder));
+        let instances = direct.iter().filter(|one| one.key.starts_with(&folder));
         let location = json!({"path": route.path, "exact": false});
         TemplateRoute {
             fields: fields(
@@ -150,12 +167,13 @@ pub(super) fn routes(
                 &route.service,
                 &[location],
             ),
-            instances: instances.cloned().collect(),
+            instances: instances.map(|one| (*one).clone()).collect(),
+            relays: Vec::new(),
         }
     });
-    let by_record: BTreeMap<*const Record, &Registration> = found
+    let by_record: BTreeMap<*const Record, &Registration> = direct
         .iter()
-        .map(|one| (std::ptr::from_ref(&one.record), one))
+        .map(|one| (std::ptr::from_ref(&one.record), *one))
         .collect();
     let records: Vec<&Record> = found.iter().map(|one| &one.record).collect();
     let mut taken: BTreeSet<_> = fixed
@@ -171,7 +189,9 @@ pub(super) fn routes(
     } else {
         Vec::new()
     };
-    let claimed = own.chain(inherited).filter_map(|(host, served)| {
+    let is_worker = hop.as_ref().is_some_and(Hop::is_worker);
+    let claimed = own.chain(inherited).filter(|_| !is_worker);
+    let claimed = claimed.filter_map(|(host, served)| {
         let route = served.route;
         // `/api` with `strip` matches the same paths as `/api/`, and nginx refuses a file that has a location twice.
         let places = locations(route)
@@ -198,15 +218,16 @@ pub(super) fn routes(
         }
         add_options(&mut fields, route);
         fields["log_name"] = log_name(host, &route.path, served.service).into();
-        if let Some(login) = &route.options.forward_auth {
-            fields["forward_auth"] =
-                protection::login_fields(login, served, (&records, &table), reader);
+        if let Some(login) = Login::find(served, &records, &table, fleet.as_deref()) {
+            fields["forward_auth"] = login.fields(served, hop.as_mut(), reader);
         }
+        let relays = hop.as_mut().map(|hop| hop.relays(&Group::of_route(served)));
         let own = served.instances.iter();
         let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
         let mut template_route = TemplateRoute {
             fields,
             instances: own.map(|one| (*one).clone()).collect(),
+            relays: relays.unwrap_or_default(),
         };
         support.protect(&mut template_route, route, reader);
         Some(template_route)
@@ -219,7 +240,8 @@ pub(super) fn routes(
         let file = add_side_file(reader, folder, SideFileKind::RouteMap, text);
         hosts::add_map(&mut all, &file);
     }
-    (all, certificates)
+    let hop = hop.and_then(|hop| hop.finish(reader, &table, &records));
+    (all, certificates, hop)
 }
 
 fn add_options(fields: &mut Map<String, Value>, route: &Route) {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::args::Args;
 use crate::proxy::{BODY, Front, HOST, Proxy, Scheme};
 use crate::report::{Figures, Metric};
-use crate::{Result, load, usage};
+use crate::{Result, load};
 
 /// Routes that one run adds, one after the other.
 const CHANGES: usize = 3;
@@ -29,6 +29,12 @@ pub(super) async fn requests(args: &Args, proxy: Proxy, scheme: Scheme) -> Resul
     measure(args, &Front::start(args, proxy, scheme, 1).await?, scheme)
 }
 
+pub(super) async fn two_hosts(args: &Args, proxy: Proxy) -> Result<Figures> {
+    let mut front = Front::start(args, proxy, Scheme::Http, 1).await?;
+    front.move_backend(args).await?;
+    measure(args, &front, Scheme::Http)
+}
+
 pub(super) async fn many_routes(args: &Args, proxy: Proxy) -> Result<Figures> {
     let one = requests(args, proxy, Scheme::Http).await?;
     let front = Front::start(args, proxy, Scheme::Http, 2_000).await?;
@@ -40,9 +46,9 @@ pub(super) async fn many_routes(args: &Args, proxy: Proxy) -> Result<Figures> {
 
 fn measure(args: &Args, front: &Front, scheme: Scheme) -> Result<Figures> {
     h2load(front, scheme, 500)?;
-    let before = usage::tree_cpu_seconds(front.process.pid())?;
+    let before = front.cpu_seconds()?;
     let count = h2load(front, scheme, 1_000 * args.seconds)?;
-    let cpu = usage::tree_cpu_seconds(front.process.pid())? - before;
+    let cpu = front.cpu_seconds()? - before;
     Ok([
         (Metric::PerSecond, count / args.seconds as f64),
         (Metric::CpuUs, cpu * 1e6 / count),

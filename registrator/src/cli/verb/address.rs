@@ -7,6 +7,7 @@ use std::time::Duration;
 use catalog::agent::{FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
+use catalog::fleet::Host;
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
@@ -17,7 +18,9 @@ use tokio::time::timeout;
 use transport::tls::certificate::Certificate;
 
 use super::inspector::{Inspector, override_store, store};
-use super::{EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, running_agent, show};
+use super::{
+    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, running_agent, show,
+};
 use crate::observe::probe;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome};
@@ -129,6 +132,7 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
         (requested, service),
         (&table, &records),
         front_ends,
+        &hops::hosts(&mut kv).await,
     )
     .await;
     trace_order(&mut trace, &mut kv, &requested.host).await;
@@ -168,6 +172,7 @@ async fn trace_route(
     (requested, service): (&Route, Option<&str>),
     (table, records): (&Table<'_>, &[&Record]),
     front_ends: Result<Vec<FrontEnd>, String>,
+    hosts: &[Host],
 ) -> Option<()> {
     let is_served = table.routes.iter().any(|served| {
         !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
@@ -196,7 +201,11 @@ async fn trace_route(
             "grant the user read access to /muster/status/",
         )?,
     };
+    hops::trace(trace, hosts, served, &front_ends).await;
+    let front_ends = hops::front_ends(hosts, front_ends);
+    let mut statuses = Vec::new();
     for front_end in &front_ends {
+        trace.status = None;
         if trace.configuration(front_end, served.route).is_some()
             && trace.reach(front_end, served).is_some()
             && trace.enforces(front_end, served.route).is_some()
@@ -216,7 +225,9 @@ async fn trace_route(
                 );
             }
         }
+        statuses.extend(trace.status.map(|status| (front_end, status)));
     }
+    trace.failing_hop(hosts, served, &statuses);
     Some(())
 }
 

@@ -145,7 +145,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             .map_err(Failure::new)?;
         let found =
             with_frame(|frame| routes(&mut frame.reader, root, Selection::default(), &auth));
-        let (found, _) = found.ok_or_else(no_frame_error)?;
+        let (found, ..) = found.ok_or_else(no_frame_error)?;
         Ok(json::from_json(
             found.iter().map(TemplateRoute::to_json).collect(),
         ))

@@ -1,13 +1,16 @@
 //! Pure: A route's protection as a template sees it. A template declares what it enforces, and a route that needs more
 //! keeps its place but leads nowhere.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use catalog::record::{Record, State};
 use catalog::route::{Auth, ForwardAuth, HASH_KINDS, Route, ServedRoute, Table};
 use serde_json::{Value, json};
 
+use super::hop::{Group, Hop};
 use super::{TemplateRoute, add_side_file, folder_name};
+use crate::render::fleet::Fleet;
 use crate::render::reads::SideFileKind;
 use crate::render::tree::Reader;
 
@@ -77,6 +80,7 @@ impl AuthSupport {
         let mut file = None;
         if users.is_empty() {
             template_route.instances.clear();
+            template_route.relays.clear();
             // A template may look up the instances by this name.
             template_route.fields["service"] = route.upstream().into();
             template_route.fields["upstream"] = route.upstream().into();
@@ -130,44 +134,109 @@ fn words(list: Option<&str>, noun: &str, known: &[&str]) -> Result<Vec<String>, 
     checked.collect()
 }
 
-/// The field `forward_auth`: the option, and where its login service is reached.
-pub(super) fn login_fields<'a>(
-    login: &ForwardAuth,
-    served: &ServedRoute<'a>,
-    (records, table): (&[&'a Record], &Table<'a>),
-    reader: &mut Reader,
-) -> Value {
-    let literal = match login.host.as_str() {
-        "localhost" => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),
-        host => host.parse().ok(),
-    };
-    let registered = served
-        .instances
-        .first()
-        .filter(|_| literal.is_none())
-        .and_then(|asker| login.instances(asker, records, table));
-    let is_external = literal.is_none() && registered.is_none() && login.host.contains('.');
-    let https = registered.as_ref().map_or(login.https, |found| found.https);
-    let found = registered.iter().flat_map(|found| &found.records);
-    let up = found.filter(|record| record.state == State::Up);
-    let mut servers: Vec<SocketAddr> = up
-        .map(|record| (record.address, record.port).into())
-        .collect();
-    servers.extend(literal.map(|address| SocketAddr::new(address, login.port)));
-    servers.sort();
-    servers.dedup();
-    if servers.is_empty() && !is_external {
-        reader.note(format!(
-            "route {} answers 503: its login service {}:{} has no instance",
-            served.route, login.host, login.port
-        ));
+/// Where the login service of a route is reached.
+pub(super) struct Login {
+    option: ForwardAuth,
+    /// The host and port as the option names them.
+    pub(super) address: String,
+    pub(super) https: bool,
+    /// Its instances, with equal weights and priorities. For an IP address, each instance of the route stands for that
+    /// address as its own host sees it.
+    pub(super) records: Vec<Record>,
+    /// The option's IP address, if this host may connect to it.
+    direct: Option<SocketAddr>,
+    is_literal: bool,
+    /// Whether the proxy resolves the name itself.
+    is_external: bool,
+}
+
+impl Login {
+    /// `None` for a route without the option.
+    pub(super) fn find<'a>(
+        served: &ServedRoute<'a>,
+        records: &[&'a Record],
+        table: &Table<'a>,
+        fleet: Option<&Fleet>,
+    ) -> Option<Self> {
+        let option = served.route.options.forward_auth.clone()?;
+        let literal = match option.host.as_str() {
+            "localhost" => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),
+            host => host.parse().ok(),
+        };
+        let askers = &served.instances;
+        let asker = askers.first().filter(|_| literal.is_none());
+        let registered = asker.and_then(|asker| option.instances(asker, records, table));
+        let equal = |record: &Record| Record {
+            weight: 1,
+            priority: 0,
+            ..record.clone()
+        };
+        let records: Vec<Record> = match (literal, &registered) {
+            (Some(address), _) => Vec::from_iter(askers.iter().map(|asker| Record {
+                address,
+                port: option.port,
+                state: State::Up,
+                container: None,
+                ..equal(asker)
+            })),
+            (None, Some(found)) => found.records.iter().map(|one| equal(one)).collect(),
+            (None, None) => Vec::new(),
+        };
+        let fleet = fleet.filter(|_| !askers.is_empty());
+        let is_direct = |fleet: &Fleet| {
+            let mut all = records.iter();
+            all.any(|one| !fleet.is_other(&one.node, 0) || fleet.is_direct(one, one.address))
+        };
+        // A worker must not make a front end connect to a host of its choice.
+        let is_trusted = fleet.is_none_or(|fleet| !askers.iter().all(|one| fleet.is_confined(one)));
+        let direct = literal.filter(|_| fleet.is_none_or(is_direct));
+        Some(Self {
+            address: format!("{}:{}", option.host, option.port),
+            https: registered.as_ref().map_or(option.https, |one| one.https),
+            direct: direct.map(|address| SocketAddr::new(address, option.port)),
+            is_literal: literal.is_some(),
+            is_external: literal.is_none()
+                && registered.is_none()
+                && option.host.contains('.')
+                && is_trusted,
+            records,
+            option,
+        })
     }
-    let authority = match (literal, login.port) {
-        (Some(IpAddr::V6(address)), port) => format!("[{address}]:{port}"),
-        (_, port) if port == if login.https { 443 } else { 80 } => login.host.clone(),
-        (_, port) => format!("{}:{port}", login.host),
-    };
-    json!({"https": login.https, "host": login.host, "port": login.port, "uri": login.uri, "headers": login.headers,
-        "request_headers": login.request_headers, "authority": authority, "servers": servers, "scheme": if https { "https" } else { "http" },
-        "external": is_external})
+
+    /// The field `forward_auth`.
+    pub(super) fn fields(
+        &self,
+        served: &ServedRoute<'_>,
+        hop: Option<&mut Hop<'_>>,
+        reader: &mut Reader,
+    ) -> Value {
+        let is_direct = |one: &&Record| {
+            let is_carried = hop.as_ref().is_some_and(|hop| hop.carries(one));
+            one.state == State::Up && !self.is_literal && !is_carried
+        };
+        let direct = self.records.iter().filter(is_direct);
+        let direct = direct.map(|one| SocketAddr::new(one.address, one.port));
+        let direct = BTreeSet::from_iter(direct.chain(self.direct));
+        let mut servers = Vec::from_iter(direct.iter().map(|one| json!(one)));
+        if let Some(hop) = hop.filter(|_| self.direct.is_none()) {
+            let relays = hop.relays(&Group::of_login(served, self));
+            servers.extend(relays.iter().map(|one| one["hostport"].clone()));
+        }
+        if servers.is_empty() && !self.is_external {
+            reader.note(format!(
+                "route {} answers 503: its login service {} has no instance",
+                served.route, self.address
+            ));
+        }
+        let login = &self.option;
+        let authority = match (login.host.parse(), login.port) {
+            (Ok(IpAddr::V6(address)), port) => format!("[{address}]:{port}"),
+            (_, port) if port == if login.https { 443 } else { 80 } => login.host.clone(),
+            _ => self.address.clone(),
+        };
+        json!({"https": login.https, "host": login.host, "port": login.port, "uri": login.uri, "headers": login.headers,
+            "request_headers": login.request_headers, "authority": authority, "servers": servers,
+            "scheme": if self.https { "https" } else { "http" }, "external": self.is_external})
+    }
 }

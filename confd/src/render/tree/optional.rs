@@ -1,0 +1,80 @@
+//! Pure: The keys that a render reads outside its view: a fleet's hosts, the locks of routes, and certificates.
+//! The store may deny each of them.
+
+use std::sync::Arc;
+
+use catalog::certificate::SERVED_PREFIX;
+use catalog::fleet::HOSTS_PREFIX;
+use catalog::route::{Route, lock};
+
+use super::{Pair, Reader, clean, pair, unread_marker};
+use crate::render::fleet::Fleet;
+
+impl Reader {
+    /// The table of hosts, which lies outside the view; `None` outside a fleet.
+    pub(crate) fn fleet(&mut self) -> Option<Arc<Fleet>> {
+        let host = self.reach.host.as_ref()?;
+        if !self.reads.has_fleet && self.scope.space.is_empty() && host.fleet_node().is_some() {
+            self.reads.has_fleet = true;
+            self.reach.fleet = Fleet::read(&self.snapshot, host, &mut self.notes).map(Arc::new);
+        }
+        self.reach.fleet.clone()
+    }
+
+    /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.
+    pub(crate) fn held_routes(&mut self, root: &str) -> Vec<(Route, String)> {
+        self.reads.routes.get_or_insert_default().has_locks = true;
+        if !self.scope.space.is_empty() {
+            return Vec::new();
+        }
+        if self
+            .snapshot
+            .get(unread_marker(lock::PREFIX).as_bytes())
+            .is_some()
+        {
+            self.note(format!(
+                "a wider route gets the requests of a route without instances, because this user may not read {0}; \
+                 run `muster ctl role grant-permission ROLE read {0} --prefix`",
+                lock::PREFIX
+            ));
+        }
+        let prefix = lock::registry_prefix(&format!("{}{}/", self.scope.prefix, clean(root)));
+        let locks = self
+            .snapshot
+            .prefix(prefix.as_bytes())
+            .filter_map(|(key, entry)| {
+                lock::held(
+                    std::str::from_utf8(&key[prefix.len()..]).ok()?,
+                    &entry.value,
+                )
+            });
+        locks.collect()
+    }
+
+    /// The certificates and the challenge in the store, which lie outside the view; `None` for another key space.
+    /// `is_needed` reports a refusal.
+    pub(crate) fn served_certificates(&mut self, is_needed: bool) -> Option<Vec<Pair>> {
+        self.reads.routes.get_or_insert_default().has_certificates = true;
+        if !self.scope.space.is_empty() {
+            return None;
+        }
+        let marker = unread_marker(SERVED_PREFIX);
+        if is_needed && self.snapshot.get(marker.as_bytes()).is_some() {
+            self.note(format!(
+                "certificates in the store do not arrive, because this user may not read {SERVED_PREFIX}; run \
+                 `muster ctl role grant-permission ROLE read {SERVED_PREFIX} --prefix`"
+            ));
+        }
+        let all = self.snapshot.prefix(SERVED_PREFIX.as_bytes());
+        let all = all.filter_map(|(key, entry)| Some(pair(std::str::from_utf8(key).ok()?, entry)));
+        Some(all.collect())
+    }
+}
+
+/// The key, if it is the lock of a route, a host of a fleet, or something that front ends need for HTTPS.
+pub(crate) fn optional_path(key: &[u8]) -> Option<&str> {
+    let is_lock = |key: &str| key.starts_with(lock::PREFIX) && !key.contains(lock::HOST_SEPARATOR);
+    std::str::from_utf8(key).ok().filter(|key| {
+        is_lock(key) || key.starts_with(SERVED_PREFIX) || key.starts_with(HOSTS_PREFIX)
+    })
+}

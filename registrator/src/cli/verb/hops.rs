@@ -1,0 +1,70 @@
+//! The facts for the steps of `muster explain` in a fleet: its hosts, and whether their hop ports are open.
+//! `routes/trace.rs` judges them.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use catalog::agent::FrontEnd;
+use catalog::fleet::{HOSTS_PREFIX, Host, Role};
+use catalog::route::ServedRoute;
+use etcd_client::{GetOptions, KvClient};
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use crate::observe::probe;
+use crate::rules::routes::trace::Trace;
+
+/// As long as a front end waits for another host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Empty outside a fleet, and for a user who may not read the table.
+pub(super) async fn hosts(kv: &mut KvClient) -> Vec<Host> {
+    let options = GetOptions::new().with_prefix();
+    let found = kv.get(HOSTS_PREFIX, Some(options)).await;
+    let pairs = found.iter().flat_map(|found| found.kvs());
+    pairs
+        .filter_map(|pair| Host::from_json(pair.value()))
+        .collect()
+}
+
+/// Adds a step for each host with an instance of the route.
+pub(super) async fn trace(
+    trace: &mut Trace,
+    hosts: &[Host],
+    served: &ServedRoute<'_>,
+    proxies: &[FrontEnd],
+) {
+    let has_instance = |host: &&Host| served.instances.iter().any(|one| one.node == host.name);
+    let probes = hosts.iter().filter(has_instance).map(|host| async move {
+        let Some(port) = host.hop_port else {
+            return (host, None);
+        };
+        let at = SocketAddr::new(host.address, port);
+        let fault = match timeout(CONNECT_TIMEOUT, probe::connect(at)).await {
+            Ok(connected) => connected.err(),
+            Err(_) => Some(format!("connect to {at}: timed out")),
+        };
+        (host, fault)
+    });
+    for (host, fault) in join_all(probes).await {
+        trace.hop(host, served, proxies, fault);
+    }
+}
+
+/// Leaves out the proxies that serve only other hosts, and gives the others the address of their host.
+pub(super) fn front_ends(hosts: &[Host], mut proxies: Vec<FrontEnd>) -> Vec<FrontEnd> {
+    proxies.retain_mut(|front_end| {
+        let node = front_end.name.split('/').next();
+        let Some(host) = hosts.iter().find(|host| Some(&*host.name) == node) else {
+            return true;
+        };
+        let proxy = &mut front_end.proxy;
+        for address in proxy.http.iter_mut().chain(&mut proxy.https) {
+            if address.ip().is_unspecified() {
+                address.set_ip(host.address);
+            }
+        }
+        host.role == Role::Member || !front_end.name.ends_with("/proxy")
+    });
+    proxies
+}
