@@ -113,7 +113,8 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
             print,
             private_domains,
         } => {
-            return trust::add(&Survey::read(&link, prefix).await?, &private_domains, print);
+            let survey = trust::announced(&link, prefix).await?;
+            return trust::add(&survey, &private_domains, print);
         }
         Action::Renew { name } => renew::run(&link, &canonical(&name)?).await?,
         Action::Delete { name } => delete(&link, prefix, &canonical(&name)?).await?,

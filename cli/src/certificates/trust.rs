@@ -2,15 +2,21 @@
 //! constraints limit it to private names.
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use catalog::certificate::is_private;
 use certs::Leaf;
 use certs::authority::LOCAL_ISSUER;
+use store_client::link::Link;
 use store_ctl::failure::Failure;
 
 use super::survey::Survey;
 use super::trust_stores::{self, Outcome};
 use crate::overview::screen::write;
+
+/// A front end announces its CA shortly after its start, and this command often comes right after that start.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const ELSEWHERE: &str = "
 Restart running browsers. For other programs and machines, save the CA with `muster certs trust --print > muster.crt`, then:
@@ -19,6 +25,18 @@ Restart running browsers. For other programs and machines, save the CA with `mus
   macOS    sudo security add-trusted-cert -d -k /Library/Keychains/System.keychain muster.crt
   Windows  certutil -addstore -user Root muster.crt
 ";
+
+/// Reads the store until a front end announces a CA, or [`ANNOUNCEMENT_TIMEOUT`] has passed.
+pub(super) async fn announced(link: &Link, prefix: &str) -> Result<Survey, Failure> {
+    let end = Instant::now() + ANNOUNCEMENT_TIMEOUT;
+    loop {
+        let survey = Survey::read(link, prefix).await?;
+        if !survey.authorities().is_empty() || Instant::now() > end {
+            return Ok(survey);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
 
 pub(super) fn add(
     survey: &Survey,
