@@ -105,7 +105,7 @@ fn the_install_guide_shows_the_shipped_compose_file() {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn the_compose_file_serves_another_project_over_https() {
+fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     let host = Host::new();
     let docker = host.engine.engine();
     let shop = host.folder.path().join("shop.yml");
@@ -130,4 +130,22 @@ fn the_compose_file_serves_another_project_over_https() {
     // The volume keeps the local CA for the next container.
     output_of(&mut host.compose("up -d --force-recreate"));
     host.serves_the_shop();
+
+    // A container on the default bridge stands for a second host.
+    let run = |line: &str| docker.run(&Vec::from_iter(line.split(' ')));
+    let until = |line: &str| wait::until(line, TIMEOUT, || run(line));
+    let second = "run --detach --name second muster:nginx up --without registrator";
+    run(second).unwrap();
+    until("exec second muster ctl put /greeting hello");
+    let token = until("exec second muster invite --quiet");
+    output_of(&mut host.compose("down --volumes"));
+    output_of(host.compose("up -d").env("MUSTER_JOIN", token));
+    let greeting = host.muster("ctl get /greeting --print-value-only");
+    assert_eq!(greeting, "hello");
+
+    let token = host.muster("invite --quiet");
+    let third = "run --detach --name third muster:nginx up --without registrator --join";
+    run(&format!("{third} {token}")).unwrap();
+    let greeting = until("exec third muster ctl get /greeting --print-value-only");
+    assert_eq!(greeting, "hello");
 }

@@ -30,9 +30,8 @@ fn has_failed_once(machine: &Machine, status: &str) {
 fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts() {
     let machine = Machine::with_package();
     let name = format!("unit{}", std::process::id());
-    machine.shell("systemctl enable --now muster");
+    machine.shell("systemctl enable --now muster; muster certs trust");
     let container = start_service(&name);
-    machine.until("muster certs trust");
     serves_https(&machine, &name, &container);
     machine.shell(&format!("curl -fsS http://{name}.localhost/"));
     let private = "stat --format=%a:%U /etc/default/muster /var/lib/muster/sealing.key";
@@ -58,6 +57,11 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
     has_failed_once(&machine, "2");
     serves_https(&machine, &name, &container);
+
+    machine.write("/etc/default/muster", "");
+    machine.shell("systemctl reset-failed; systemctl start muster-confd");
+    assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
+    machine.until("journalctl --unit muster | grep 'disable one of the two'");
 
     machine.shell("dpkg --purge muster");
     machine.until(&format!("! kill -0 {master}"));
