@@ -138,8 +138,8 @@ BENCH := program=$$(scripts/dist.sh) && cargo run --release -p bench -- --muster
 	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: failover
-failover: deps ## measure the write outage after a leader failure, compared with etcd (ETCD=PROGRAM); writes docs/failover.md
-	$(BENCH) --rounds 3 --case failover --case handover --document docs/failover.md
+failover: deps ## measure the write outage after a leader failure, compared with etcd (ETCD=PROGRAM); writes docs/benchmarks.md
+	$(BENCH) --rounds 3 --case failover --case handover --document docs/benchmarks.md
 
 .PHONY: bench
 bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the build; writes docs/benchmarks.md

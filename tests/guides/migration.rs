@@ -6,10 +6,8 @@ use end_to_end::{port, programs};
 use crate::guides::script::{Shell, blocks, document};
 use crate::guides::{TIMEOUT, path_with};
 
-const DOCUMENT: &str = "migration.md";
-
 /// Runs the procedure below a heading, starting from this etcd if the procedure needs one.
-fn walk(heading: &str, old: Option<&Store>) {
+fn walk(name: &str, heading: &str, old: Option<&Store>) {
     let etcd = programs::etcd_3_5("etcdctl");
     let links = tempfile::tempdir().expect("temporary folder");
     // As set up by a user who links muster under that name.
@@ -23,13 +21,14 @@ fn walk(heading: &str, old: Option<&Store>) {
         ("OLD", old.map(Store::endpoint).unwrap_or_default()),
         ("NEW", format!("http://127.0.0.1:{}", port::free())),
     ]);
-    let text = document(DOCUMENT);
-    shell.run_all(DOCUMENT, &blocks(&text, Some(heading)), TIMEOUT);
+    let text = document(name);
+    shell.run_all(name, &blocks(&text, Some(heading)), TIMEOUT);
 }
 
 #[test]
 fn from_etcd_by_a_snapshot() {
     walk(
+        "migration.md",
         "From etcd, with a snapshot",
         Some(&Store::start(StoreKind::Etcd)),
     );
@@ -38,6 +37,7 @@ fn from_etcd_by_a_snapshot() {
 #[test]
 fn from_etcd_while_it_runs() {
     walk(
+        "migration.md",
         "From etcd, with a live mirror",
         Some(&Store::start(StoreKind::Etcd)),
     );
@@ -45,10 +45,5 @@ fn from_etcd_while_it_runs() {
 
 #[test]
 fn from_confd() {
-    walk("From confd", None);
-}
-
-#[test]
-fn from_consul_template() {
-    walk("From consul-template", None);
+    walk("from-confd.md", "From confd", None);
 }

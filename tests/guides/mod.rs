@@ -2,12 +2,14 @@
 //! other, and must print the output shown in the guide.
 
 mod book;
+mod host;
 mod migration;
 mod operations;
 mod quickstart;
 mod roles;
 mod script;
 mod security;
+mod tasks;
 mod words;
 
 use std::path::{Path, PathBuf};

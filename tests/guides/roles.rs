@@ -98,6 +98,9 @@ issue() {
 }
 issue soon -days 10 -extfile names.txt
 issue expired -days 0 -extfile names.txt
+# It is still valid during the second in which it was issued.
+issued=$(date +%s)
+until [ "$(date +%s)" -gt "$issued" ]; do sleep 0.1; done
 openssl req -newkey rsa:2048 -nodes -subj /CN=old -keyout old-key.pem -out old.csr
 version=$(openssl req -help 2>&1 | grep -o -e -x509v1 || echo -x509)
 openssl req -config /dev/null "$version" -in old.csr -CA ca.pem -CAkey ca-key.pem -out old.pem

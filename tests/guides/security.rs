@@ -7,13 +7,37 @@ use crate::guides::{TIMEOUT, path_with};
 
 const DOCUMENT: &str = "security.md";
 
-fn walk(heading: &str, scheme: &str) {
+/// Agents that log in as the page describes it.
+const AGENTS: &str = r#"
+```sh run
+mkdir -p confd/conf.d confd/templates
+printf 'services:\n  - {name: web, address: 10.0.0.9, port: 80}\n' > services.yaml
+printf 'src: list.tera\ndest: %s/list\nkeys: [/services/]\n' "$PWD" > confd/conf.d/list.yaml
+echo '{% for one in services(name="web") %}{{ one.hostport }}{% endfor %}' > confd/templates/list.tera
+MUSTER_PASSWORD=secret-1 muster registrator --endpoints "$ETCDCTL_ENDPOINTS" --user registrator \
+  --docker-host none --services services.yaml > registrator.log 2>&1 &
+MUSTER_PASSWORD=secret-2 muster confd --endpoints "$ETCDCTL_ENDPOINTS" --user confd \
+  --confdir confd --state-dir state > confd.log 2>&1 &
+```
+```sh ask
+cat list
+muster agents --user root:secret-0
+```
+```text
+10.0.0.9:80
+… confd …
+… registrator …
+```"#;
+
+/// Runs the commands below a heading, and then those in `more`.
+fn walk(heading: &str, scheme: &str, more: &str) {
     let mut shell = Shell::start(&[
         ("PATH", path_with(&[])),
         ("STORE", format!("{scheme}://127.0.0.1:{}", port::free())),
     ]);
     let text = document(DOCUMENT);
-    shell.run_all(DOCUMENT, &blocks(&text, Some(heading)), TIMEOUT);
+    let all = [blocks(&text, Some(heading)), blocks(more, None)].concat();
+    shell.run_all(DOCUMENT, &all, TIMEOUT);
 }
 
 #[test]
@@ -22,10 +46,10 @@ fn tls_in_ten_lines() {
     let lines = blocks(&text, Some("TLS in ten lines"));
     let lines = lines.iter().map(|block| block.commands.lines().count());
     assert!(lines.sum::<usize>() <= 10);
-    walk("TLS in ten lines", "https");
+    walk("TLS in ten lines", "https", "");
 }
 
 #[test]
 fn a_role_for_each_agent() {
-    walk("A role for each agent", "http");
+    walk("A role for each agent", "http", AGENTS);
 }

@@ -43,7 +43,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of a member is full.
-          description: 'Member {{ $labels.instance }} has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Slow and failing disks").'
+          description: 'Member {{ $labels.instance }} has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Disks").'
       - alert: MusterStoreQuotaLow
         expr: 'etcd_mvcc_db_total_size_in_bytes{job="muster-store"} / etcd_server_quota_backend_bytes{job="muster-store"} > 0.8'
         for: 10m

@@ -116,7 +116,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: The disk of a member is full.
-              description: 'Member a has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Slow and failing disks").'
+              description: 'Member a has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Disks").'
       - eval_time: 0m
         alertname: MusterStoreDiskFull
         exp_alerts: []

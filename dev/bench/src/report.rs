@@ -339,11 +339,8 @@ mod tests {
     #[test]
     fn the_published_tables_match_the_data() {
         let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let docs = own.join("../../docs");
         let report = Report::read(Some(&own.join("benchmarks.json"))).unwrap();
-        for page in ["benchmarks.md", "failover.md"] {
-            let text = std::fs::read_to_string(docs.join(page)).unwrap();
-            assert_eq!(report.updated(&text), Some(text));
-        }
+        let text = std::fs::read_to_string(own.join("../../docs/benchmarks.md")).unwrap();
+        assert_eq!(report.updated(&text), Some(text));
     }
 }
