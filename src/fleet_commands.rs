@@ -104,6 +104,13 @@ fn replace_after(text: &str) -> Result<Duration, &'static str> {
         .ok_or("expected a time such as 5m, of at least 5s")
 }
 
+/// `1h` instead of `1h0m0s`.
+fn short(time: Duration) -> String {
+    syntax::duration::format(time)
+        .replace("m0s", "m")
+        .replace("h0m", "h")
+}
+
 pub(crate) async fn invite(args: InviteArgs) -> Result<(), Failure> {
     let command = match args.revoke {
         Some(id) => Command::Revoke { id },
@@ -137,7 +144,7 @@ pub(crate) async fn invite(args: InviteArgs) -> Result<(), Failure> {
                 .unwrap_or_default();
             println!(
                 "Run this on the new host within {}:\n",
-                syntax::duration::format(args.lifetime)
+                short(args.lifetime)
             );
             println!("  muster up{proxy}{node} --join {token}\n");
             println!(
@@ -275,7 +282,7 @@ pub(crate) async fn hosts(args: HostsArgs) -> Result<ExitCode, Failure> {
             );
             println!(
                 "{count} voters, once there are {count} members; a silent one is replaced after {}",
-                syntax::duration::format(after)
+                short(after)
             );
         }
         _ => {}

@@ -184,7 +184,7 @@ async fn invite(
             contacts,
         }
         .encode(),
-        invitation,
+        invitation: Box::new(invitation),
         host: (name, socket),
         has_proxy: stored.hosts.iter().any(|host| host.hop_port.is_some()),
     })

@@ -212,7 +212,7 @@ impl LocalCopy {
             node.config.folder.set_aside(STORE)?;
             self.tunnel.dismissed.send_replace(None);
             self.state.send_modify(|state| {
-                (state.id, state.dismissed, state.problem) = (None, Some(id), None)
+                (state.id, state.dismissed, state.problem) = (None, Some(id), None);
             });
             return Ok(());
         }

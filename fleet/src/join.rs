@@ -64,6 +64,8 @@ pub async fn enter(config: &Config) -> Result<Option<State>, Failure> {
         .hint("run `muster invite` on a member for a new token, or remove --join"));
     }
     check_no_data(config)?;
+    // A host that cannot start must not get into the table.
+    crate::relay::bind(&config.store.listen_client)?;
     let had_key = folder.path(FLEET).exists();
     let problem = match Box::pin(join(config, token)).await {
         Ok(state) => return Ok(Some(state)),
@@ -187,7 +189,7 @@ impl Applicant<'_> {
         loop {
             match listener.accept().await {
                 Ok((socket, _)) => {
-                    drop(timeout(wire::CONNECT_TIMEOUT / 2, self.identity.accept(socket)).await)
+                    drop(timeout(wire::CONNECT_TIMEOUT / 2, self.identity.accept(socket)).await);
                 }
                 Err(_) => sleep(RETRY_PAUSE).await,
             }
@@ -199,7 +201,7 @@ impl Applicant<'_> {
         let contact = loop {
             match self.check().await {
                 Err(problem) if problem.is_temporary && Instant::now() < deadline => {
-                    sleep(RETRY_PAUSE).await
+                    sleep(RETRY_PAUSE).await;
                 }
                 checked => break checked?,
             }

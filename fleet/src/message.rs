@@ -155,7 +155,7 @@ pub struct Invite {
 pub enum Outcome {
     Invited {
         token: String,
-        invitation: Invitation,
+        invitation: Box<Invitation>,
         /// The name and address of the host that made the token.
         host: (String, SocketAddr),
         has_proxy: bool,

@@ -266,7 +266,7 @@ impl Node {
             _ if role == Role::Worker => {}
             Reply::Stranger(version) if *version > self.version() => self.removed.cancel(),
             Reply::Pong { table, .. } => {
-                table.take().into_iter().for_each(|table| self.adopt(table))
+                table.take().into_iter().for_each(|table| self.adopt(table));
             }
             _ => {}
         }

@@ -5,40 +5,40 @@ use catalog::fleet::{Host, Role, server_name};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version {
+pub(crate) struct Version {
     /// Rises with each `muster recover`. Copies of the store from an earlier generation are discarded.
-    pub generation: u64,
-    pub revision: i64,
+    pub(crate) generation: u64,
+    pub(crate) revision: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Table {
-    pub version: Version,
+pub(crate) struct Table {
+    pub(crate) version: Version,
     /// Sorted by name.
-    pub hosts: Vec<Host>,
+    pub(crate) hosts: Vec<Host>,
 }
 
 impl Table {
     #[must_use]
-    pub fn by_id(&self, id: &str) -> Option<&Host> {
+    pub(crate) fn by_id(&self, id: &str) -> Option<&Host> {
         self.hosts.iter().find(|host| host.id == id)
     }
 
     #[must_use]
-    pub fn by_name(&self, name: &str) -> Option<&Host> {
+    pub(crate) fn by_name(&self, name: &str) -> Option<&Host> {
         self.hosts
             .iter()
             .find(|host| host.name.eq_ignore_ascii_case(name))
     }
 
-    pub fn members(&self) -> impl Iterator<Item = &Host> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().filter(|host| host.role == Role::Member)
     }
 }
 
 /// The peer URL of a host's store. It holds no address, so a host can move while there is no majority.
 #[must_use]
-pub fn peer_url(id: &str) -> String {
+pub(crate) fn peer_url(id: &str) -> String {
     format!(
         "https://{}:{}",
         server_name(id),
@@ -48,7 +48,7 @@ pub fn peer_url(id: &str) -> String {
 
 /// The host id in a peer URL or its host part.
 #[must_use]
-pub fn id_in(url: &str) -> &str {
+pub(crate) fn id_in(url: &str) -> &str {
     let name = url.strip_prefix("https://").unwrap_or(url);
     name.split('.').next().unwrap_or_default()
 }

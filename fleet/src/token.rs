@@ -12,9 +12,9 @@ use catalog::fleet::Role;
 use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "muster1_";
-pub const FLEET_ID_BYTES: usize = 8;
-pub const HOST_ID_BYTES: usize = 16;
-pub const SECRET_BYTES: usize = 16;
+pub(crate) const FLEET_ID_BYTES: usize = 8;
+pub(crate) const HOST_ID_BYTES: usize = 16;
+pub(crate) const SECRET_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
 
 /// A member that a joining host may ask.
@@ -129,7 +129,7 @@ impl std::fmt::Debug for Token {
 
 /// Names an invitation without revealing its secret.
 #[must_use]
-pub fn invitation_id(secret: &str) -> String {
+pub(crate) fn invitation_id(secret: &str) -> String {
     hex(&digest(&SHA256, secret.as_bytes()).as_ref()[..4])
 }
 

@@ -40,8 +40,8 @@ Once it runs:
   etcdctl get --prefix /services/            shows it (any etcd v3 client does)
   /etc/confd/conf.d/*.yaml, *.toml           define which files to render from it, and what to reload
 
-SIGTERM or Ctrl-C stops confd, then the registrator, then the store; registrations stay for their time to live, so that a
-quick restart does not affect clients. To run one component: muster store, muster registrator, muster confd.")]
+SIGTERM or Ctrl-C stops confd, then the registrator, then the store. Records stay for their time to live; the proxy
+stops unless --proxy-keep is set. To run one component: muster store, muster registrator, muster confd.")]
 #[command(mut_arg("endpoints", |flag| flag.help(ENDPOINTS_HELP)))]
 pub(crate) struct Args {
     /// Folder for all persistent data [default: /var/lib/muster as root, else ~/.local/share/muster]

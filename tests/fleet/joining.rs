@@ -15,7 +15,7 @@ fn assert_refused(member: &Host, host: &Host, token: &str, reason: &str) {
     assert!(
         !host.data().exists(),
         "{:?}",
-        fs::read_dir(host.data()).unwrap().collect::<Vec<_>>()
+        fs::read_dir(host.data()).map(Iterator::collect::<Vec<_>>)
     );
     assert_eq!(member.names(), before);
 }
@@ -64,6 +64,9 @@ fn a_bad_token_is_refused_with_its_reason() {
     h1.ask(&["invite", "--revoke", &revoked]);
     assert_refused(&h1, &h2, &revoked, "wrong, or was revoked");
     assert_refused(&h1, &Host::new("H1"), &once, "already has a host called h1");
+    let taken = std::net::TcpListener::bind(h2.endpoint.trim_start_matches("http://")).unwrap();
+    assert_refused(&h1, &h2, &once, "--listen-client-urls");
+    drop(taken);
     h2.join(&once);
     assert_refused(&h1, &Host::new("h3"), &once, "used as often as it allows");
     assert_eq!(h1.ask(&["invite", "--list"]).lines().count(), 2);

@@ -1,9 +1,31 @@
 //! `muster recover`: a lost majority, and a whole fleet from a backup.
 
 use std::fs;
+use std::io::Read as _;
 use std::process::Command;
 
+use end_to_end::wait;
+
 use super::{Host, fleet_of};
+
+/// Waits until a value is in the log of a host that keeps a copy. Its clients would read from the voter.
+fn await_copy(host: &Host, value: &str) {
+    wait::until("the value in the copy", wait::LONG, || {
+        let mut log = Vec::new();
+        for file in fs::read_dir(host.data().join("store"))
+            .expect("the store's folder")
+            .flatten()
+        {
+            // Folders have nothing to read.
+            let _ = fs::File::open(file.path())
+                .and_then(|file| file.take(1 << 18).read_to_end(&mut log));
+        }
+        String::from_utf8_lossy(&log)
+            .contains(value)
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+}
 
 #[test]
 fn the_survivor_of_two_continues_with_its_copy() {
@@ -14,8 +36,7 @@ fn the_survivor_of_two_continues_with_its_copy() {
             .contains("has a majority")
     );
     h1.put("key", "value");
-    // A serializable read is served by the copy only without a voter, so the leader's view is the sign of arrival.
-    h1.ask(&["hosts", "voters", "--replace-after=6m"]);
+    await_copy(&h2, "value");
     h1.stop();
     let asked = h2.try_ask(&["recover"]).unwrap_err();
     assert!(
@@ -37,7 +58,7 @@ fn a_lost_majority_that_returns_follows_the_recovered_host() {
     h1.put("key", "value");
     h2.kill();
     h3.kill();
-    end_to_end::wait::until("the recovery", end_to_end::wait::LONG, || {
+    wait::until("the recovery", wait::LONG, || {
         h1.try_ask(&["recover", "--yes"])
     });
     h1.await_votes("h1=voter h2=none? h3=none?");
@@ -85,4 +106,37 @@ fn a_backup_restores_the_fleet_on_a_new_machine_and_no_host_needs_a_token() {
     h2.start();
     new.await_votes("h1=voter h2=copy w=none");
     assert_eq!(h2.get("key"), "in the backup");
+}
+
+/// `kept/N.tar.gz` has the data folders of two members in format N, and an invitation's token.
+#[test]
+fn data_folders_of_the_first_format_open_whole() {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fleet/kept/1.tar.gz");
+    let [mut h1, mut h2] = ["h1", "h2"].map(|name| {
+        let host = Host::new(name);
+        fs::create_dir(host.data()).unwrap();
+        let mut tar = Command::new("tar");
+        tar.args([
+            "--no-same-owner",
+            "--strip-components=1",
+            "-xzf",
+            archive,
+            "-C",
+        ]);
+        assert!(tar.arg(host.data()).arg(name).status().unwrap().success());
+        host
+    });
+    h1.start();
+    assert!(h1.ask(&["hosts", "voters"]).ends_with("after 7m"));
+    assert_eq!(
+        h1.entries("invitations").unwrap()["701c158a"]["terms"]["routes"][0],
+        "*.example.com"
+    );
+    // Both hosts have moved, so the second needs to be told where the first is.
+    h2.join(&h1.invite(&[]));
+    assert_eq!(h2.get("kept"), "value");
+    h1.put("new", "written");
+    await_copy(&h2, "written");
+    h1.await_votes("h1=voter h2=copy");
+    assert!(!h2.data().join("set-aside").exists());
 }

@@ -230,6 +230,15 @@ impl Link {
         if text == self.last_logged {
             return;
         }
+        if self.dialer.manager.is_some() {
+            // The manager reports silent members, in its own terms.
+            tracing::info!(
+                name = self.peer.name,
+                "no connection to a peer: failed to {text}"
+            );
+            self.last_logged = text;
+            return;
+        }
         let hint = match error {
             LinkError::Refused { source, .. } => Some(source.hint()),
             LinkError::Connect { url, .. } if url.starts_with("https://") => Some(
