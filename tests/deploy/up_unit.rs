@@ -3,7 +3,8 @@
 use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::web;
 
-use crate::deploy::machine::Machine;
+use crate::deploy::machine::{Machine, System};
+use crate::deploy::package;
 
 const MASTER: &str = "cat /run/muster/proxy-*/master.pid";
 
@@ -11,6 +12,11 @@ const MASTER: &str = "cat /run/muster/proxy-*/master.pid";
 fn start_service(name: &str) -> Container {
     let spec = Spec::web(name).label("muster.route", &format!("{name}.localhost"));
     web::start_with(&Engine::of_machine(), &spec)
+}
+
+fn add_flags(machine: &Machine, flags: &str) {
+    let edit = format!("s/^MUSTER_FLAGS=\"/&{flags} /");
+    machine.run(&["sed", "-i", &edit, "/etc/default/muster"]);
 }
 
 fn serves_https(machine: &Machine, name: &str, container: &Container) {
@@ -38,7 +44,7 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     assert_eq!(machine.shell(private), "600:root\n600:root");
 
     let master = machine.shell(MASTER);
-    machine.shell("sed -i 's/^MUSTER_FLAGS=\"/&--dns /' /etc/default/muster");
+    add_flags(&machine, "--dns");
     machine.shell("systemctl restart muster");
     machine.resolves(&format!("{name}.muster.internal"), &container.address());
     let crashed = machine.main_process("muster");
@@ -66,4 +72,33 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     machine.shell("dpkg --purge muster");
     machine.until(&format!("! kill -0 {master}"));
     machine.shell("test -s /var/lib/muster/sealing.key; test -s /var/lib/muster/store/identity");
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed() {
+    let (system, work) = (
+        System::import(&Engine::of_machine()),
+        tempfile::tempdir().unwrap(),
+    );
+    let package = package::build(work.path());
+    let [first, second] = [(); 2].map(|()| Machine::boot(&system));
+    for (machine, name) in [(&first, "first"), (&second, "second")] {
+        machine.install(&package);
+        // Both would take the name of the one engine.
+        add_flags(machine, &format!("--node {name}"));
+    }
+    first.shell("systemctl enable --now muster");
+    first.shell("muster ctl put /greeting hello");
+    let token = first.shell("muster invite --quiet");
+    second.shell(&format!("echo MUSTER_JOIN={token} >>/etc/default/muster"));
+    second.shell("systemctl enable --now muster");
+    second.until("muster ctl get /greeting | grep hello");
+    second.shell("systemctl restart muster");
+    second.until("muster ctl get /greeting | grep hello");
+
+    let master = second.until(MASTER);
+    first.shell("muster hosts remove second");
+    has_failed_once(&second, "69");
+    second.until(&format!("! kill -0 {master}"));
 }
