@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use catalog::fleet::{
-    HOSTS_PREFIX, Host, HostStatus, INVITATIONS_PREFIX, PREFIX, SETTINGS_KEY, STATUS_PREFIX,
+    HOSTS_PREFIX, Host, HostStatus, INVITATIONS_PREFIX, PREFIX, Role, SETTINGS_KEY, STATUS_PREFIX,
     Settings,
 };
 use serde::Serialize;
@@ -19,6 +19,7 @@ use store_server::replica::handle::{Consistency, Failure, Handle};
 
 use crate::admission::Invitation;
 use crate::message::Problem;
+use crate::worker::Leases;
 
 /// All of the fleet's keys at one revision.
 #[derive(Debug, Default)]
@@ -156,21 +157,17 @@ pub(crate) async fn write(
 }
 
 /// Deletes a host's records now instead of after their time to live.
-pub(crate) async fn revoke_records(handle: &Handle, name: &str) -> Result<(), Problem> {
-    let agent = RangeRequest::latest(single(&format!("/muster/agents/{name}")));
-    for pair in handle
-        .range(agent, Consistency::Linearizable)
-        .await?
-        .body
-        .kvs
-    {
+pub(crate) async fn revoke_records(handle: &Handle, host: &Host) -> Result<(), Problem> {
+    let agent = RangeRequest::latest(single(&format!("/muster/agents/{}", host.name)));
+    let agent = handle.range(agent, Consistency::Linearizable).await?.body;
+    let mut leases = Vec::from_iter(agent.kvs.iter().map(|pair| pair.lease));
+    if host.role == Role::Worker {
+        let all = handle.leases().await?.body.into_iter();
+        leases.extend(all.filter(|id| Leases::of(host).contains(*id)));
+    }
+    for id in leases {
         // The lease may have expired meanwhile.
-        let _ = handle
-            .propose(Command::LeaseRevoke {
-                id: pair.lease,
-                term: 0,
-            })
-            .await;
+        let _ = handle.propose(Command::LeaseRevoke { id, term: 0 }).await;
     }
     Ok(())
 }

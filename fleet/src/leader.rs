@@ -282,7 +282,7 @@ impl Leader {
             let member = members.iter().find(|member| member.host == host.id);
             let unchanged = vec![stored.unchanged(&host.key())];
             if host.leaving && member.is_none() {
-                keys::revoke_records(&self.handle, &host.name).await?;
+                keys::revoke_records(&self.handle, host).await?;
                 let deletes = [host.key(), keys::status_key(&host.name)]
                     .map(|key| keys::delete(keys::single(&key)));
                 keys::write(&self.handle, unchanged, deletes.into()).await?;

@@ -3,7 +3,7 @@
 //!
 //! Pure: `token`, `admission` (who may join), `table` and `voters`. `node` is what a host knows, and `copy` its store.
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
-//! leader and `contact` on the others. `join` and `welcome` are the two sides of a join.
+//! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
 
 mod address;
 pub mod admission;
@@ -28,6 +28,7 @@ mod tunnel;
 pub mod voters;
 mod welcome;
 mod wire;
+mod worker;
 
 pub use self::address::Given;
 pub use self::control::ask;

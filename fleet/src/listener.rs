@@ -14,6 +14,7 @@ use crate::identity::Caller;
 use crate::message::{Command, Hello, PROTOCOL, Problem, Reply, Request};
 use crate::node::{Node, PROGRAM, lock};
 use crate::welcome::Welcome;
+use crate::worker::Worker;
 use crate::{commands, relay, wire};
 
 /// For the handshake and the first message, so that silent connections do not stay.
@@ -206,8 +207,13 @@ impl Service {
         let serve = async {
             match host.role {
                 Role::Member => store.entrance.serve(stream, loopback).await,
-                // GUARD: serve a worker here, under its restrictions.
-                Role::Worker => {}
+                Role::Worker => {
+                    let guard = Arc::new(Worker::new(host, self.node.hosts.subscribe()));
+                    store
+                        .entrance
+                        .serve_with(stream, loopback, Some(guard))
+                        .await;
+                }
             }
             Ok(())
         };

@@ -214,8 +214,10 @@ async fn write(handle: &Handle, stored: &Stored, decision: Decision) -> Result<(
         keys::put(key, &invitation),
         status,
     ];
-    if keys::write(handle, conditions, writes).await? && replaces.is_some() {
-        keys::revoke_records(handle, &host.name).await?;
+    if keys::write(handle, conditions, writes).await?
+        && let Some(replaced) = &replaces
+    {
+        keys::revoke_records(handle, replaced).await?;
     }
     Ok(())
 }

@@ -114,13 +114,15 @@ impl Membership {
         self.state.as_ref().map(|state| state.role).or(invited) == Some(Role::Worker)
     }
 
-    /// Gives the agents the host's name in the fleet. Without a proxy, its published ports get its address there.
+    /// Gives the agents the host's name in the fleet. On a worker or without a proxy, its published ports get its
+    /// address there.
     pub(crate) fn apply(&self, args: &mut Args) {
         let Some(state) = &self.state else {
             return;
         };
         args.node = Some(state.name.clone());
-        if args.proxy.is_none() && !args.internal && args.ip.is_none() {
+        if args.ip.is_none() && (self.is_worker() || (args.proxy.is_none() && !args.internal)) {
+            args.internal |= args.proxy.is_some();
             args.ip = state.address_unless_default().map(|ip| ip.to_string());
         }
     }

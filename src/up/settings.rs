@@ -297,7 +297,7 @@ impl Settings {
         let acme = args.acme.options()?;
         let front = confd
             .as_ref()
-            .map(|config| front(args, config, acme.is_some()))
+            .map(|config| front(args, config, acme.is_some(), is_worker))
             .transpose()?
             .flatten();
         notes.extend(front.as_ref().map(|front| front.front().summary()));
@@ -406,6 +406,7 @@ fn front(
     args: &Args,
     config: &confd::Config,
     wants_https: bool,
+    hop_only: bool,
 ) -> Result<Option<Arc<front::Service>>, Failure> {
     let flags = front::FrontArgs {
         proxy: args.proxy.clone(),
@@ -421,6 +422,7 @@ fn front(
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
     if let Some(options) = &mut options {
         options.wants_https = wants_https;
+        options.hop_only = hop_only;
     }
     let front = options.map(|options| front::resolve(&options, config).map(Arc::new));
     front

@@ -4,5 +4,6 @@ mod host;
 mod joining;
 mod recovery;
 mod voters;
+mod workers;
 
 pub(crate) use self::host::{Host, fleet_of};

@@ -200,6 +200,30 @@ fn an_agent_that_stays_away_loses_its_keys_after_the_ttl() {
 }
 
 #[test]
+fn a_record_that_another_client_changes_or_deletes_is_repaired_without_a_resync() {
+    on_both(|fixture| {
+        let _agent = fixture.agent().with(&["--resync=1h"]).started();
+        let container = fixture.web();
+        fixture.service.becomes(&[&container]);
+        let client = fixture.store.client();
+        let (key, _) = fixture.service.records().unwrap().remove(0);
+        for change in [
+            &["del", &key][..],
+            &["put", &key, "other"],
+            &["put", "--ignore-lease", &key, "other"],
+        ] {
+            drop(client.run(change));
+            wait::until("the record is repaired", wait::LONG, || {
+                match client.value(&key)? {
+                    Some(value) if value.contains(container.short_id()) => Ok(()),
+                    other => Err(format!("{other:?}")),
+                }
+            });
+        }
+    });
+}
+
+#[test]
 fn an_agent_exits_cleanly_on_a_stop_signal() {
     on_both(|fixture| {
         let mut agent = fixture.agent().started();

@@ -219,6 +219,7 @@ impl Agent {
                 let found = found.iter();
                 self.on_lease_keys(found.map(|(key, stored)| (&**key, Some(&*stored.value))));
             }
+            Input::KeysChanged => self.reload_due = true,
             Input::StoreDown { reason, standby } => self.on_store_down(reason, standby, effects),
             Input::Committed { token, revision } => {
                 self.on_committed(now, token, revision, effects);

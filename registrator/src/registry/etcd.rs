@@ -2,10 +2,12 @@
 //! `etcd/presence.rs` ensures that a node has one active agent at a time.
 
 mod call;
+mod commit;
 mod host_marks;
 mod leftovers;
 mod locks;
 mod override_store;
+mod own_keys;
 mod presence;
 mod watched;
 
@@ -29,10 +31,12 @@ use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpi
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{OPS_MAX, StoredKey, Txn};
 use call::call;
+use commit::commit;
 use leftovers::Leftovers;
 use locks::LockKeeper;
 pub(crate) use locks::LockTable;
 use override_store::{EtcdOverrides, is_permission_denied};
+use own_keys::OwnKeys;
 pub(crate) use presence::Presence;
 use watched::Watched;
 
@@ -115,6 +119,8 @@ impl Etcd {
             Err(RegistryError::Denied(_)) => Vec::new(),
             stored => stored?,
         };
+        let own_keys = OwnKeys::default();
+        own_keys.loaded(&stored);
         let stored = leased(&taken, stored);
         let (overrides, override_changes) = Watched::overrides(&client).await?;
         let (policies, policy_changes) = Watched::policies(&client).await?;
@@ -132,6 +138,7 @@ impl Etcd {
             spec,
             presence: self.presence.clone(),
             presence_revision,
+            own_keys,
             overrides: override_changes,
             policies: policy_changes,
         };
@@ -218,7 +225,7 @@ impl LeaseSpec {
             Some(reason) => Err(RegistryError::Denied(reason.clone())),
             None => {
                 let keys = taken.keys.iter().filter(|key| !presence.is_own(key));
-                read_keys(client, self.lease, keys).await
+                read_keys(client, taken.lease.id, keys).await
             }
         };
         let stored = match (stored, &self.leftovers) {
@@ -240,6 +247,7 @@ struct EtcdSession {
     presence: Presence,
     /// Revision of the presence key; `None` if this user may not access it.
     presence_revision: Option<i64>,
+    own_keys: OwnKeys,
     overrides: Watched,
     policies: Watched,
 }
@@ -262,7 +270,11 @@ impl Session for EtcdSession {
             let (taken, stored) = self.spec.read(&self.client, &self.presence).await?;
             match stored {
                 Err(RegistryError::Denied(reason)) => Ok(keys_denied(reason)),
-                stored => Ok(leased(&taken, stored?)),
+                stored => {
+                    let stored = stored?;
+                    self.own_keys.loaded(&stored);
+                    Ok(leased(&taken, stored))
+                }
             }
         }
         .boxed()
@@ -283,6 +295,7 @@ impl Session for EtcdSession {
                 // All are safe to cancel: the session ends with the first.
                 error = self.overrides.run(&self.client, inputs) => error,
                 error = self.policies.run(&self.client, inputs) => error,
+                error = self.own_keys.run(&self.client, self.lease, inputs) => error,
                 ended = self.lease.keep_alive(&self.client, |remaining| expiry.renewed(remaining)) => match ended {
                     KeepAliveEnd::Lost => RegistryError::LeaseExpired,
                     KeepAliveEnd::Broken(reason) => RegistryError::Failed(reason),
@@ -324,82 +337,6 @@ fn leased(taken: &Acquired, stored: Vec<(String, StoredKey)>) -> Input {
         lease: taken.lease.id,
         adopted: taken.adopted,
         stored,
-    }
-}
-
-impl EtcdSession {
-    /// Whether the last response of a failed transaction shows that the presence key is no longer ours.
-    fn is_replaced(&self, responses: &[TxnOpResponse]) -> bool {
-        let Some(revision) = self.presence_revision else {
-            return false;
-        };
-        let Some(TxnOpResponse::Get(found)) = responses.last() else {
-            return false;
-        };
-        found
-            .kvs()
-            .first()
-            .is_none_or(|kv| kv.mod_revision() != revision)
-    }
-}
-
-async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
-    let lease = session.lease.id;
-    let mut compares = Vec::with_capacity(txn.writes.len() + 1);
-    let mut writes = Vec::with_capacity(txn.writes.len());
-    let mut reads = Vec::with_capacity(txn.writes.len() + 1);
-    for write in &txn.writes {
-        let key = write.key.as_bytes();
-        compares.push(Compare::mod_revision(key, CompareOp::Equal, write.guard));
-        writes.push(match &write.value {
-            Some(value) => {
-                let options = PutOptions::new().with_lease(lease);
-                TxnOp::put(key, value.as_bytes(), Some(options))
-            }
-            None => TxnOp::delete(key, None),
-        });
-        reads.push(TxnOp::get(key, None));
-    }
-    if let Some(revision) = session.presence_revision {
-        compares.push(session.presence.guard(revision));
-        reads.push(TxnOp::get(session.presence.key(), None));
-    }
-    let request = StoreTxn::new()
-        .when(compares)
-        .and_then(writes)
-        .or_else(reads);
-    let mut kv = session.client.kv_client();
-    match timeout(CALL_TIMEOUT, kv.txn(request)).await {
-        Ok(Ok(response)) if response.succeeded() => Ok(Input::Committed {
-            token,
-            revision: response
-                .header()
-                .map_or(0, etcd_client::ResponseHeader::revision),
-        }),
-        Ok(Ok(response)) if session.is_replaced(&response.op_responses()) => {
-            Err(RegistryError::TakenOver)
-        }
-        Ok(Ok(response)) => {
-            let keys = txn.writes.into_iter().map(|write| write.key);
-            let actual = keys
-                .zip(response.op_responses())
-                .map(|(key, response)| (key, stored_key(&response, lease)))
-                .collect();
-            Ok(Input::Conflicted { token, actual })
-        }
-        Ok(Err(error)) => {
-            let mut reason = failure::describe(&error);
-            if failure::is_denial(&error) {
-                reason = format!("{reason}: {}", call::write_grant(&txn));
-            }
-            match failure::classify(&error) {
-                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(reason)),
-                Class::Busy | Class::Forbidden | Class::Refused => {
-                    Ok(Input::CommitFailed { token, reason })
-                }
-            }
-        }
-        Err(_) => Err(RegistryError::Timeout("transaction")),
     }
 }
 

@@ -166,7 +166,7 @@ async fn keep_announced(
     mut pacer: Pacer<StatusValue>,
     mut stopped: oneshot::Receiver<()>,
 ) {
-    let lease = lease_id(&options.key, TTL_SECONDS);
+    let mut lease = lease_id(&options.key, TTL_SECONDS);
     let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, options.seed);
     let mut connector = Connector::new(options.connect);
     let mut logged = false;
@@ -176,7 +176,8 @@ async fn keep_announced(
             match connector.connect().await {
                 Ok(connection) => {
                     let client = client.insert(connection.client);
-                    let outcome = session(client, &options.key, lease, &mut pacer, &mut backoff);
+                    let outcome =
+                        session(client, &options.key, &mut lease, &mut pacer, &mut backoff);
                     outcome.await.unwrap_or_else(|end| end)
                 }
                 Err(error) => SessionEnd::Broken(error.to_string()),
@@ -220,12 +221,13 @@ async fn keep_announced(
 async fn session(
     client: &Client,
     key: &str,
-    lease: i64,
+    id: &mut i64,
     pacer: &mut Pacer<StatusValue>,
     backoff: &mut Backoff,
 ) -> Result<SessionEnd, SessionEnd> {
-    let acquired = Lease::acquire(client, lease, TTL_SECONDS).await;
+    let acquired = Lease::acquire(client, *id, TTL_SECONDS).await;
     let lease = acquired.map_err(|error| session_end(error.class(), error.to_string()))?;
+    *id = lease.lease.id;
     pacer.reset();
     let write = async {
         while let Some(value) = pacer.due(StatusValue::clone).await {

@@ -90,6 +90,12 @@ pub fn is_denial(error: &Error) -> bool {
     EtcdError::PermissionDenied.matches(&describe(error))
 }
 
+/// Whether a denial states its own reason, as that of a fleet's worker does. No role can lift it.
+#[must_use]
+pub fn is_restriction(error: &Error) -> bool {
+    describe(error).starts_with("etcdserver: permission denied: ")
+}
+
 /// The store's error message as one line, without the client's wrappers.
 #[must_use]
 pub fn describe(error: &Error) -> String {

@@ -7,7 +7,7 @@ use etcd_client::{Client, LeaseGrantOptions, LeaseTimeToLiveOptions};
 
 use crate::failure::{self, Class};
 
-/// Id of a lease in the store. Positive, never zero.
+/// Id of a lease in the store. Never zero.
 pub type LeaseId = i64;
 
 /// Derives a lease id that is stable across restarts. It includes the TTL because a lease's TTL cannot change: an agent
@@ -62,7 +62,8 @@ pub enum KeepAliveEnd {
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Lease {
-    /// Adopts lease `id` with its keys, or grants it. Each request times out after 5 s.
+    /// Adopts lease `id` with its keys, or grants it. Each request times out after 5 s. The store may keep the lease
+    /// under another id, as it does for a fleet's workers.
     pub async fn acquire(
         client: &Client,
         id: LeaseId,
@@ -83,7 +84,10 @@ impl Lease {
         if found.ttl() > 0 {
             let ttl = Duration::from_secs(u64::try_from(found.granted_ttl()).unwrap_or(1));
             return Ok(Acquired {
-                lease: Self { id, ttl },
+                lease: Self {
+                    id: found.id(),
+                    ttl,
+                },
                 adopted: true,
                 keys: found.keys().to_vec(),
                 keys_error,
@@ -93,7 +97,7 @@ impl Lease {
         let granted = with_timeout("grant lease", leases.grant(ttl_seconds, Some(options))).await?;
         Ok(Acquired {
             lease: Self {
-                id,
+                id: granted.id(),
                 ttl: Duration::from_secs(u64::try_from(granted.ttl()).unwrap_or(1)),
             },
             adopted: false,

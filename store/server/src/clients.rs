@@ -12,6 +12,7 @@ pub(crate) mod connection;
 pub mod decoding;
 pub mod entrance;
 pub(crate) mod grpc;
+pub mod guard;
 pub(crate) mod http;
 pub(crate) mod leader_loss;
 pub(crate) mod outgoing;

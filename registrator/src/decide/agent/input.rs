@@ -72,6 +72,8 @@ pub enum Input {
     LeaseKeys(Vec<String>),
     /// The same with their values, from a registry in which an overwritten key stays on the lease.
     LeaseValues(Vec<(String, StoredKey)>),
+    /// Another client has changed or deleted one of the agent's keys.
+    KeysChanged,
     /// The store is unreachable or the lease is lost. [`Input::Leased`] follows after recovery.
     StoreDown {
         reason: String,

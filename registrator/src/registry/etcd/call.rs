@@ -19,6 +19,19 @@ pub(super) async fn call<T>(
     }
 }
 
+/// Like [`call`], but `None` if the store rejects just this request.
+pub(super) async fn attempt<T>(
+    request: impl Future<Output = Result<T, etcd_client::Error>>,
+) -> Result<Option<T>, RegistryError> {
+    match call(request).await {
+        Err(RegistryError::Rejected(reason)) => {
+            tracing::debug!("{reason}");
+            Ok(None)
+        }
+        response => response.map(Some),
+    }
+}
+
 /// Returns the keys below `prefix`, and their later changes.
 pub(super) async fn follow(
     client: &etcd_client::Client,
@@ -59,6 +72,7 @@ impl From<Error> for RegistryError {
 
 fn classify(error: &etcd_client::Error) -> RegistryError {
     match is_permission_denied(error) {
+        true if failure::is_restriction(error) => RegistryError::Rejected(failure::describe(error)),
         true => RegistryError::Denied(failure::describe(error)),
         false => RegistryError::Failed(failure::describe(error)),
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use catalog::route::lock::{HOST_SEPARATOR, Owners};
 use etcd_client::{Client, PutOptions, Txn, TxnOp};
 
-use super::call::call;
+use super::call::{attempt, call};
 use crate::decide::plan::OPS_MAX;
 use crate::registry::RegistryError;
 
@@ -64,7 +64,12 @@ impl HostMarks {
             }
         }
         for chunk in writes.chunks(OPS_MAX) {
-            call(client.kv_client().txn(Txn::new().and_then(chunk.to_vec()))).await?;
+            let mut kv = client.kv_client();
+            if attempt(kv.txn(Txn::new().and_then(chunk))).await?.is_none() {
+                for op in chunk.chunks(1) {
+                    attempt(kv.txn(Txn::new().and_then(op))).await?;
+                }
+            }
         }
         self.lease = (!wanted.is_empty()).then_some(lease);
         self.written.clone_from(wanted);

@@ -14,7 +14,7 @@ use store_client::mirror::{Event, Follow};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::DENIED_RETRY;
-use super::call::{call, follow};
+use super::call::{attempt, call, follow};
 use super::host_marks::HostMarks;
 use super::override_store::EtcdOverrides;
 use crate::decide::succession::{Successor, Tenure};
@@ -133,7 +133,7 @@ impl LockTable {
                 .await?
             {
                 // Opening the stream sends one renewal and waits for its answer.
-                call(client.lease_client().keep_alive(lease)).await?;
+                attempt(client.lease_client().keep_alive(lease)).await?;
             }
         }
         Ok(())
@@ -213,6 +213,8 @@ impl LockKeeper {
         let mut tenure = Tenure::default();
         let mut marks = HostMarks::new(&table.prefix, &self.0.node_id, self.0.hold);
         let mut written = 0;
+        // Locks that this agent did not get. It tries again when one changes hands, or at the next renewal.
+        let mut missed = BTreeSet::new();
         let mut status = self.0.status.clone();
         loop {
             let other_claims = async {
@@ -227,6 +229,7 @@ impl LockKeeper {
                 // Safe to cancel: each loses no item.
                 event = changes.next() => {
                     table.apply(&event?);
+                    missed.retain(|name| !table.locks.contains_key(name));
                     if table.revision >= written {
                         self.0.set_locked(table.owners());
                     }
@@ -242,6 +245,7 @@ impl LockKeeper {
                 () = sleep_until(handover), if !self.0.observed().is_empty() => self.0.forget_observed(),
                 () = sleep_until(renewal), if !claimants.is_empty() || !tenure.present.is_empty() => {
                     renewal = Instant::now() + period;
+                    missed.clear();
                     table.renew(client, Vec::from_iter(BTreeSet::from_iter(&claimants))).await?;
                     marks.renew(client).await?;
                 }
@@ -249,10 +253,12 @@ impl LockKeeper {
             // The table is behind until the watch has brought this agent's own writes.
             if table.revision >= written {
                 for claimant in acquisitions(&claimants, &table.owners(), &self.0.observed()) {
-                    written = self
-                        .acquire(client, &table, claimant, 0)
-                        .await?
-                        .unwrap_or(written);
+                    if !missed.contains(&claimant.lock) {
+                        match self.acquire(client, &table, claimant, 0).await? {
+                            Some(revision) => written = revision,
+                            None => drop(missed.insert(claimant.lock.clone())),
+                        }
+                    }
                 }
                 for successor in &tenure.successors {
                     // A container that has not passed its health gate is no claimant yet.
@@ -329,7 +335,8 @@ impl LockKeeper {
         }))
     }
 
-    /// Writes the lock if its revision is `guard`. Returns the revision of the write; `None` if another agent was faster.
+    /// Writes the lock if its revision is `guard`. Returns the revision of the write; `None` if another agent was
+    /// faster, or if this host may not take the lock.
     async fn acquire(
         &self,
         client: &Client,
@@ -354,7 +361,10 @@ impl LockKeeper {
                 value,
                 Some(PutOptions::new().with_lease(lease)),
             )]);
-        let response = call(client.kv_client().txn(txn)).await?;
+        let Some(response) = attempt(client.kv_client().txn(txn)).await? else {
+            attempt(client.lease_client().revoke(lease)).await?;
+            return Ok(None);
+        };
         Ok(response
             .header()
             .filter(|_| response.succeeded())

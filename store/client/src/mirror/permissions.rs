@@ -25,7 +25,8 @@ pub async fn may_read(
 
 /// Names the ranges that the user may not read, and the commands that grant them. `None` if it finds none.
 pub(super) async fn denial(client: &Client, ranges: &[KeyRange]) -> Option<String> {
-    let may = readable(client, ranges, failure::is_denial).await.ok()?;
+    let lacks_grant = |error: &Error| failure::is_denial(error) && !failure::is_restriction(error);
+    let may = readable(client, ranges, lacks_grant).await.ok()?;
     let denied = ranges.iter().zip(may).filter(|(_, may)| !may);
     let grants: Vec<String> = denied.map(|(range, _)| grant(range)).collect();
     (!grants.is_empty()).then(|| grants.join("; "))

@@ -15,6 +15,7 @@ use crate::clients::budget::{Account, Budget};
 use crate::clients::connection::ConnectionStats;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::grpc::stats::CallStats;
+use crate::clients::guard::Guard;
 use crate::clients::http::access::Access;
 use crate::clients::http::v2::V2Stats;
 use crate::clients::leader_loss::LeaderLoss;
@@ -25,21 +26,31 @@ use crate::replica::handle::Handle;
 pub(crate) struct Api {
     shared: Arc<Shared>,
     pub(crate) account: Arc<Account>,
+    /// `None` unless the connection is restricted.
+    pub(crate) guard: Option<Arc<dyn Guard>>,
 }
 
 impl Api {
     pub(crate) fn new(shared: Shared) -> Arc<Self> {
-        Self::with_account(Arc::new(shared))
+        Self::with_account(Arc::new(shared), None)
     }
 
     /// Returns the view of a new connection.
     pub(crate) fn connect(&self) -> Arc<Self> {
-        Self::with_account(Arc::clone(&self.shared))
+        self.connect_with(None)
     }
 
-    fn with_account(shared: Arc<Shared>) -> Arc<Self> {
+    pub(crate) fn connect_with(&self, guard: Option<Arc<dyn Guard>>) -> Arc<Self> {
+        Self::with_account(Arc::clone(&self.shared), guard)
+    }
+
+    fn with_account(shared: Arc<Shared>, guard: Option<Arc<dyn Guard>>) -> Arc<Self> {
         let account = Account::new(&shared.budget);
-        Arc::new(Self { shared, account })
+        Arc::new(Self {
+            shared,
+            account,
+            guard,
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use transport::Stream;
 
 use crate::clients::api::Api;
 use crate::clients::connection::{self, ConnectionInfo, Settings};
+use crate::clients::guard::Guard;
 use crate::config::Protocols;
 
 #[derive(Clone)]
@@ -19,6 +20,11 @@ impl Entrance {
     /// Serves the connection until it ends or the server has stopped. The client is treated like one that connected
     /// without TLS, to a loopback address if `loopback` is set, so that the rules for web pages apply.
     pub async fn serve(&self, stream: Stream, loopback: bool) {
+        self.serve_with(stream, loopback, None).await;
+    }
+
+    /// Like [`Entrance::serve`]. With a guard, the client may do only what that allows.
+    pub async fn serve_with(&self, stream: Stream, loopback: bool, guard: Option<Arc<dyn Guard>>) {
         let closing = &self.api.closing;
         let Some(Some(permit)) = closing.run_until_cancelled(self.settings.permit()).await else {
             return;
@@ -31,7 +37,7 @@ impl Entrance {
             loopback,
         };
         let graceful = GracefulShutdown::new();
-        let (api, watcher) = (self.api.connect(), graceful.watcher());
+        let (api, watcher) = (self.api.connect_with(guard), graceful.watcher());
         let served = connection::serve(stream, None, info, permit, api, &self.settings, watcher);
         let shut_down = async {
             closing.cancelled().await;

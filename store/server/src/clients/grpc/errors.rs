@@ -139,13 +139,18 @@ impl ApiError {
 
     /// Formats the error as grpc-go does. Some responses embed this form.
     pub(crate) fn go_text(self) -> String {
-        let code = super::stats::code_name(self.code() as usize);
-        format!("rpc error: code = {code} desc = {}", self.text())
+        go_text(&self.into())
     }
 
     pub(crate) fn text(self) -> &'static str {
         TABLE[self as usize].2
     }
+}
+
+/// Formats a status as grpc-go does.
+pub(crate) fn go_text(status: &Status) -> String {
+    let code = super::stats::code_name(status.code() as usize);
+    format!("rpc error: code = {code} desc = {}", status.message())
 }
 
 impl From<ApiError> for Status {

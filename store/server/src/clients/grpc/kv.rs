@@ -14,6 +14,7 @@ use super::large::{self, Budgeted};
 use super::{translate, txn};
 use crate::clients::api::Api;
 use crate::clients::call::Call;
+use crate::clients::guard;
 use crate::replica::handle::{Consistency, WithHeader};
 
 pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
@@ -59,7 +60,10 @@ pub(crate) async fn txn(
 ) -> Result<Budgeted<pb::TxnResponse>, Status> {
     let bytes = request.encoded_len();
     let route = txn::route(&request);
-    let request = txn::txn_request(request, call.limits.txn_ops_max)?;
+    let mut request = txn::txn_request(request, call.limits.txn_ops_max)?;
+    if let Some(guard) = &call.guard {
+        guard::check_reads(&**guard, &mut request)?;
+    }
     let reservation = large::admit(&call, &request).await?;
     let (header, reply): (_, TxnReply) = match route {
         txn::Route::Propose => {
@@ -117,6 +121,10 @@ pub(crate) async fn propose(
 ) -> Result<WithHeader<Reply>, Status> {
     if bytes > call.limits.request_bytes_max {
         return Err(ApiError::RequestTooLarge.into());
+    }
+    if let Some(guard) = &call.guard {
+        // Boxed so that this rare path does not enlarge the future of every write.
+        return Box::pin(guard::propose(&**guard, call.handle(), command)).await;
     }
     call.handle().propose(command).await.map_err(status)
 }

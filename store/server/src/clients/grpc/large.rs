@@ -106,7 +106,10 @@ impl RangeResult {
 
 pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<RangeResult, Status> {
     let consistency = kv::range_consistency(&call, request.serializable)?;
-    let request = translate::range_request(request)?;
+    let mut request = translate::range_request(request)?;
+    if let Some(guard) = &call.guard {
+        guard.read(&mut request.keys)?;
+    }
     let scan = match scan_bytes(&request) {
         ..=UNRESERVED_BYTES_MAX => None,
         bytes => Some(call.account.scan(bytes as u64).await?),

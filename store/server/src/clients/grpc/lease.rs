@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt as _};
 use prost::Message as _;
 use store_machine::command::Command;
 use store_machine::reply::Reply;
+use store_machine::request::KeyRange;
 use store_machine::revision::LeaseId;
 use store_proto::etcdserverpb as pb;
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -33,7 +34,12 @@ pub(crate) async fn grant(
     if request.ttl > TTL_SECONDS_MAX {
         return Err(ApiError::LeaseTtlTooLarge.into());
     }
-    let grant = call.handle().lease_grant(LeaseId(request.id), request.ttl);
+    let mut id = LeaseId(request.id);
+    if let Some(guard) = &call.guard {
+        guard.grant(call.handle(), request.ttl).await?;
+        id = guard.own_lease(id);
+    }
+    let grant = call.handle().lease_grant(id, request.ttl);
     let response = grant.await.map_err(status)?;
     match response.body {
         Reply::LeaseGrant { id, ttl_seconds } => Ok(pb::LeaseGrantResponse {
@@ -134,6 +140,9 @@ impl Renewals {
         let id = request?.id;
         let message_call = self.call.message().await?;
         let call = message_call.as_ref().unwrap_or(&self.call);
+        if let Some(guard) = &call.guard {
+            guard.renew(call.handle(), LeaseId(id)).await?;
+        }
         let in_flight = call.handle().renewal(LeaseId(id)).map_err(status)?;
         self.in_flight.push_back((id, in_flight));
         Ok(())
@@ -157,14 +166,26 @@ pub(crate) async fn time_to_live(
     call: Call,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-    let id = LeaseId(request.id);
+    let mut id = LeaseId(request.id);
     let query = call.handle().lease_time_to_live(id, request.keys);
-    let response = query.await.map_err(status)?;
+    let mut response = query.await.map_err(status)?;
+    if let Some(guard) = &call.guard {
+        // A restarted client looks for its lease under the id that it requested.
+        if response.body.is_none() {
+            id = guard.own_lease(id);
+            let query = call.handle().lease_time_to_live(id, request.keys);
+            response = query.await.map_err(status)?;
+        }
+        if let Some(lease) = &mut response.body {
+            let keys = &mut lease.keys;
+            keys.retain(|key| guard.read(&mut KeyRange::single(key.clone())).is_ok());
+        }
+    }
     let header = Some(translate::header(response.header));
     Ok(match response.body {
         Some(lease_ttl) => pb::LeaseTimeToLiveResponse {
             header,
-            id: request.id,
+            id: id.0,
             ttl: lease_ttl.remaining_seconds,
             granted_ttl: lease_ttl.granted_seconds,
             keys: lease_ttl.keys,

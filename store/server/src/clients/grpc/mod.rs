@@ -52,6 +52,7 @@ use self::unary::{Codec, Encoded, decode, encode_body, unary, unary_with_codec};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
+use crate::clients::guard;
 
 const RANGE: Codec<pb::RangeRequest, large::RangeResult> = Codec {
     decode: |_, message| decode(message),
@@ -76,6 +77,10 @@ pub(crate) fn serve(
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Response<Body>> {
     match Method::from_path(request.uri().path()) {
+        Some(method) if api.guard.is_some() && !guard::allows(method) => {
+            ready(refuse(&api, method, &guard::unavailable(method.name()))).boxed()
+        }
+        None if api.guard.is_some() => ready(guard::unavailable("this method").into_http()).boxed(),
         Some(method) if api.handle.is_learner() && !method.allowed_on_learner() => {
             let status = errors::ApiError::NotSupportedForLearner.into();
             ready(refuse(&api, method, &status)).boxed()

@@ -48,7 +48,10 @@ pub(crate) async fn range_stream(
     let order = (request.sort_order(), request.sort_target());
     let original = request.clone();
     let consistency = kv::range_consistency(&call, request.serializable)?;
-    let request = translate::range_request(request)?;
+    let mut request = translate::range_request(request)?;
+    if let Some(guard) = &call.guard {
+        guard.read(&mut request.keys)?;
+    }
     if !matches!(
         order,
         (SortOrder::None, _) | (SortOrder::Ascend, SortTarget::Key)

@@ -22,7 +22,7 @@ use tonic::Status;
 
 use self::codec::{WatchMessage, encoded};
 use self::exchange::{Exchange, Step};
-use super::errors::{ApiError, watch_reason};
+use super::errors::{ApiError, go_text, watch_reason};
 use super::stream::Messages;
 use super::translate;
 use crate::clients::call::Call;
@@ -106,7 +106,7 @@ impl WatchSession {
     }
 
     /// Creates a watcher if the stream's user may read the whole range. Otherwise returns the rejection.
-    async fn create(&mut self, spec: WatchSpec) -> Option<WatchMessage> {
+    async fn create(&mut self, mut spec: WatchSpec) -> Option<WatchMessage> {
         let refused = match self.call.message().await {
             Ok(call) => call
                 .as_ref()
@@ -115,6 +115,10 @@ impl WatchSession {
                 .err(),
             Err(refused) => Some(refused),
         };
+        let refused = refused.map(ApiError::go_text).or_else(|| {
+            let rejection = self.call.guard.as_ref()?.read(&mut spec.keys).err()?;
+            Some(go_text(&rejection.into()))
+        });
         let Some(refused) = refused else {
             self.exchange.create(spec);
             return None;
@@ -127,7 +131,7 @@ impl WatchSession {
             head: pb::WatchResponse {
                 created: true,
                 canceled: true,
-                cancel_reason: refused.go_text(),
+                cancel_reason: refused,
                 ..head(status.header, WatchId::NONE, status.header.revision)
             },
             events: Vec::new(),

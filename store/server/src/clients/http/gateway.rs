@@ -25,6 +25,7 @@ use crate::clients::caller::Caller;
 use crate::clients::grpc::errors::ApiError;
 use crate::clients::grpc::method::Method;
 use crate::clients::grpc::services;
+use crate::clients::guard;
 use crate::clients::upload::Upload;
 
 /// Answers `POST /v3/<rpc>`.
@@ -39,6 +40,9 @@ pub(super) async fn serve(
     let Some(method) = method(rpc) else {
         return not_found();
     };
+    if api.guard.is_some() && !guard::allows(method) {
+        return status_response(&guard::unavailable(method.name()));
+    }
     // A client that logs in or sends a token does not rely on its certificate's name.
     let relies_on_name =
         !matches!(method, Method::Authenticate) && !request.headers().contains_key(AUTHORIZATION);

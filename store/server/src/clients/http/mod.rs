@@ -22,6 +22,7 @@ use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::budget::Reservation;
 use crate::clients::connection::ConnectionInfo;
+use crate::clients::guard;
 use crate::clients::upload::Upload;
 use crate::config::Protocols;
 use crate::process::version;
@@ -61,6 +62,8 @@ pub(crate) async fn serve(
         Response::new(Body::Empty)
     } else if !is_served(&api, info, request.uri().path()) {
         not_found()
+    } else if api.guard.is_some() && !is_served_with_guard(&request) {
+        gateway::status_response(&guard::unavailable("this request"))
     } else {
         handle(api, request).await
     };
@@ -85,6 +88,14 @@ fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
                 && (api.access.page.is_some() || !is_page(path))
         }
     }
+}
+
+/// Whether a restricted connection may make the request. The gateway checks its methods itself.
+fn is_served_with_guard(request: &Request<Upload>) -> bool {
+    let path = request.uri().path();
+    let is_probe =
+        ["/health", "/version"].contains(&path) || health::Probe::from_path(path).is_some();
+    is_probe || is_page(path) || (path.starts_with("/v3/") && !websocket::is_upgrade(request))
 }
 
 fn is_page(path: &str) -> bool {

@@ -1,0 +1,161 @@
+//! Restricts a connection to what the embedding program allows. The [`Guard`] judges keys and leases; this file denies
+//! every other kind of request, and applies a write only while the guard's reasons for it still hold.
+
+use futures::future::BoxFuture;
+use store_machine::command::Command;
+use store_machine::reply::{Reply, TxnOpReply};
+use store_machine::request::{Compare, KeyRange, TxnOp, TxnRequest};
+use store_machine::revision::LeaseId;
+use tonic::Status;
+
+use crate::clients::grpc::errors::{ApiError, status};
+use crate::clients::grpc::kv::mismatch;
+use crate::clients::grpc::method::Method;
+use crate::replica::handle::{Failure, Handle, WithHeader};
+
+/// A write is judged again if a key changed in the meantime. After 4 attempts the client is told to retry.
+const ATTEMPTS_MAX: usize = 4;
+
+/// The rights of one connection. `store` is not restricted.
+pub trait Guard: Send + Sync {
+    /// Allows a read, compare or watch. May narrow the range.
+    fn read(&self, keys: &mut KeyRange) -> Result<(), Rejection>;
+
+    /// Allows the puts and deletes of one request. Returns the conditions under which they may be applied.
+    fn write<'a>(
+        &'a self,
+        store: &'a Handle,
+        writes: &'a [&'a TxnOp],
+    ) -> BoxFuture<'a, Result<Vec<Compare>, Rejection>>;
+
+    /// The id under which the connection holds the lease that it requests as `id`. It owns the leases whose id this
+    /// leaves unchanged, and may revoke only those.
+    fn own_lease(&self, id: LeaseId) -> LeaseId;
+
+    /// Allows a new lease.
+    fn grant<'a>(
+        &'a self,
+        store: &'a Handle,
+        ttl_seconds: i64,
+    ) -> BoxFuture<'a, Result<(), Rejection>>;
+
+    /// Allows the renewal of a lease.
+    fn renew<'a>(&'a self, store: &'a Handle, id: LeaseId) -> BoxFuture<'a, Result<(), Rejection>>;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// Not allowed, with the reason for the client.
+    Denied(String),
+    /// The guard could not read the store.
+    Failed(Failure),
+}
+
+impl From<Failure> for Rejection {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<String> for Rejection {
+    fn from(reason: String) -> Self {
+        Self::Denied(reason)
+    }
+}
+
+impl From<Rejection> for Status {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Denied(reason) => {
+                Self::permission_denied(format!("{}: {reason}", ApiError::PermissionDenied.text()))
+            }
+            Rejection::Failed(failure) => status(failure),
+        }
+    }
+}
+
+/// The denial of something that no guard can allow.
+pub(crate) fn unavailable(what: &str) -> Status {
+    Rejection::Denied(format!("{what} is not allowed from this host")).into()
+}
+
+/// Whether the handler of a method consults the guard, or reveals only the state of the cluster.
+pub(crate) const fn allows(method: Method) -> bool {
+    use Method as M;
+    matches!(
+        method,
+        M::Range
+            | M::RangeStream
+            | M::Put
+            | M::DeleteRange
+            | M::Txn
+            | M::Watch
+            | M::LeaseGrant
+            | M::LeaseRevoke
+            | M::LeaseKeepAlive
+            | M::LeaseTimeToLive
+            | M::LeaseLeases
+            | M::MemberList
+            | M::Alarm
+            | M::Status
+            | M::HealthCheck
+    )
+}
+
+/// Checks what a transaction reads, in both branches.
+pub(crate) fn check_reads(guard: &dyn Guard, txn: &mut TxnRequest) -> Result<(), Status> {
+    for compare in &mut txn.compare {
+        guard.read(&mut compare.keys)?;
+    }
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match op {
+            TxnOp::Range(range) => guard.read(&mut range.keys)?,
+            TxnOp::Txn(_) => return Err(unavailable("a nested transaction")),
+            TxnOp::Put(_) | TxnOp::Delete(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Proposes a command if the guard allows it. A transaction must have passed [`check_reads`].
+pub(crate) async fn propose(
+    guard: &dyn Guard,
+    store: &Handle,
+    command: Command,
+) -> Result<WithHeader<Reply>, Status> {
+    let op = match command {
+        Command::Put(put) => TxnOp::Put(put),
+        Command::Delete(delete) => TxnOp::Delete(delete),
+        Command::Txn(txn) => TxnOp::Txn(txn),
+        Command::LeaseRevoke { id, .. } if guard.own_lease(id) == id => {
+            return store.propose(command).await.map_err(status);
+        }
+        Command::LeaseRevoke { .. } => return Err(unavailable("revoking another host's lease")),
+        _ => return Err(unavailable("this change")),
+    };
+    let mut writes = match &op {
+        TxnOp::Txn(txn) => txn.success.iter().chain(&txn.failure).collect(),
+        op => vec![op],
+    };
+    writes.retain(|op| !matches!(op, TxnOp::Range(_)));
+    for _ in 0..ATTEMPTS_MAX {
+        let guarded = TxnRequest {
+            compare: guard.write(store, &writes).await?,
+            success: vec![op.clone()],
+            failure: Vec::new(),
+        };
+        let applied = store.propose(Command::Txn(guarded)).await;
+        let WithHeader { header, body } = applied.map_err(status)?;
+        let Reply::Txn(mut reply) = body else {
+            return Err(mismatch("txn", &body));
+        };
+        let body = match reply.replies.pop() {
+            Some(TxnOpReply::Put(reply)) => Reply::Put(reply),
+            Some(TxnOpReply::Delete(reply)) => Reply::Delete(reply),
+            Some(TxnOpReply::Txn(reply)) => Reply::Txn(reply),
+            Some(TxnOpReply::Range(_)) | None => continue,
+        };
+        return Ok(WithHeader { header, body });
+    }
+    Err(ApiError::TooManyRequests.into())
+}
