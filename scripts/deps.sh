@@ -168,6 +168,7 @@ find_missing_for_tests() {
     have groff || need "groff" groff-base
     have man || need "man" man-db
     have script || need "script" bsdutils
+    have tmux || need tmux tmux
     have mkfs.ext4 || need "mkfs.ext4" e2fsprogs
     # Podman with support for networks, pods and rootless networking.
     { have podman && have catatonit && have slirp4netns && [ -x /usr/lib/cni/bridge ]; } ||

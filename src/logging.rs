@@ -121,7 +121,7 @@ impl Write for LogWriter {
             // Keep writing to standard error when the disk is full.
             let _ = file.as_ref().write_all(line);
         }
-        std::io::stderr().write(line)
+        crate::terminal::write_above(&mut std::io::stderr(), line).map(|()| line.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {

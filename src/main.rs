@@ -7,6 +7,7 @@ mod explain;
 mod failure;
 mod fleet_commands;
 mod health;
+mod help;
 mod logging;
 mod manual;
 mod name;
@@ -14,10 +15,10 @@ mod orderer;
 mod pause;
 mod policy;
 mod reference;
+mod terminal;
 mod up;
 
 use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use agent::Failure;
@@ -25,7 +26,6 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use store_server::lifecycle::program::InvokedAs;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::failure::STATUSES;
 use crate::logging::Logging;
 
 /// mimalloc suits the store's load: many threads that allocate and free small objects.
@@ -50,53 +50,53 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the store, the registrator and confd in one process
+    /// Run everything on this host; with --proxy, also serve the routes
     Up(Box<up::Args>),
-    /// Run the key-value store; speaks the etcd v3 protocol and takes etcd's flags
+    /// Run the key-value store; takes etcd's flags and clients
     #[command(disable_help_flag = true)]
     Store(StoreFlags),
-    /// Run the registrator, which registers this host's containers in a store
+    /// Register this host's containers in a store
     Registrator(Box<registrator::Args>),
-    /// Run confd, which renders configuration files from a store's keys
+    /// Render configuration files from a store's keys
     Confd(Box<confd_command::Args>),
-    /// Run the DNS server, which resolves service names such as shop.muster.internal
+    /// Resolve service names such as shop.muster.internal
     Dns(Box<dns::Args>),
-    /// Print the command that adds a host to this one, or list and revoke invitations
+    /// Print the command that adds a host; list or revoke invitations
     Invite(Box<fleet_commands::InviteArgs>),
-    /// List the hosts of the fleet, remove one, or set the number of voters
+    /// List the hosts, remove one, or set the number of voters
     Hosts(Box<fleet_commands::HostsArgs>),
-    /// Continue with this host's data after most voters are lost, or restore the fleet from a backup
+    /// Continue after most voters are lost, or restore from a backup
     Recover(fleet_commands::RecoverArgs),
     /// Commands of the crate `cli`
     #[command(flatten)]
     Own(cli::Command),
-    /// Explain step by step why an address, a container or a DNS name works or fails
+    /// Show why an address, a container or a DNS name works or fails
     Explain(Box<explain::Args>),
     /// Store, list, show or delete named policies for routes
     Policy(Box<policy::Args>),
-    /// Read, write and administer a store; takes etcdctl's commands and flags
+    /// Read, write and administer a store, like etcdctl
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
-    /// Inspect and restore snapshots; takes etcdutl's commands and flags
+    /// Inspect and restore snapshots, like etcdutl
     #[command(disable_help_flag = true)]
     Utl(RawArgs),
-    /// Forward connections to the members of a cluster (`gateway start`); takes etcd's flags
+    /// Forward connections to a cluster, like `etcd gateway`
     #[command(disable_help_flag = true)]
     Gateway(RawArgs),
-    /// Serve clients on behalf of a cluster (`grpc-proxy start`); takes etcd's flags
+    /// Serve clients on behalf of a cluster, like `etcd grpc-proxy`
     #[command(disable_help_flag = true)]
     GrpcProxy(RawArgs),
-    /// Check the muster processes that run here; for container health checks
+    /// Check the muster processes here; for container health checks
     Health(health::Args),
-    /// Hold PID and network namespaces for other containers to join, until stopped
+    /// Hold PID and network namespaces for other containers to join
     Pause,
     /// Print shell completions for muster or one of its aliases
     Completions(manual::Completions),
     /// Print a manual page, or write all of them to a folder
     Man(manual::Man),
-    /// List all commands, flags, variables, routes, labels, keys, functions, metrics and exit statuses
+    /// List every command, flag, variable, label, key and metric
     Reference(reference::Reference),
-    /// Print the version, build and commit of muster, and the etcd version that its store is compatible with
+    /// Print the version, build and commit, and the etcd version
     Version,
 }
 
@@ -240,38 +240,10 @@ fn build_runtime(mut builder: Builder) -> Result<Runtime, Failure> {
 }
 
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let matches = Cli::command()
-        .help_template(HELP_TEMPLATE)
-        .after_help(after_help())
+    let matches = help::grouped(Cli::command())
         .mut_subcommands(store_ctl::without_empty_variables)
         .try_get_matches_from(cli::normalize(args, policy::command())?)?;
     Cli::from_arg_matches(&matches)
-}
-
-/// clap's help template, with a quick start before the list of commands.
-const HELP_TEMPLATE: &str = "\
-{about-with-newline}
-{usage-heading} {usage}
-
-Begin with:
-  muster up --proxy           store, registrator, confd, and nginx or haproxy on this machine
-  docker run --detach --label muster.route=hello.localhost nginx
-                              in a second terminal: http://hello.localhost/ answers
-  muster services             shows it
-
-{all-args}{after-help}";
-
-fn after_help() -> String {
-    let mut text = String::from(
-        "Every command also takes --log-level (error … trace), --log-format (text, json) and --log-file FILE.\n\
-         `muster drain` and `muster undrain` are short for the registrator's.\n\
-         Through a link called etcd, etcdctl, etcdutl, registrator or confd, muster acts as that program.\n\nExit statuses:\n",
-    );
-    for (status, meaning) in STATUSES {
-        // Writing to a string does not fail.
-        let _ = writeln!(text, "  {status:>3}  {meaning}");
-    }
-    text
 }
 
 #[cfg(test)]

@@ -1,20 +1,21 @@
 //! `muster up`: runs an embedded one-member store and the agents in one process. This file has the sequence: start,
-//! print the status, print changes, stop. `parts.rs` runs the components; `board.rs` formats their status.
+//! print the status, print changes, stop. `parts.rs` runs the components; `display.rs` shows their status.
 
 mod board;
+mod display;
+mod frame;
 mod membership;
 mod parts;
 mod report;
 mod settings;
 
-use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
 
-use crate::up::board::{StatusBoard, changes};
+use crate::up::display::Display;
 use crate::up::parts::Parts;
 use crate::up::settings::Settings;
 pub(crate) use crate::up::settings::{Args, data_dir};
@@ -79,7 +80,7 @@ async fn validate_and_join(args: &Args) -> Result<Settings, Failure> {
 
 /// Prints the status block once all components are ready or [`READY_TIMEOUT`] has passed, then prints changes forever.
 async fn show(parts: &mut Parts, started: Instant) {
-    let mut displayed = loop {
+    let mut board = loop {
         let board = parts.board().await;
         if parts.ready() || started.elapsed() > READY_TIMEOUT {
             break board;
@@ -87,37 +88,20 @@ async fn show(parts: &mut Parts, started: Instant) {
         parts.changed().await;
     };
     agent::systemd::ready("running");
-    let seconds = started.elapsed().as_secs_f64();
-    print_line(&format!(
-        "muster is up ({}, in {seconds:.1} s); Ctrl-C stops it\n{displayed}",
-        env!("CARGO_PKG_VERSION")
-    ));
-    // A terminal gets the whole block again; a pipe or log gets one line per change.
-    let is_terminal = std::io::stdout().is_terminal();
+    let mut display = Display::new(started.elapsed());
     loop {
-        parts.changed().await;
-        tokio::time::sleep(DEBOUNCE).await;
-        let now = parts.board().await;
-        if now != displayed {
-            if is_terminal {
-                print_line(&format!("\n{now}"));
-            } else {
-                print_changes(&displayed, &now);
-            }
-            displayed = now;
+        display.show(board);
+        tokio::select! {
+            // Both are safe to cancel.
+            () = parts.changed() => tokio::time::sleep(DEBOUNCE).await,
+            () = display.disturbed() => {}
         }
-    }
-}
-
-fn print_changes(before: &StatusBoard, now: &StatusBoard) {
-    for line in changes(before, now) {
-        print_line(&line);
+        board = parts.board().await;
     }
 }
 
 /// Prints to stdout, ignoring a closed pipe.
 pub(crate) fn print_line(text: &str) {
-    let mut out = std::io::stdout();
-    let _ = writeln!(out, "{}", text.trim_end());
-    let _ = out.flush();
+    let line = format!("{}\n", text.trim_end());
+    let _ = crate::terminal::write_above(&mut std::io::stdout(), line.as_bytes());
 }

@@ -29,17 +29,17 @@ pub enum Command {
     Services(Box<services::Args>),
     /// List the host names and paths that are routed to services
     Routes(Box<routes::Args>),
-    /// List, import and renew the certificates for HTTPS, or trust the local CA
+    /// List, import and renew certificates, or trust the local CA
     Certs(Box<certificates::Args>),
-    /// List running registrators and confds, with their progress and failing files
+    /// List the running agents, with their progress and failing files
     Agents(Box<agents::Args>),
-    /// Summarise the store: members, leader, space, history, alarms, expiring leases
+    /// Summarise the store: members, leader, space, alarms, leases
     Status(Box<status::Args>),
-    /// Diagnose a store and its machine, and suggest fixes
+    /// Check the store, the hosts and this machine, and suggest fixes
     Doctor(Box<doctor::Args>),
-    /// Check whether a rolling upgrade to this version is possible (`upgrade --check`)
+    /// Check whether a rolling upgrade is possible (`upgrade --check`)
     Upgrade(Box<upgrade::Args>),
-    /// Serve a live web page of the store, services and agents on this machine
+    /// Serve the web page of a store on this machine
     Ui(Box<ui::Args>),
 }
 

@@ -17,6 +17,7 @@ mod sockets;
 mod supervisor;
 
 pub use flags::{FrontArgs, RequestArgs};
+pub use output::print_through;
 pub use ports::Wanted;
 pub use proxy::{Front, NAME, ProxyOptions};
 pub use setup::{FrontError, Service, resolve, stop};

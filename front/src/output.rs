@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
@@ -16,6 +17,16 @@ pub(crate) const STDERR: &str = "stderr";
 const PIPE_BYTES: usize = 1 << 20;
 /// haproxy prints such a line twice for each route at each reload, and has no setting against it.
 const BACKEND_STOPPED: &str = " stopped (cumulated conns: ";
+
+/// Writes one line of the proxy to standard output or standard error.
+pub(crate) type Printer = fn(&mut dyn Write, &[u8]) -> io::Result<()>;
+
+static PRINTER: OnceLock<Printer> = OnceLock::new();
+
+/// Lets a program that draws on the terminal place the proxy's lines. The first call counts.
+pub fn print_through(printer: Printer) {
+    PRINTER.get_or_init(|| printer);
+}
 
 /// Opens a pipe for the proxy.
 pub(crate) fn writer(folder: &Path, name: &str) -> io::Result<File> {
@@ -38,7 +49,10 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
         while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
             if !String::from_utf8_lossy(&line).contains(BACKEND_STOPPED) {
                 // muster's own output may be closed.
-                let _ = target.write_all(&line);
+                let _ = match PRINTER.get() {
+                    Some(print) => print(&mut target, &line),
+                    None => target.write_all(&line),
+                };
             }
             line.clear();
         }

@@ -105,10 +105,15 @@ impl Front {
             .fallback_reason
             .as_ref()
             .map(|reason| format!(" ({reason})"));
-        let tls = self.tls.map(|address| format!(" and https://{address}"));
+        let place = |listen: Listen| match listen.address.ip().is_unspecified() {
+            true => format!("port {}", listen.address.port()),
+            false => listen.to_string(),
+        };
+        let tls = self.tls.map(|tls| format!(" and HTTPS on {}", place(tls)));
         format!(
-            "{} serves routes at http://{listen}{}{}",
+            "{} serves HTTP on {}{}{}",
             self.proxy.name(),
+            place(listen),
             tls.unwrap_or_default(),
             reason.unwrap_or_default()
         )
@@ -326,7 +331,7 @@ mod tests {
             assert!(check.starts_with("'/usr/sbin/x y' "));
             assert!(front.process().command.contains("'/run/a b"));
             let summary = format!(
-                "{} serves routes at http://127.0.0.1:8080 (port 80 is taken)",
+                "{} serves HTTP on 127.0.0.1:8080 (port 80 is taken)",
                 proxy.name()
             );
             assert_eq!(front.summary(), summary);

@@ -1,5 +1,5 @@
-//! The status block of `muster up`. A board is a plain value; formatting and comparing boards is pure.
-//! `parts.rs` fills it in.
+//! Pure: the status of `muster up` as a value, and its form for pipes and logs: one block, then a line for each change.
+//! Scripts match these lines. `report.rs` fills the board in, and `frame.rs` lays it out for a terminal.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -10,8 +10,12 @@ pub(crate) struct StatusBoard {
     pub(crate) parts: Vec<Part>,
     /// Service name to its instances, in order.
     pub(crate) services: BTreeMap<String, Vec<Instance>>,
-    /// The service behind each URL.
-    pub(crate) routes: BTreeMap<String, String>,
+    /// Instances that a check keeps out of the registry, by service name.
+    pub(crate) withheld: BTreeMap<String, Vec<Instance>>,
+    /// What is behind each URL.
+    pub(crate) routes: BTreeMap<String, Link>,
+    /// URL of the web page.
+    pub(crate) page: Option<String>,
     /// An example command that starts a first service.
     pub(crate) example: &'static str,
     pub(crate) resources: Vec<Resource>,
@@ -40,7 +44,16 @@ pub(crate) struct Instance {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) service: String,
+    /// Of a route's two URLs, the one that a browser opens without a warning.
+    pub(crate) is_preferred: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resource {
+    /// The proxy's configuration, which users do not edit.
+    pub(crate) is_built_in: bool,
     pub(crate) name: String,
     /// The file it writes.
     pub(crate) file: String,
@@ -69,6 +82,9 @@ impl fmt::Display for StatusBoard {
                 part.name, part.location, part.state
             )?;
         }
+        if let Some(page) = &self.page {
+            writeln!(out, "  {:12} {page}", "page")?;
+        }
         writeln!(out, "services")?;
         if self.services.is_empty() {
             writeln!(out, "  none yet; try: {}", self.example)?;
@@ -88,8 +104,8 @@ impl fmt::Display for StatusBoard {
             writeln!(out, "routes")?;
             let width = self.routes.keys().map(|url| url.chars().count()).max();
             let width = width.unwrap_or(0);
-            for (url, service) in &self.routes {
-                writeln!(out, "  {url:width$}  {service}")?;
+            for (url, link) in &self.routes {
+                writeln!(out, "  {url:width$}  {}", link.service)?;
             }
         }
         if !self.resources.is_empty() {
@@ -115,20 +131,34 @@ impl fmt::Display for StatusBoard {
                 )?;
             }
         }
-        if !self.problems.is_empty() {
-            writeln!(out, "wrong")?;
-            for problem in &self.problems {
-                writeln!(out, "  {}", problem.message)?;
-                if let Some(hint) = &problem.hint {
-                    writeln!(out, "  hint: {hint}")?;
-                }
-            }
+        for line in self.problems.iter().flat_map(Problem::lines) {
+            writeln!(out, "{}", printable(&line))?;
         }
         for note in &self.notes {
-            writeln!(out, "note: {note}")?;
+            writeln!(out, "note: {}", printable(note))?;
         }
         Ok(())
     }
+}
+
+impl Problem {
+    fn lines(&self) -> impl Iterator<Item = String> {
+        let hint = self.hint.as_ref().map(|hint| format!("hint: {hint}"));
+        std::iter::once(format!("wrong: {}", self.message)).chain(hint)
+    }
+}
+
+/// Makes one line of a text from a label or another program, without characters that control a terminal or reorder text.
+pub(crate) fn printable(text: &str) -> String {
+    let replace = |char: char| match char {
+        '\n' | '\r' | '\t' => ' ',
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+            '?'
+        }
+        _ if char.is_control() => '?',
+        _ => char,
+    };
+    text.chars().map(replace).collect()
 }
 
 impl fmt::Display for Instance {
@@ -167,8 +197,8 @@ pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
     {
         lines.push(format!("service {service}: gone"));
     }
-    for (url, service) in &now.routes {
-        if before.routes.get(url) != Some(service) {
+    for (url, Link { service, .. }) in &now.routes {
+        if before.routes.get(url).map(|link| &link.service) != Some(service) {
             lines.push(format!("route {url}: {service}"));
         }
     }
@@ -197,8 +227,7 @@ pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
         .iter()
         .filter(|problem| !before.problems.contains(problem))
     {
-        lines.push(format!("wrong: {}", problem.message));
-        lines.extend(problem.hint.iter().map(|hint| format!("hint: {hint}")));
+        lines.extend(problem.lines());
     }
     for problem in before
         .problems
@@ -210,14 +239,14 @@ pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
     for note in now.notes.iter().filter(|note| !before.notes.contains(note)) {
         lines.push(format!("note: {note}"));
     }
-    lines
+    lines.iter().map(|line| printable(line)).collect()
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn board() -> StatusBoard {
+    pub(crate) fn board() -> StatusBoard {
         let part = |name, place: &str, state: &str| Part {
             name,
             location: place.into(),
@@ -239,9 +268,18 @@ mod tests {
                     instance("10.0.0.3:80", "draining"),
                 ],
             )]),
-            routes: BTreeMap::from([("http://web.test/".into(), "web".into())]),
+            withheld: BTreeMap::new(),
+            routes: BTreeMap::from([(
+                "http://web.test/".into(),
+                Link {
+                    service: "web".into(),
+                    is_preferred: true,
+                },
+            )]),
+            page: Some("http://127.0.0.1:2379/ui/".into()),
             example: "docker run -d nginx",
             resources: vec![Resource {
+                is_built_in: false,
                 name: "nginx".into(),
                 file: "/etc/nginx/nginx.conf".into(),
                 state: "current".into(),
@@ -260,15 +298,15 @@ mod tests {
         });
         let expected = "  store        http://127.0.0.1:2379        serving
   registrator  unix:///var/run/docker.sock  2 containers
+  page         http://127.0.0.1:2379/ui/
 services
   web          10.0.0.2:80  10.0.0.3:80 (draining)
 routes
   http://web.test/  web
 resources
   nginx        /etc/nginx/nginx.conf  current
-wrong
-  nginx: reload_cmd exits with 1
-  hint: run it by hand
+wrong: nginx: reload_cmd exits with 1
+hint: run it by hand
 ";
         assert_eq!(board.to_string(), expected);
     }
@@ -286,7 +324,7 @@ wrong
         });
         now.resources[0].state = "reload failed".into();
         now.problems.push(Problem {
-            message: "reload failed".into(),
+            message: "reload\nfailed".into(),
             hint: None,
         });
         let actual = changes(&before, &now);

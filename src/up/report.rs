@@ -1,6 +1,8 @@
 //! Puts the status of each component of `muster up` on the board.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use catalog::route::Tls;
@@ -9,16 +11,18 @@ use confd::render::reads::HttpsRead;
 use registrator::Status as RegistratorStatus;
 use registrator::decide::status::ANY_HOST;
 
-use crate::up::board::{Instance, Part, Problem, Resource, StatusBoard};
+use crate::up::board::{Instance, Link, Part, Problem, Resource, StatusBoard};
 
 pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, data: &str) {
     let addresses: Vec<String> = fleet
         .client_addrs()
         .iter()
-        .map(|address| format!("http://{address}"))
+        .map(|address| place("http://", *address))
         .collect();
-    let place = fleet.status();
-    place.iter().for_each(|place| add_fleet(board, place));
+    board.page = fleet.client_addrs().first().copied().map(page);
+    if let Some(status) = fleet.status() {
+        add_fleet(board, &status);
+    }
     let Some(store) = fleet.store() else {
         return board.parts.push(Part {
             name: "store",
@@ -55,12 +59,28 @@ pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, dat
     });
 }
 
+/// A listen address. The wildcard is no address to connect to.
+fn place(scheme: &str, address: SocketAddr) -> String {
+    match address.ip().is_unspecified() {
+        true => format!("port {}", address.port()),
+        false => format!("{scheme}{address}"),
+    }
+}
+
+/// The URL of the web page for a browser on this host.
+fn page(client_address: SocketAddr) -> String {
+    match client_address.ip().is_unspecified() {
+        true => format!("http://localhost:{}/ui/", client_address.port()),
+        false => format!("http://{client_address}/ui/"),
+    }
+}
+
 /// Maps the URLs of each route to its service. `https` has the HTTPS port. A route that redirects has no URL for HTTP.
 pub(crate) fn addresses(
     status: &RegistratorStatus,
     port: u16,
     https: Option<&(u16, Arc<HttpsRead>)>,
-) -> BTreeMap<String, String> {
+) -> BTreeMap<String, Link> {
     let mut all = BTreeMap::new();
     for (route, service) in status.routes() {
         let host = match route.host.as_str() {
@@ -77,11 +97,17 @@ pub(crate) fn addresses(
             Tls::Optional => false,
             Tls::Required => true,
         });
+        // Browsers do not trust the local CA until they are told to.
+        let prefers_https = redirects || secure.is_some_and(|(_, is_real)| is_real);
+        let link = |is_preferred| Link {
+            service: service.clone(),
+            is_preferred,
+        };
         if let Some((port, _)) = secure {
-            all.insert(url("https", port, 443), service.clone());
+            all.insert(url("https", port, 443), link(prefers_https));
         }
         if !redirects {
-            all.insert(url("http", port, 80), service);
+            all.insert(url("http", port, 80), link(!prefers_https));
         }
     }
     all
@@ -117,9 +143,9 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
             let mut displayed: Vec<Instance> = instances
                 .iter()
                 .map(|instance| Instance {
-                    address: std::net::SocketAddr::new(instance.address, instance.port).to_string(),
+                    address: SocketAddr::new(instance.address, instance.port).to_string(),
                     state: if instance.stored {
-                        "up".to_owned()
+                        instance.state.to_string()
                     } else {
                         "registering".to_owned()
                     },
@@ -159,7 +185,11 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
 
 pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
     // Abbreviate a long list; the status page has all addresses.
-    let locations: Vec<String> = status.listening.iter().map(ToString::to_string).collect();
+    let locations: Vec<String> = status
+        .listening
+        .iter()
+        .map(|address| place("", *address))
+        .collect();
     let location = match &locations[..] {
         [first, _, _, ..] => format!("{first} and {} more", locations.len() - 1),
         few => few.join(", "),
@@ -197,11 +227,19 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
     let state = match (&status.source.endpoint, status.resources.len()) {
         (None, _) => "waiting for the store".to_owned(),
         (Some(_), 0) => "no resources in conf.d".to_owned(),
+        (Some(_), 1) if status.resources[0].name == front::NAME => match current {
+            0 => "configuring the proxy".to_owned(),
+            _ => "the proxy's configuration is current".to_owned(),
+        },
         (Some(_), all) => format!("{current} of {all} resources current"),
     };
     board.parts.push(Part {
         name: "confd",
-        location: location.to_owned(),
+        // The built-in proxy needs no folder.
+        location: match Path::new(location).is_dir() {
+            true => location.to_owned(),
+            false => String::new(),
+        },
         state,
     });
     for one in &status.resources {
@@ -210,6 +248,7 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
             None => one.state.as_str().to_owned(),
         };
         board.resources.push(Resource {
+            is_built_in: one.name == front::NAME,
             name: one.name.clone(),
             file: one.dest.clone(),
             state,

@@ -441,9 +441,8 @@ fn confd(
         && (args.proxy.is_none() || args.confdir != Path::new(CONFDIR_DEFAULT))
     {
         if args.confdir == Path::new(CONFDIR_DEFAULT) {
-            notes.push(format!(
-                "no folder {CONFDIR_DEFAULT}: no files are rendered"
-            ));
+            notes
+                .push("--proxy would serve routes, and --confdir render your templates".to_owned());
             return Ok(None);
         }
         return Err(Failure::new(format!(

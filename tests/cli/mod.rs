@@ -6,5 +6,6 @@ mod doctor;
 mod manual;
 mod overview;
 mod reference;
+mod terminal;
 mod ui;
 mod up;
