@@ -7,6 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::instance::{LABEL_BYTES_MAX, label};
+use crate::record::{Record, State};
+use crate::route::Route;
 
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
 pub const PREFIX: &str = "/muster/status/";
@@ -24,6 +26,12 @@ pub const RESOURCES_MAX: usize = 200;
 
 /// 100 rejected routes for each proxy, about 40 KiB. Its confd's log and status page have all.
 pub const LEFT_OUT_MAX: usize = 100;
+
+/// 100 withheld instances for each registrator, about 30 KiB. Those that are down come first.
+pub const WITHHELD_MAX: usize = 100;
+
+/// 32 certificates from files for each proxy, about 60 KiB.
+pub const CERTIFICATE_FILES_MAX: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "agent", rename_all = "lowercase")]
@@ -85,6 +93,48 @@ pub struct Registrator {
     /// The flags that affect registration, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
+    /// At most [`WITHHELD_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld: Vec<Withheld>,
+}
+
+/// An instance without a record: its check fails or has not passed yet, or its container keeps crashing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withheld {
+    /// Name of the container, or the id of a static service.
+    pub container: String,
+    pub service: String,
+    pub address: SocketAddr,
+    /// `Starting` or `Down`.
+    pub state: State,
+    /// One line, such as "its health check fails".
+    pub reason: String,
+    /// The routes that it would claim, without their options.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
+}
+
+impl Withheld {
+    #[must_use]
+    pub fn new(record: &Record, state: State, reason: &str) -> Self {
+        // The options hold password hashes, and statuses have more readers than records.
+        let bare = |route: &Route| {
+            Some(Route {
+                exact: route.exact,
+                strip: route.strip,
+                ..Route::new(&route.host, &route.path).ok()?
+            })
+        };
+        let container = record.container.as_ref();
+        Self {
+            container: container.map_or(&record.id, |one| &one.name).clone(),
+            service: record.name.clone(),
+            address: SocketAddr::new(record.address, record.port),
+            state,
+            reason: line(reason),
+            routes: record.routes.iter().filter_map(bare).collect(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +200,9 @@ pub struct Proxy {
     /// The certificate of its local CA, in PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
+    /// The leaves that it serves from its certificate folder, in PEM; at most [`CERTIFICATE_FILES_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
     /// Number of requests in flight for each drained instance.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub drained: BTreeMap<SocketAddr, usize>,
@@ -328,6 +381,17 @@ mod tests {
         assert_eq!(essence(&before), essence(&after));
         after.resources[0].state = "current".into();
         assert_ne!(essence(&before), essence(&after));
+    }
+
+    #[test]
+    fn a_withheld_instance_names_its_routes_without_their_passwords() {
+        let mut record = crate::record::tests::example();
+        record.routes = vec![Route::parse("a.test/x").unwrap()];
+        let bare = record.routes.clone();
+        record.routes[0].options.auth =
+            crate::route::Auth::parse(crate::route::auth::tests::ANN).ok();
+        let withheld = Withheld::new(&record, State::Down, "it fails\nwith output");
+        assert_eq!((withheld.routes, &*withheld.reason), (bare, "it fails"));
     }
 
     #[test]

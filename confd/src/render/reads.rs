@@ -115,6 +115,8 @@ pub struct HttpsRead {
     pub hosts: BTreeMap<String, bool>,
     /// One for each certificate from the folder or the store.
     pub expiries: Vec<Expiry>,
+    /// The leaves that come from the folder, in PEM.
+    pub files: Vec<String>,
 }
 
 /// The validity of a served certificate, in Unix seconds.

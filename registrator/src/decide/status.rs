@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use catalog::agent::Withheld;
 use catalog::prometheus::targets;
 use catalog::record::{Record, State};
 pub use catalog::route::{ANY_HOST, Route};
@@ -46,6 +47,9 @@ pub struct Status {
     pub routes_refused: usize,
     /// Containers and ports that run but are not registered, with the reason.
     pub skipped: Vec<Skipped>,
+    /// The instances that a check keeps out of the registry.
+    #[serde(skip)]
+    pub withheld: Vec<Withheld>,
     pub faults: Vec<Fault>,
     /// Settings that work but are probably unintended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -81,6 +85,7 @@ impl Status {
             merged.claimants.extend(part.claimants);
             merged.routes_refused += part.routes_refused;
             merged.skipped.extend(part.skipped);
+            merged.withheld.extend(part.withheld);
             merged.notes.extend(part.notes);
             merged.faults.extend(part.faults);
             merged.latency.add(&part.latency);

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::agent::{self, Agent, Registrator};
+use catalog::record::State;
 use catalog::timestamp;
 use store_client::announce::{Pacer, StatusValue};
 use tokio::sync::watch;
@@ -83,6 +84,9 @@ impl Announcer {
 }
 
 fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
+    let mut withheld = Vec::from_iter(&status.withheld);
+    withheld.sort_by_key(|one| (one.state != State::Down, &one.container));
+    withheld.truncate(agent::WITHHELD_MAX);
     Registrator {
         version: agent::VERSION,
         node: status.node.clone(),
@@ -98,6 +102,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
             .first()
             .map(|fault| agent::line(&format!("{}: {}", fault.subject, fault.text))),
         addresses: status.addresses.clone(),
+        withheld: withheld.into_iter().cloned().collect(),
         ..Registrator::default()
     }
 }

@@ -11,6 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use catalog::agent::Withheld;
 use catalog::layout::Layout;
 use catalog::overrides::Overrides;
 use catalog::record::{Record, State};
@@ -128,9 +129,27 @@ pub struct Evaluation {
     /// The health checks to run.
     pub checks: Vec<Check>,
     pub references: References,
+    /// The instances that a check keeps out of the registry.
+    pub withheld: Vec<Withheld>,
 }
 
 impl Evaluation {
+    /// Skips the whole container because of its health, and keeps what it would register as withheld.
+    #[must_use]
+    pub fn withhold(mut self, state: State, reason: SkipReason) -> Self {
+        for verdict in &self.verdicts {
+            if let Outcome::Registered(record) = &verdict.outcome {
+                let withheld = Withheld::new(record, state, &reason.to_string());
+                self.withheld.push(withheld);
+            }
+        }
+        Self {
+            skipped: Some(reason),
+            withheld: self.withheld,
+            ..Self::default()
+        }
+    }
+
     /// Whether a port is only left out because nothing listens on it yet.
     #[must_use]
     pub fn waits_for_listener(&self) -> bool {
@@ -326,13 +345,7 @@ pub fn evaluate_with_routes(
             ..draft
         };
         for endpoint in &candidate.endpoints {
-            let (verdict, check) = decide(
-                &draft,
-                &candidate,
-                endpoint,
-                &layouts,
-                &mut evaluation.wanted,
-            );
+            let (verdict, check) = decide(&draft, &candidate, endpoint, &layouts, &mut evaluation);
             evaluation.verdicts.push(verdict);
             evaluation.checks.extend(check);
         }
@@ -346,7 +359,7 @@ fn decide(
     candidate: &Candidate,
     endpoint: &Endpoint,
     layouts: &SelectedLayouts<'_>,
-    wanted: &mut BTreeMap<String, String>,
+    evaluation: &mut Evaluation,
 ) -> (Verdict, Option<Check>) {
     let mut verdict = Verdict {
         port: candidate.port,
@@ -377,9 +390,16 @@ fn decide(
     if let Some(check) = &check
         && let Some(reason) = draft.apply_check(&mut record, check)
     {
+        let state = match reason {
+            SkipReason::Unhealthy(_) => State::Down,
+            _ => State::Starting,
+        };
+        let withheld = Withheld::new(&record, state, &reason.to_string());
+        evaluation.withheld.push(withheld);
         verdict.outcome = Outcome::Skipped(reason);
         return (verdict, Some(check.clone()));
     }
+    let wanted = &mut evaluation.wanted;
     let mut written = write(&record, layouts, wanted);
     if matches!(written, Err(SkipReason::Excluded(_))) && candidate.settings.port_name.is_some() {
         // Named ports with one number have the same id, which some layouts use as the key.

@@ -68,6 +68,8 @@ impl Proxies {
             let signs = routing.read.https.as_ref().is_some_and(|one| one.signs);
             let is_built_in = proxy.http.is_some();
             proxy.authority = self.authority.clone().filter(|_| signs || is_built_in);
+            let files = routing.read.https.iter().flat_map(|one| &one.files);
+            proxy.files = files.take(agent::CERTIFICATE_FILES_MAX).cloned().collect();
             let left_out = routing.left_out.iter();
             proxy.left_out = left_out
                 .filter(|(name, _)| !name.starts_with(CERTIFICATE))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use catalog::agent::Withheld;
 use catalog::record::{Record, State, eq_ignoring_time};
 use catalog::route::lock;
 use litemap::LiteMap;
@@ -30,6 +31,7 @@ pub(super) struct CompactEvaluation {
     pub(super) checks: Box<[Check]>,
     /// The policies and middlewares that the labels name; `None` if they name neither.
     pub(super) references: Option<Box<References>>,
+    pub(super) withheld: Box<[Withheld]>,
 }
 
 /// Compact form of [`Verdict`].
@@ -80,6 +82,7 @@ impl From<Evaluation> for CompactEvaluation {
             checks: evaluation.checks.into(),
             references: (!evaluation.references.names.is_empty())
                 .then(|| Box::new(evaluation.references)),
+            withheld: evaluation.withheld.into(),
             wanted,
         }
     }
@@ -155,12 +158,8 @@ impl CompactRecord {
 
 impl CompactEvaluation {
     pub(super) fn skipped(reason: &str) -> Self {
-        Self::from_skip_reason(reason.to_owned().into())
-    }
-
-    pub(super) fn from_skip_reason(reason: SkipReason) -> Self {
         Self {
-            skipped: Some(reason),
+            skipped: Some(reason.to_owned().into()),
             ..Self::default()
         }
     }
@@ -208,6 +207,7 @@ impl CompactEvaluation {
             unsupported: self.unsupported.to_vec(),
             checks: self.checks.to_vec(),
             references: self.references.as_deref().cloned().unwrap_or_default(),
+            withheld: self.withheld.to_vec(),
         }
     }
 

@@ -159,14 +159,17 @@ impl Agent {
                     _ if evaluation.skipped.is_some() => evaluation.into(),
                     (DampingState::Suppressed(left_ms), _) => {
                         again_ms = Some(left_ms);
-                        CompactEvaluation::skipped(&Damping::reason())
+                        evaluation
+                            .withhold(State::Down, Damping::reason().into())
+                            .into()
                     }
                     (_, Some(reason)) if gate.state == State::Down => {
-                        CompactEvaluation::from_skip_reason(SkipReason::Unhealthy(
-                            reason.to_owned(),
-                        ))
+                        let reason = SkipReason::Unhealthy(reason.to_owned());
+                        evaluation.withhold(State::Down, reason).into()
                     }
-                    (_, Some(reason)) => CompactEvaluation::skipped(reason),
+                    (_, Some(reason)) => evaluation
+                        .withhold(gate.state, reason.to_owned().into())
+                        .into(),
                     (_, None) => {
                         waits = evaluation.waits_for_listener();
                         CompactEvaluation::from(evaluation)

@@ -212,6 +212,9 @@ impl Agent {
             status.skipped.push(skipped(None, reason));
             status.faults.extend(fault_of(reason, None));
         }
+        status
+            .withheld
+            .extend_from_slice(&tracked.evaluation.withheld);
         let stored = tracked.commit.is_none()
             && !tracked.queued
             && tracked

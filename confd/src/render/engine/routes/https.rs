@@ -288,6 +288,9 @@ fn summary(choices: &BTreeMap<&str, Choice<'_>>, signs: bool) -> HttpsRead {
         }
         for bundle in choice.bundles().iter().filter(|_| choice.is_real()) {
             if seen.insert(&bundle.id) {
+                if !bundle.origin.starts_with(catalog::certificate::PREFIX) {
+                    read.files.push(bundle.leaf.to_pem());
+                }
                 read.expiries.push(Expiry {
                     host: (*host).to_owned(),
                     key: bundle.leaf.key_kind.name(),
