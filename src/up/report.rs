@@ -156,16 +156,24 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
         })
         .collect();
     board.services = services;
+    for one in &status.withheld {
+        let instances = board.withheld.entry(one.service.clone()).or_default();
+        instances.push(Instance {
+            address: one.address.to_string(),
+            state: one.state.to_string(),
+        });
+    }
     board.notes.extend_from_slice(&status.notes);
     // Report skipped ports only. Containers that have no ports or are stopping need no note.
     board
         .notes
         .extend(status.skipped.iter().filter_map(|skipped| {
             let (container, port) = (&skipped.container, skipped.port.as_ref()?);
-            Some(format!(
-                "{container} port {port} is not registered: {}",
-                skipped.why
-            ))
+            let mut faults = status.faults.iter();
+            let is_problem =
+                faults.any(|one| one.subject == *container && one.text.ends_with(&skipped.why));
+            (!is_problem)
+                .then(|| format!("{container} port {port} is not registered: {}", skipped.why))
         }));
     if !status.engine.up && status.faults.iter().all(|fault| fault.subject != "engine") {
         board.problems.push(Problem {

@@ -1,5 +1,6 @@
 //! From a label to an answer: containers claim host names as people have it today, and a proxy without manual configuration serves them.
 
+mod absent;
 mod acme;
 mod auth;
 mod bridges;

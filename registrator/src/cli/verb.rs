@@ -1,6 +1,7 @@
 //! Dispatches `muster registrator <verb>`. A verb inspects containers, or writes an override that the agents read from
 //! the store. It runs as a separate process, with the running agent's settings if there is one (`verb/running_agent.rs`).
 
+mod absent;
 pub(crate) mod address;
 mod compose;
 mod drain;

@@ -305,6 +305,19 @@ impl Engine {
         }
     }
 
+    /// The ids of the `limit` newest containers that do not run. Empty if the engine does not tell.
+    pub(crate) async fn stopped_now(&self, limit: usize) -> Vec<String> {
+        if &*self.host == NO_ENGINE {
+            return Vec::new();
+        }
+        let filters = percent::component(r#"{"status":["created","exited"]}"#);
+        let path = format!("/containers/json?all=true&limit={limit}&filters={filters}");
+        let response = self.call(async |client| client.json::<Vec<ListEntry>>(&path).await);
+        let entries = response.await.unwrap_or_default().into_iter();
+        let summaries = entries.filter_map(inspect::summary);
+        summaries.map(|summary| summary.id).collect()
+    }
+
     /// Inspects one container; `None` if it does not exist.
     pub(crate) async fn inspect_now(&self, name: &str) -> Result<Option<Container>, String> {
         if let Some(service) = self.service(name) {

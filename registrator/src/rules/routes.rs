@@ -191,6 +191,12 @@ impl Claims {
         })
     }
 
+    /// The first claimed route that matches a request, whether or not a port can serve it.
+    pub(crate) fn matching(&self, request: &Route) -> Option<&Route> {
+        let mut routes = self.claims.iter().map(|claim| &claim.route);
+        routes.find(|route| route.matches(&request.host, &request.path))
+    }
+
     /// Notes a port that is not registered, so that a route for it can name the reason.
     pub(crate) fn skip(&mut self, name: Option<String>, port: Port, reason: &impl ToString) {
         self.skipped_ports.push((name, port, reason.to_string()));

@@ -17,6 +17,7 @@ use store_client::failure::describe;
 use tokio::time::timeout;
 use transport::tls::certificate::Certificate;
 
+use super::absent::Absent;
 use super::inspector::{Inspector, override_store, store};
 use super::{
     EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, running_agent, show,
@@ -126,15 +127,19 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
     let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
     let mut trace = Trace::default();
     let records: Vec<&Record> = stored.iter().map(|(_, record)| record).collect();
-    trace_route(
-        &mut trace,
-        config,
-        (requested, service),
-        (&table, &records),
-        front_ends,
-        &hops::hosts(&mut kv).await,
-    )
-    .await;
+    let absent = Absent::read(&mut kv, requested).await;
+    let containers = trace_containers(&mut trace, config, requested, &table, absent);
+    if Box::pin(containers).await.is_some() {
+        trace_route(
+            &mut trace,
+            config,
+            (requested, service),
+            (&table, &records),
+            front_ends,
+            &hops::hosts(&mut kv).await,
+        )
+        .await;
+    }
     trace_order(&mut trace, &mut kv, &requested.host).await;
     print!("{requested}\n{}", trace.text);
     Ok(if trace.has_failed {
@@ -166,6 +171,26 @@ async fn trace_order(trace: &mut Trace, kv: &mut KvClient, host: &str) -> Option
     Some(())
 }
 
+/// The steps before the record.
+async fn trace_containers(
+    trace: &mut Trace,
+    config: &Config,
+    requested: &Route,
+    table: &Table<'_>,
+    mut absent: Absent,
+) -> Option<()> {
+    let is_served = table.routes.iter().any(|served| {
+        !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
+    });
+    for fault in labels(trace, config, requested, &mut absent).await {
+        match is_served || !absent.is_empty() {
+            true => trace.note("label", fault),
+            false => trace.fail("label", fault, "`muster explain CONTAINER` has the details")?,
+        }
+    }
+    absent.report(trace, table, requested).await
+}
+
 async fn trace_route(
     trace: &mut Trace,
     config: &Config,
@@ -174,15 +199,6 @@ async fn trace_route(
     front_ends: Result<Vec<FrontEnd>, String>,
     hosts: &[Host],
 ) -> Option<()> {
-    let is_served = table.routes.iter().any(|served| {
-        !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
-    });
-    for fault in labels(trace, config, requested).await {
-        match is_served {
-            true => trace.note("label", fault),
-            false => trace.fail("label", fault, "`muster explain CONTAINER` has the details")?,
-        }
-    }
     let locks = lock::layout(&config.rules.layouts)
         .map(lock::prefix)
         .unwrap_or_default();
@@ -232,7 +248,12 @@ async fn trace_route(
 }
 
 /// Looks at the containers of this host. Returns why those that mention the host name have no route for it.
-async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<String> {
+async fn labels(
+    trace: &mut Trace,
+    config: &Config,
+    requested: &Route,
+    absent: &mut Absent,
+) -> Vec<String> {
     let result = async {
         let inspector = Inspector::new(config).await?;
         Ok::<_, String>((inspector.containers().await?, inspector))
@@ -250,10 +271,12 @@ async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<St
             .flat_map(|record| &record.routes)
             .collect();
         let mut settings = container.labels.values().chain(&container.env);
-        if let Some(route) = routes
-            .iter()
-            .find(|route| route.matches(&requested.host, &requested.path))
-        {
+        let unable = absent.add_if_unable(&inspector, &container, requested);
+        let is_match = |route: &&Route| route.matches(&requested.host, &requested.path);
+        if let Some(route) = routes.iter().copied().find(is_match).or(unable.as_ref()) {
+            if unable.is_none() {
+                absent.add_able(&container);
+            }
             trace.pass(
                 "label",
                 format!("container {} claims {route}", container.name),
@@ -273,6 +296,7 @@ async fn labels(trace: &mut Trace, config: &Config, requested: &Route) -> Vec<St
             faults.extend(reasons.map(|reason| format!("container {}: {reason}", container.name)));
         }
     }
+    absent.keep_engine(inspector);
     faults
 }
 

@@ -4,7 +4,7 @@
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 
-use catalog::agent::FrontEnd;
+use catalog::agent::{FrontEnd, Withheld};
 use catalog::fleet::Host;
 use catalog::reach::is_direct;
 use catalog::record::{Record, State};
@@ -60,6 +60,29 @@ impl Trace {
         self.line("hint", "", hint);
         self.has_failed = true;
         None
+    }
+
+    /// Reports a container that claims the address and has no record. While others serve the address, it is only a note.
+    pub(crate) fn absent(&mut self, text: impl Display, hint: impl Display, is_served: bool) {
+        match is_served {
+            true => self.note("container", text),
+            false => self.fail("container", text, hint).unwrap_or(()),
+        }
+    }
+
+    /// Reports a container that the registrator on `node` keeps out of the registry.
+    pub(crate) fn withheld(&mut self, node: &str, one: &Withheld, is_served: bool) {
+        let name = &one.container;
+        let hint = match one.state {
+            State::Starting => format!(
+                "it gets requests once the check passes; if that takes too long, see `docker logs {name}` on {node}"
+            ),
+            _ => format!(
+                "on {node}, see `docker logs {name}`, and compare its check (HEALTHCHECK or muster.check.*) with what it serves"
+            ),
+        };
+        let text = format!("{name} on {node} gets no requests: {}", one.reason);
+        self.absent(text, hint, is_served);
     }
 
     /// Finds the route that matches a request, restricted to `service` if given. `locks` is the key prefix of the route
@@ -158,11 +181,7 @@ impl Trace {
             .iter()
             .any(|one| one.state == State::Up && one.weight > 0)
         {
-            return self.fail(
-                "instances",
-                instances,
-                "run `muster explain CONTAINER` on its host to see why it takes no traffic",
-            );
+            return self.fail("instances", instances, idle_hint(served.instances.first()?));
         }
         self.pass("instances", instances);
         Some(served)
@@ -473,6 +492,32 @@ impl Trace {
             self.note("reach", reason);
         }
         Some(())
+    }
+}
+
+/// What to do about a registered instance that takes no requests.
+fn idle_hint(record: &Record) -> String {
+    let (node, service) = (&record.node, &record.name);
+    let name = record
+        .container
+        .as_ref()
+        .map_or(&record.id, |one| &one.name);
+    let undrain =
+        format!("`muster undrain` with {name} (on {node}), service/{service} or node/{node}");
+    let logs = format!("see `docker logs {name}` on {node}");
+    match (record.state, &record.health) {
+        (State::Draining, _) => format!("it is stopping, or was drained: {undrain} returns it"),
+        (State::Maintenance, _) => {
+            format!(
+                "an operator or a label took it out of traffic; {undrain} ends an operator's override"
+            )
+        }
+        (State::Starting, _) => format!("its check has not passed yet; {logs}"),
+        (State::Down, Some(health)) => format!("its {} check fails; {logs}", health.source),
+        (State::Down, None) => format!("its check fails, or it is paused; {logs}"),
+        (State::Up, _) => {
+            format!("raise its label muster.weight; {undrain} ends a weight that an operator set")
+        }
     }
 }
 

@@ -1,0 +1,152 @@
+//! For `muster explain`: finds the containers that claim an address and have no record, and the reason for each.
+//! The registrators' statuses name those that a check withholds. Others are known only to this host's engine.
+
+use catalog::agent::{Agent, Withheld, registrator_key};
+use catalog::route::{Route, Table};
+use etcd_client::{GetOptions, KvClient};
+
+use super::inspector::Inspector;
+use crate::rules::container::{Container, Run};
+use crate::rules::routes::Claims;
+use crate::rules::routes::trace::Trace;
+use crate::system::clock::wall_nanos;
+
+/// Each costs a request to the engine, and a host may keep thousands.
+const STOPPED_MAX: usize = 50;
+
+#[derive(Default)]
+pub(super) struct Absent {
+    /// With the name of the host.
+    withheld: Vec<(String, Withheld)>,
+    /// Containers of this host that the engine shows as unable to serve: name, reason and hint.
+    unable: Vec<(String, String, String)>,
+    /// Containers of this host that should have a record.
+    able: Vec<String>,
+    inspector: Option<Inspector>,
+}
+
+impl Absent {
+    /// Finds none without the permission to read statuses.
+    pub(super) async fn read(kv: &mut KvClient, requested: &Route) -> Self {
+        let all = GetOptions::new().with_prefix();
+        let statuses = kv.get(registrator_key(""), Some(all)).await;
+        let mut absent = Self::default();
+        for pair in statuses.iter().flat_map(|found| found.kvs()) {
+            let Some(Agent::Registrator(agent)) = Agent::from_json(pair.value()) else {
+                continue;
+            };
+            let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
+            let withheld = agent.withheld.into_iter();
+            let withheld = withheld.filter(|one| one.routes.iter().any(is_match));
+            absent
+                .withheld
+                .extend(withheld.map(|one| (agent.node.clone(), one)));
+        }
+        absent
+    }
+
+    /// Notes a container that claims the address but is paused, restarting or unhealthy. Returns the claimed route.
+    pub(super) fn add_if_unable(
+        &mut self,
+        inspector: &Inspector,
+        container: &Container,
+        requested: &Route,
+    ) -> Option<Route> {
+        let name = &container.name;
+        let gate = inspector.rules.gate.evaluate(container, wall_nanos());
+        let (reason, hint) = match (container.run, gate.blocked_reason) {
+            (Run::Paused, _) => ("it is paused", format!("run `docker unpause {name}`")),
+            (Run::Restarting, _) => (
+                "it has exited and waits for its restart",
+                format!("see `docker logs {name}`"),
+            ),
+            (Run::Stopped, _) => (
+                "it does not run",
+                format!("see `docker logs {name}`, and run `docker start {name}`"),
+            ),
+            (Run::Running, reason) => (
+                reason?,
+                format!("`docker inspect {name}` shows the check's output under Health"),
+            ),
+        };
+        let claims = Claims::from_container(container, &inspector.rules.context);
+        let route = claims.matching(requested)?.clone();
+        let is_it = |(node, one): &(String, Withheld)| {
+            *node == inspector.rules.node && one.container == *name
+        };
+        if !self.withheld.iter().any(is_it) {
+            self.unable.push((name.clone(), reason.to_owned(), hint));
+        }
+        Some(route)
+    }
+
+    pub(super) fn add_able(&mut self, container: &Container) {
+        self.able.push(container.name.clone());
+    }
+
+    /// Lets [`Absent::report`] look for stopped containers.
+    pub(super) fn keep_engine(&mut self, inspector: Inspector) {
+        self.inspector = Some(inspector);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.withheld.is_empty() && self.unable.is_empty()
+    }
+
+    /// Returns `None` if the containers are the whole explanation.
+    pub(super) async fn report(
+        mut self,
+        trace: &mut Trace,
+        table: &Table<'_>,
+        requested: &Route,
+    ) -> Option<()> {
+        let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
+        let route = table.routes.iter().find(|served| is_match(served.route));
+        let has_records = route.is_some_and(|served| !served.instances.is_empty())
+            || table.rejected.iter().any(|refused| is_match(refused.route));
+        // A container with a wider route matches too, and has its record.
+        let records = || table.routes.iter().flat_map(|served| &served.instances);
+        let registered = || records().filter_map(|record| record.container.as_ref());
+        self.able
+            .retain(|name| registered().all(|container| container.name != *name));
+        let is_running = !self.is_empty() || !self.able.is_empty();
+        if !has_records && !is_running {
+            self.add_newest_stopped(requested).await;
+        }
+        for (node, one) in &self.withheld {
+            trace.withheld(node, one, has_records);
+        }
+        for (name, reason, hint) in &self.unable {
+            trace.absent(
+                format!("{name} gets no requests: {reason}"),
+                hint,
+                has_records,
+            );
+        }
+        if let Some(name) = self
+            .able
+            .first()
+            .filter(|_| !has_records && self.is_empty())
+        {
+            let hint = format!(
+                "`muster agents` must list a registrator on this host; `muster explain {name}` shows what it would write"
+            );
+            trace.absent(format!("{name} runs, but has no record"), hint, false);
+        }
+        // The holder of a route without instances is worth naming only if nothing runs.
+        let is_complete = is_running || (route.is_none() && !self.is_empty());
+        (has_records || !is_complete).then_some(())
+    }
+
+    async fn add_newest_stopped(&mut self, requested: &Route) -> Option<Route> {
+        let inspector = self.inspector.take()?;
+        for id in inspector.engine.stopped_now(STOPPED_MAX).await {
+            if let Ok(Some(container)) = inspector.engine.inspect_now(&id).await
+                && let Some(route) = self.add_if_unable(&inspector, &container, requested)
+            {
+                return Some(route);
+            }
+        }
+        None
+    }
+}

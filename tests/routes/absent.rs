@@ -1,0 +1,86 @@
+//! `muster explain ADDRESS` for containers that claim the address and get no requests.
+
+use end_to_end::docker::{Engine, Spec};
+use end_to_end::web;
+
+use super::Fixture;
+
+#[test]
+fn explain_names_the_reason_why_a_labelled_container_gets_no_requests() {
+    let fixture = Fixture::start("nginx");
+    let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
+    let named = |name: &str| format!("{name}-{}", fixture.proxy.port());
+    let routed = |name: &str| {
+        let spec = Spec::web(&host(name)).label("muster.route", &host(name));
+        spec.option("--name").option(&named(name))
+    };
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let explains = |name: &str, texts: &[&str]| fixture.prints(&["explain", &host(name)], 1, texts);
+
+    // The server listens on another port than the one that is checked.
+    let checked = routed("checked")
+        .env("PORT", "9")
+        .label("muster.check.tcp", "true");
+    let _checked = start(
+        checked
+            .label("muster.check.interval", "1s")
+            .label("muster.check.fall", "1"),
+    );
+    let failed = format!("FAILED container {} on ", named("checked"));
+    explains(
+        "checked",
+        &["ok label", &failed, "its tcp check fails", "docker logs"],
+    );
+    let from_another_host = [
+        "explain",
+        &host("checked"),
+        "--docker-host",
+        "unix:///nonexistent",
+    ];
+    fixture.prints(&from_another_host, 1, &[&failed, "its tcp check fails"]);
+
+    // The image has no shell, so the engine's check cannot pass.
+    let health = |name, interval| {
+        let spec = routed(name)
+            .option("--health-cmd=false")
+            .option("--health-retries=1");
+        start(spec.option("--health-interval").option(interval))
+    };
+    let _both = [health("slow", "1h"), health("ill", "100ms")];
+    explains(
+        "slow",
+        &["ok label", "FAILED container", "has not passed yet"],
+    );
+    explains(
+        "ill",
+        &["ok label", "FAILED container", "its health check fails"],
+    );
+
+    let plain = start(routed("plain"));
+    fixture.answers(&host("plain"), "/", &plain, "/");
+    fixture.prints(&["drain", plain.id()], 0, &[]);
+    explains("plain", &["is draining", "`muster undrain` with"]);
+    fixture.prints(&["undrain", plain.id()], 0, &[]);
+    plain.docker(&["pause"]);
+    explains("plain", &["it is paused", "docker unpause"]);
+    plain.docker(&["unpause"]);
+    plain.docker(&["kill"]);
+    explains("plain", &["it does not run", "docker start"]);
+    fixture.stop();
+}
+
+#[test]
+fn explain_does_not_ask_for_a_label_when_the_registrator_is_missing() {
+    let fixture = Fixture::without_engine("nginx", &[]);
+    let host = format!("alone-{}.localhost", fixture.proxy.port());
+    let spec = Spec::web(&host).label("muster.route", &host);
+    let spec = spec.option("--publish").option("8080");
+    let _container = web::start_with(&Engine::of_machine(), &spec);
+    let texts = [
+        "ok label",
+        "runs, but has no record",
+        "must list a registrator",
+    ];
+    fixture.prints(&["explain", &host], 1, &texts);
+    fixture.stop();
+}
