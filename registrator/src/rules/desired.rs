@@ -390,11 +390,7 @@ fn decide(
     if let Some(check) = &check
         && let Some(reason) = draft.apply_check(&mut record, check)
     {
-        let state = match reason {
-            SkipReason::Unhealthy(_) => State::Down,
-            _ => State::Starting,
-        };
-        let withheld = Withheld::new(&record, state, &reason.to_string());
+        let withheld = Withheld::new(&record, reason.check_state(), &reason.to_string());
         evaluation.withheld.push(withheld);
         verdict.outcome = Outcome::Skipped(reason);
         return (verdict, Some(check.clone()));

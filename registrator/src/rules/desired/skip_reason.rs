@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use catalog::record::State;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SkipReason {
     /// Excluded by a rule, a label or the container's state. Its keys are removed.
@@ -20,6 +22,14 @@ impl SkipReason {
     #[must_use]
     pub fn is_invalid(&self) -> bool {
         matches!(self, Self::Invalid(_))
+    }
+
+    /// The state of an instance that its check keeps out for this reason.
+    pub(super) fn check_state(&self) -> State {
+        match self {
+            Self::Unhealthy(_) => State::Down,
+            _ => State::Starting,
+        }
     }
 
     /// Whether the operator needs to act.

@@ -288,7 +288,7 @@ fn summary(choices: &BTreeMap<&str, Choice<'_>>, signs: bool) -> HttpsRead {
         }
         for bundle in choice.bundles().iter().filter(|_| choice.is_real()) {
             if seen.insert(&bundle.id) {
-                if !bundle.origin.starts_with(catalog::certificate::PREFIX) {
+                if !bundle.origin.starts_with(certificate::PREFIX) {
                     read.files.push(bundle.leaf.to_pem());
                 }
                 read.expiries.push(Expiry {
