@@ -1,5 +1,6 @@
 //! Fleets on loopback: each host is a `muster up` with its own address, data folder and client port.
 
+mod commands;
 mod host;
 mod joining;
 mod recovery;

@@ -11,6 +11,7 @@ use store_client::ops;
 use store_ctl::connect::{Connection, RESPONSE_BYTES_MAX, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{
@@ -26,7 +27,7 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) enum Store {
     /// Its members advertise the URLs at which they can be asked.
     Cluster(MemberListResponse),
-    /// The hosts' ports have been probed.
+    /// The hosts' ports have been probed. A copy lists no members.
     Fleet(Fleet, MemberListResponse),
 }
 
@@ -35,16 +36,20 @@ pub(crate) async fn identify(connection: &Connection, globals: &Globals) -> Resu
     let local = MemberListRequest {
         linearizable: false,
     };
-    let list = with_timeout(globals, client.member_list(local)).await?;
-    match read(connection, globals).await {
-        Ok(mut fleet) if !fleet.rows.is_empty() => {
+    let list = match with_timeout(globals, client.member_list(local)).await {
+        // A host that reaches no voter answers from its copy, which has the table.
+        Err(failure) if !failure.is(EtcdError::NotSupportedForLearner) => return Err(failure),
+        list => list,
+    };
+    match (read(connection, globals).await, list) {
+        (Ok(mut fleet), list) if !fleet.rows.is_empty() => {
             probe(&mut fleet).await;
-            Ok(Store::Fleet(fleet, list))
+            Ok(Store::Fleet(fleet, list.unwrap_or_default()))
         }
-        Err(failure) if list.members.iter().any(|member| runs_on(member, "")) => {
+        (Err(failure), Ok(list)) if list.members.iter().any(|member| runs_on(member, "")) => {
             Err(failure.context("read the fleet's hosts"))
         }
-        _ => Ok(Store::Cluster(list)),
+        (_, list) => list.map(Store::Cluster),
     }
 }
 

@@ -99,7 +99,10 @@ impl Row {
     /// The leader's report and the failed probes, in one line.
     pub(crate) fn problem(&self) -> Option<String> {
         match (self.reported(), self.port_problem()) {
-            (Some(reported), Some(ports)) => Some(format!("{reported}; {ports}")),
+            // For a silent host, both usually say the same.
+            (Some(reported), Some(ports)) if self.silent_since().is_none() => {
+                Some(format!("{reported}; {ports}"))
+            }
             (reported, ports) => reported.map(str::to_owned).or(ports),
         }
     }

@@ -82,8 +82,7 @@ impl ClusterStatus {
         };
         self.leader != 0
             && self.members.iter().all(response)
-            // A worker may not be allowed to list alarms. The contacted member has them among its errors.
-            && self.alarms.as_ref().map_or(self.fleet.is_some(), Vec::is_empty)
+            && self.alarms.as_ref().is_ok_and(Vec::is_empty)
     }
 
     fn name(&self, id: u64) -> String {
@@ -203,7 +202,9 @@ impl ClusterStatus {
             }
             Err(reason) => line("leases", format!("not known: {reason}"), Tone::Warn),
         }
-        for member in self.members.iter().filter(|_| self.fleet.is_some()) {
+        // A fleet's table has no column for the member's own errors.
+        let has_errors = self.fleet.is_some() && self.leader != 0;
+        for member in self.members.iter().filter(|_| has_errors) {
             for error in member.reported.iter().flat_map(|one| &one.errors) {
                 line("error", format!("{}: {error}", member.name), Tone::Bad);
             }

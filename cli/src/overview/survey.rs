@@ -126,7 +126,7 @@ async fn of_fleet(
     }
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let mut all = ClusterStatus {
-        cluster: list.header.unwrap_or_default().cluster_id,
+        cluster: list.header.or(status.header).unwrap_or_default().cluster_id,
         revision: fleet.revision,
         term: status.raft_term,
         leader: 0,

@@ -110,6 +110,9 @@ impl From<Status> for Error {
             Some(cause) => failure.hint(format!(
                 "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"
             )),
+            None if failure.is(EtcdError::NotSupportedForLearner) => failure.hint(
+                "this member only keeps a copy: ask a voter; in a fleet, no voter answers, and `muster hosts` shows what to do",
+            ),
             None if failure.is(EtcdError::UserEmpty) => {
                 failure.hint("authentication is enabled: log in with --user NAME")
             }
