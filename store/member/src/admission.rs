@@ -8,9 +8,10 @@
 //! 1. **Bootstrap.** An initial member with an empty disk queries all other initial members. If all respond and none
 //!    participates yet, it persists that it is *ready*. A ready member participates once all others are ready or
 //!    one of them participates. An empty member that learns of a participating one refuses to start.
-//! 2. **Join.** An added member with an empty disk queries the members that have served clients. It participates once
-//!    a majority of them has responded and none holds a promise from it. If it has served before, one member of that
-//!    majority has the entry that published its name.
+//! 2. **Join.** An added member with an empty disk queries the members that have served clients; their responses name
+//!    the voters among them. It participates once a majority of those voters has responded and no peer holds a promise
+//!    from it. If it has served before, one voter of that majority has the entry that published its name. Learners
+//!    need not have that entry, so they do not count. A peer of an older version names them too.
 //! 3. **Restart.** A member with data participates at once, but also queries its peers. It exits if a peer holds a
 //!    later promise from it than its disk records, because the disk is then a stale copy.
 //!
@@ -240,7 +241,7 @@ impl Admission {
         }
     }
 
-    /// Updates the peers to query from a newer member list: those that had served as of index `applied`.
+    /// Updates the peers to query from a newer member list: the voters that had served as of index `applied`.
     fn update_peers(&mut self, applied: u64, started: &[u64]) {
         if self.stage == AdmissionStage::Joining && applied > self.others_index {
             self.others_index = applied;
@@ -356,7 +357,7 @@ impl Member {
                     state: self.admission.state(),
                     promise: self.promised_by(from),
                     applied: self.machine.applied().0,
-                    started: started_members(&self.machine.members()),
+                    started: started_voters(self.machine.members()),
                 }),
             }),
             AdmissionMessage::Response {
@@ -471,6 +472,11 @@ impl Member {
         };
         received.max(min)
     }
+}
+
+fn started_voters(mut members: Vec<MemberRecord>) -> Vec<u64> {
+    members.retain(|member| !member.learner);
+    started_members(&members)
 }
 
 /// Returns the members that have served. Client URLs prove it, because each member publishes its own through the log.

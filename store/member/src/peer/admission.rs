@@ -25,7 +25,7 @@ pub enum AdmissionMessage {
         promise: Promise,
         /// The responder's applied index.
         applied: u64,
-        /// Members that had served as of `applied`.
+        /// Voters that had served as of `applied`. Older versions include learners.
         started: Vec<u64>,
     },
 }

@@ -7,6 +7,7 @@ use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::revision::Revision;
 use store_member::PeerMessage;
+use store_member::effects::Fatal;
 use store_member::input::{Input, Read};
 use store_member::response::{Body, Consistency, Failure, Forbidden};
 
@@ -194,6 +195,28 @@ fn a_learner_does_not_notify_a_voter_of_its_removal() {
     world.pass_until(10_000, |world| world.nodes[&leader].ended.is_some());
     assert!(world.acknowledged(token));
     serves(&mut world);
+}
+
+#[test]
+fn a_member_joins_while_a_learner_is_down_and_a_wiped_learner_does_not() {
+    let mut world = World::new(1, |config| {
+        config.learners_max = 2;
+        config.members[0].client_urls = vec![String::from("http://client-1")];
+    });
+    world.start(1);
+    world.elect();
+    assert!(change(&mut world, 1, add(2, true)).is_ok());
+    start_joining(&mut world, 2);
+    catches_up(&mut world, 2);
+    world.pass_until(5_000, |world| world.member(2).is_published());
+    world.wipe(2);
+    assert!(change(&mut world, 1, add(3, true)).is_ok());
+    start_joining(&mut world, 3);
+    catches_up(&mut world, 3);
+    world.start(2);
+    world.pass_until(5_000, |world| world.nodes[&2].ended.is_some());
+    let ended = &world.nodes[&2].ended;
+    assert!(matches!(ended, Some(Fatal::DiskLost { .. })), "{ended:?}");
 }
 
 /// It knows only a leader and no member list, so it has no peer to compare state with.
