@@ -147,12 +147,9 @@ impl View {
 
     fn remove_learner(&self) -> Option<Change> {
         let worst = self.learners().min_by_key(|member| self.health(member))?;
-        let is_due = match self.health(worst) {
-            Health::Lost | Health::Leaving => true,
-            // A joining member needs answers from a majority of all started members, so a dead learner can block it.
-            Health::Dead => self.kept() > self.target() || self.has_substitute(),
-            _ => self.kept() > self.target() + 1 && self.voters().count() <= self.target(),
-        };
+        let is_surplus = self.kept() > self.target() + 1 && self.voters().count() <= self.target();
+        // A learner that fails to catch up counts as dead too, and gets a new start this way.
+        let is_due = self.health(worst) <= Health::Dead || is_surplus;
         is_due.then_some(Change::Remove { id: worst.id })
     }
 

@@ -57,13 +57,14 @@ const TABLE: &str = "
     3 | voter, spare old-copy | none
     3 | voter, spare leaving | none
     3 | voter, learner | none
-    3 | voter, learner dead | none
+    3 | voter, learner silent | none
+    3 | voter, learner dead | remove 2
     3 | voter, learner, spare | add 3
     3 | voter, learner, learner new | none
     3 | voter, learner, learner behind | none
     3 | voter, learner, learner | promote 2
     3 | voter, voter, learner | promote 3
-    3 | voter, voter, learner dead | none
+    3 | voter, voter, spare dead | none
     3 | voter, voter, voter, spare | add 4
     3 | voter, voter, voter, learner, spare | none
     3 | voter, voter, voter, learner, learner behind | remove 5
@@ -91,7 +92,7 @@ const TABLE: &str = "
     3 | voter, voter, voter leaving | remove 3
     3 | voter, voter, voter leaving, learner behind | none
     3 | voter, voter, voter leaving, learner | promote 4
-    3 | voter, voter, voter leaving, learner dead | remove 3
+    3 | voter, voter, voter leaving, spare dead | remove 3
     3 | voter, voter leaving, voter dead | remove 3
     3 | voter, voter leaving, voter dead, spare dead | none
     3 | voter leaving, voter leaving, voter dead, learner | promote 4
@@ -227,10 +228,6 @@ fn step(view: &mut View, change: &Change) {
 
 /// Members start and catch up, removed copies are discarded, hosts without a member leave, and silent hosts return or die.
 fn wait(view: &mut View, silent_return: bool) {
-    let started = || view.members.iter().filter(|member| member.started);
-    let running = started().filter(|member| view.is_current(member));
-    // The store's rule for a joining member.
-    let may_join = running.count() * 2 > started().count();
     for host in &mut view.hosts {
         let member = view.members.iter_mut().find(|it| it.host == host.id);
         let copy = match host.contact {
@@ -244,7 +241,7 @@ fn wait(view: &mut View, silent_return: bool) {
             }
         };
         host.contact = match member {
-            Some(member) if !member.started && may_join || copy == Some(member.id) => {
+            Some(member) if !member.started || copy == Some(member.id) => {
                 member.started = true;
                 answered(Some(member.id), true)
             }
