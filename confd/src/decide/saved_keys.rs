@@ -68,7 +68,7 @@ impl SavedKeys {
 /// The saved keys, and the corrections that they need.
 #[derive(Debug)]
 pub struct StandIn {
-    /// `None` if nothing was saved, and once the start is over.
+    /// The keys of the last run, or those before an outage. `None` once the registrator has caught up.
     saved: Option<Snapshot>,
     pub local: Unconfirmed,
 }
@@ -101,6 +101,11 @@ impl StandIn {
 
     pub fn has_saved_keys(&self) -> bool {
         self.saved.is_some()
+    }
+
+    /// Keeps the last keys before an outage of the store, in which this host's lease may expire.
+    pub fn save(&mut self, live: &Snapshot) {
+        self.saved = Some(live.clone());
     }
 
     /// Drops the saved keys, because the store's are complete from now on.
@@ -251,5 +256,20 @@ mod tests {
             saved.follow(&live, awaits);
             assert_eq!(states(&mut saved, Some(&live)).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn local_containers_whose_lease_expired_in_an_outage_stay_until_the_return_is_over() {
+        let (mut saved, before) = (stand_in("first", true), snapshot(&RECORDS));
+        saved.settle();
+        saved.local.lose_contact(before.values());
+        saved.save(&before);
+        let after = snapshot(&[("new", "there", 80, true)]);
+        saved.follow(&after, true);
+        let served = states(&mut saved, Some(&after));
+        assert_eq!(served.as_deref(), Some("bridge:up new:up"));
+        saved.settle();
+        saved.follow(&after, true);
+        assert_eq!(states(&mut saved, Some(&after)), None);
     }
 }

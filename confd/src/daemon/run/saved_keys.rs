@@ -26,6 +26,9 @@ const NAME: &str = "proxy-keys.json";
 const STORE_WAIT: Duration = Duration::from_millis(300);
 /// Time for the registrator's last write to arrive through the watch.
 const WATCH_WAIT: Duration = Duration::from_millis(200);
+/// After an outage this long, the host's lease may have expired. Its registrator then gets the same time to write the
+/// records again. An election is shorter.
+const RETURN_WAIT: Duration = Duration::from_secs(5);
 /// The proxy also reads muster's own keys, such as the locks of routes.
 const OWN_PREFIX: &[u8] = b"/muster/";
 
@@ -45,7 +48,7 @@ pub(super) struct Saved {
     writer: Writer,
 }
 
-/// The progress of the start.
+/// The progress of the start, or of a return to the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// Waits for the store until then.
@@ -55,6 +58,8 @@ enum Phase {
     /// Has read the store, and waits for a registrator to confirm its records: until then, if that time is known.
     Listed(Option<Instant>),
     Settled,
+    /// Lost the store at this time.
+    CutOff(Instant),
 }
 
 impl Saved {
@@ -119,6 +124,20 @@ impl Saved {
             true => local.regain_contact(),
             false => local.lose_contact(live.values()),
         }
+        match (self.phase, is_connected) {
+            (Phase::Settled, false) if registered.is_some() => {
+                self.stand_in.save(live);
+                self.phase = Phase::CutOff(now);
+            }
+            (Phase::CutOff(since), true) if now - since >= RETURN_WAIT => {
+                self.phase = Phase::Listed(Some(now + RETURN_WAIT));
+            }
+            (Phase::CutOff(_), true) => {
+                self.stand_in.settle();
+                self.phase = Phase::Settled;
+            }
+            _ => {}
+        }
         if let Phase::Listed(end) = self.phase {
             let wait = match registered {
                 None => Some(LEASE_WAIT),
@@ -147,7 +166,7 @@ impl Saved {
         let end = match self.phase {
             Phase::Waiting(end) => Some(end),
             Phase::Listed(end) => end,
-            Phase::Alone | Phase::Settled => None,
+            Phase::Alone | Phase::Settled | Phase::CutOff(_) => None,
         };
         loop {
             let checks_at = self.stand_in.local.is_watching().then_some(self.checks_at);
