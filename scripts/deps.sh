@@ -156,6 +156,8 @@ find_missing_for_tests() {
     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need "faketime" libfaketime
     { have gpg && have gpgconf; } || need "GnuPG" gpg gpg-agent
     have iptables || need "iptables" iptables
+    have tcpdump || need "tcpdump" tcpdump
+    have keepalived || need "keepalived" keepalived
     { have setsid && have setpriv && have mount; } || need "setsid, setpriv and mount" util-linux mount
     { have ip && have tc; } || need "ip and tc" iproute2
     have openssl || need openssl openssl
@@ -248,7 +250,7 @@ install_packages() {
     # Disable the newly installed services at boot. Services that were already installed are left alone.
     if systemd_runs; then
         local service
-        for service in nginx haproxy etcd postgresql patroni redis-server; do
+        for service in nginx haproxy etcd postgresql patroni redis-server keepalived; do
             [[ " ${packages[*]} " == *" $service"* ]] && as_root systemctl disable --now "$service" >/dev/null 2>&1 || true
         done
         [[ " ${packages[*]} " == *" openssh-server "* ]] && as_root systemctl disable --now ssh >/dev/null 2>&1 || true

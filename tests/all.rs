@@ -9,6 +9,7 @@ mod deploy;
 mod dns;
 mod fleet;
 mod guides;
+mod hosts;
 mod registrator;
 mod routes;
 mod store;

@@ -7,7 +7,7 @@ mod migration;
 mod operations;
 mod quickstart;
 mod roles;
-mod script;
+pub(crate) mod script;
 mod security;
 mod tasks;
 mod words;

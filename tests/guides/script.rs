@@ -112,7 +112,7 @@ pub(crate) fn blocks(document: &str, section: Option<&str>) -> Vec<Block> {
 }
 
 /// Column widths depend on their content.
-fn spaced(line: &str) -> String {
+pub(crate) fn spaced(line: &str) -> String {
     line.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -75,6 +75,8 @@ struct Now {
     counts: Counts,
     /// It reports a version from 2017.
     is_old: bool,
+    /// The host name that it reports instead of `fake`.
+    name: Option<String>,
 }
 
 /// A client that reads events.
@@ -166,6 +168,11 @@ impl FakeEngine {
     /// From now on it reports the API version of 2017.
     pub fn report_old_version(&self) {
         self.state.lock().is_old = true;
+    }
+
+    /// From now on it reports this host name.
+    pub fn report_name(&self, name: &str) {
+        self.state.lock().name = Some(name.to_owned());
     }
 
     /// A container runs with this inspection result, without any event.
@@ -316,7 +323,7 @@ impl State {
                 now.counts.pings += 1;
                 Response::new(Full::new(Bytes::from_static(b"OK")).boxed())
             }
-            "/info" => whole(&json!({"Name": "fake"})),
+            "/info" => whole(&json!({"Name": now.name.as_deref().unwrap_or("fake")})),
             "/version" if now.is_old => {
                 whole(&json!({"Version": "17.03.2-ce", "ApiVersion": "1.27"}))
             }

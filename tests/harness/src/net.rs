@@ -153,6 +153,15 @@ impl Net {
         command
     }
 
+    /// Runs a program as root beside the link `bridge`, which all packets between members pass.
+    #[must_use]
+    pub fn at_bridge(&self, program: &str) -> Command {
+        let mut command = programs::as_root("ip");
+        command.args(["netns", "exec", self.bridge()]);
+        command.arg(programs::system(program));
+        command
+    }
+
     /// Drops all packets from one member to another.
     ///
     /// # Panics

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::docker::Engine;
+use crate::host::Host;
 use crate::process::{Process, Signal};
 use crate::{programs, wait};
 
@@ -17,6 +18,8 @@ const NAMESPACE: &str = "net";
 pub struct OwnEngine {
     process: Option<Process>,
     options: Vec<String>,
+    /// The host name that it reports instead of the machine's.
+    name: Option<String>,
     /// Beside the daemon and not below it, as service managers run it: it outlives a daemon that is killed.
     containerd: Process,
     folder: tempfile::TempDir,
@@ -30,7 +33,7 @@ impl OwnEngine {
     #[track_caller]
     #[must_use]
     pub fn start(options: &[&str]) -> Self {
-        Self::start_with(options, make_namespace)
+        Self::start_with(options, None, make_namespace)
     }
 
     /// Starts one in an existing network namespace, where its published ports can be reached.
@@ -39,11 +42,19 @@ impl OwnEngine {
     /// When it does not answer.
     #[must_use]
     pub fn start_in(namespace: &Path) -> Self {
-        Self::start_with(&[], |file| {
-            std::fs::write(file, "").expect("a file to mount on");
-            let words = ["--bind".as_ref(), namespace.as_os_str(), file.as_os_str()];
-            assert!(quietly("mount", &words), "bind {}", namespace.display());
-        })
+        Self::start_with(&[], None, |file| bind_namespace(namespace, file))
+    }
+
+    /// Starts one that becomes the engine of this host.
+    ///
+    /// # Panics
+    /// When it does not answer.
+    #[must_use]
+    pub fn start_on(host: &mut Host) -> Self {
+        let bind = |file: &Path| bind_namespace(&host.namespace(), file);
+        let engine = Self::start_with(&[], Some(host.name.clone()), bind);
+        host.engine = engine.engine().address();
+        engine
     }
 
     /// Runs `docker-compose` on it for one file; returns its output.
@@ -62,7 +73,11 @@ impl OwnEngine {
     }
 
     #[track_caller]
-    fn start_with(options: &[&str], make_namespace: impl FnOnce(&Path)) -> Self {
+    fn start_with(
+        options: &[&str],
+        name: Option<String>,
+        make_namespace: impl FnOnce(&Path),
+    ) -> Self {
         let folder = tempfile::Builder::new()
             .prefix("engine")
             .tempdir()
@@ -74,6 +89,7 @@ impl OwnEngine {
         let mut engine = Self {
             process: None,
             options: options.iter().map(|&option| option.to_owned()).collect(),
+            name,
             containerd,
             folder,
         };
@@ -129,7 +145,12 @@ impl OwnEngine {
 
     fn command(&self) -> Command {
         let folder = self.folder.path();
-        let mut command = in_namespace(folder, "dockerd");
+        let mut command = in_namespace(folder, "unshare");
+        if let Some(name) = &self.name {
+            let script = r#"echo "$0" >/proc/sys/kernel/hostname && exec "$@""#;
+            command.args(["--uts", "sh", "-c", script, name]);
+        }
+        command.arg(programs::system("dockerd"));
         for (flag, place) in [
             ("--config-file", "daemon.json"),
             ("--containerd", "containerd.sock"),
@@ -226,6 +247,12 @@ fn start_containerd(folder: &Path) -> Process {
     let mut process = Process::spawn("the test's own containerd", &mut command);
     process.wait_line("containerd successfully booted", wait::LONG);
     process
+}
+
+fn bind_namespace(namespace: &Path, file: &Path) {
+    std::fs::write(file, "").expect("a file to mount on");
+    let words = ["--bind".as_ref(), namespace.as_os_str(), file.as_os_str()];
+    assert!(quietly("mount", &words), "bind {}", namespace.display());
 }
 
 /// Makes a network namespace that lasts until `file` is unmounted.

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// 10 s for each of connecting, sending and each read: a local answer takes a millisecond, so this is a hang.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,56 @@
+//! A mock engine on a [`Host`], whose containers answer requests: one web server listens on all their addresses.
+
+use std::net::Ipv4Addr;
+
+use serde_json::json;
+
+use crate::fake_engine::{self, FakeEngine};
+use crate::host::Host;
+use crate::process::Process;
+use crate::programs;
+
+/// The bridge's address, as Docker chooses it on every host.
+const BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 1);
+
+pub struct PlayedEngine {
+    engine: FakeEngine,
+    /// Makes the ids of its containers differ from those of other hosts.
+    host_address: u32,
+    started: u32,
+    _server: Process,
+}
+
+impl PlayedEngine {
+    /// Becomes the host's engine. Its containers answer with the host's name as their instance.
+    #[must_use]
+    pub fn start(host: &mut Host) -> Self {
+        host.run("ip link add docker0 up type bridge");
+        host.run(&format!("ip address add {BRIDGE}/16 dev docker0"));
+        host.run("ip route add local 172.17.0.0/16 dev lo");
+        let server = host.spawn(&format!("'{}'", programs::demo_web().display()));
+        let engine = FakeEngine::start();
+        engine.report_name(&host.name);
+        host.engine = engine.address();
+        Self {
+            engine,
+            host_address: host.address.into(),
+            started: 0,
+            _server: server,
+        }
+    }
+
+    /// Starts a container of this service, with the route `SERVICE.test` and no published port.
+    pub fn run(&mut self, service: &str) {
+        self.started += 1;
+        let id = format!("{:04x}{:08x}{:052x}", self.started, self.host_address, 0);
+        let address = Ipv4Addr::from(u32::from(BRIDGE) + self.started).to_string();
+        let name = format!("{service}-{}", self.started);
+        let mut container = fake_engine::container(&id, &name, &address, None);
+        container["Config"]["Labels"] =
+            json!({"muster.name": service, "muster.route": format!("{service}.test")});
+        container["Config"]["ExposedPorts"] = json!({"8080/tcp": {}});
+        container["NetworkSettings"]["Ports"] = json!({"8080/tcp": null});
+        self.engine.put(container);
+        self.engine.emit_action("start", &id);
+    }
+}

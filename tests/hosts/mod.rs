@@ -1,0 +1,55 @@
+//! A fleet as its operator sees it: hosts in network namespaces, on which `muster up` runs as root with its default ports
+//! and folders.
+
+#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
+
+mod capture;
+mod drills;
+mod firewall;
+mod page;
+mod public_address;
+mod traffic;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use end_to_end::host::Host;
+use end_to_end::net::Net;
+use end_to_end::{wait, web};
+use serde_json::Value;
+
+const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+
+fn hosts_in<const N: usize>(net: &Net) -> [Host; N] {
+    std::array::from_fn(|member| Host::new(net, member, Path::new(MUSTER)))
+}
+
+/// Waits until exactly these instances answer for a route at a host's front end.
+#[track_caller]
+fn await_instances(host: &Host, route: &str, instances: &[&str]) {
+    let expected: BTreeSet<String> = instances.iter().map(|&one| one.to_owned()).collect();
+    let what = format!("{route} at {} to be {expected:?}", host.name);
+    wait::until(&what, wait::LONG, || {
+        let found = web::instances_of(host.front_end(), route, 4 * instances.len())?;
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    });
+}
+
+/// The JSON output of a command.
+fn json(host: &Host, line: &str) -> Result<Value, String> {
+    let output = host.try_run(line)?;
+    serde_json::from_str(&output).map_err(|error| format!("{line}: {error}\n{output}"))
+}
+
+/// Waits until the store has three voters.
+#[track_caller]
+fn await_voters(host: &Host) {
+    wait::until("three voters", wait::LONG, || {
+        let list = json(host, "muster ctl member list -w json")?;
+        let members = list["members"].as_array().into_iter().flatten();
+        let voters = members.filter(|member| member["isLearner"] != true);
+        (voters.count() == 3).then_some(()).ok_or(list.to_string())
+    });
+}
