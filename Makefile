@@ -110,9 +110,10 @@ fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
-torture: long ## run `make long`, 600 simulation seeds and 200 differential tests against etcd; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
+torture: long ## run `make long`, 600 simulation seeds, 200 differential tests against etcd and long outages of a fleet; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
 	DIFFERENTIAL_SEEDS=0..200 cargo test --test all store::differential:: -- --include-ignored
+	DRILL_SECONDS=120 $(WITH_DOCKER) cargo test --test all hosts::drills:: -- --include-ignored --nocapture
 	cargo build --release --quiet -p muster
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all cluster::faults:: -- --include-ignored --nocapture
 
@@ -133,8 +134,8 @@ compatible: deps ## run the end-to-end tests of an earlier release against the c
 fmt: ## format the code
 	cargo fmt --all
 
-# Measures the program as it is published.
-BENCH := program=$$(scripts/dist.sh) && cargo run --release -p bench -- --muster "$$program" \
+# Measures the program as it is published, unless MUSTER names another.
+BENCH := program=$(or $(MUSTER),$$(scripts/dist.sh)) && cargo run --release -p bench -- --muster "$$program" \
 	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: failover
@@ -150,6 +151,11 @@ bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h
 	scripts/peers.sh
 	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https hop routes change certificate)
 	$(BENCH) --rounds 1 --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
+
+.PHONY: bench-fleet
+bench-fleet: deps ## measure a join beside Docker Swarm's, and 50 hosts in network namespaces (MUSTER=PROGRAM); see docs/scale.md
+	$(BENCH) --rounds 3 --case fleet-join
+	$(BENCH) --rounds 1 --case fleet-3 --case fleet-50
 
 .PHONY: instructions
 instructions: deps ## compare the instruction counts of the hot paths with dev/bench/instructions/counts.json (KEEP=1: record them)

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 
-use crate::cases::{CASES, Case, PROXY_CASES};
+use crate::cases::{CASES, Case, FLEET_CASES, PROXY_CASES};
 use crate::cluster::Store;
 use crate::proxy::Proxy;
 
@@ -31,6 +31,9 @@ pub(crate) struct Args {
     /// Multiply the number of keys, watchers, resources, containers, routes and DNS names
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=10))]
     pub(crate) scale: u8,
+    /// Hosts in the cases fleet-3 and fleet-50
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u8).range(3..=200), conflicts_with = "json")]
+    pub(crate) hosts: u8,
     /// The etcd to compare with
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     pub(crate) etcd: PathBuf,
@@ -65,6 +68,7 @@ fn case_names() -> PossibleValuesParser {
     let stores = CASES.iter().map(|case| (case.name, case.about));
     stores
         .chain(PROXY_CASES.iter().map(|case| (case.name, case.about)))
+        .chain(FLEET_CASES.iter().map(|case| (case.name, case.about)))
         .map(|(name, about)| PossibleValue::new(name).help(about))
         .into()
 }

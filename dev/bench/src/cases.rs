@@ -4,7 +4,9 @@ mod agents;
 mod certificates;
 mod chain;
 mod failover;
+mod fleet;
 mod floor;
+mod join;
 mod neighbours;
 mod proxies;
 mod requests;
@@ -35,6 +37,8 @@ pub(crate) struct Case<F = fn(Run<'_>) -> Running<'_>> {
 }
 
 type ProxyCase = Case<fn(&Args, Proxy) -> Running<'_>>;
+
+type FleetCase = Case<fn(&Args) -> Result<Figures>>;
 
 pub(crate) type Running<'a> = Pin<Box<dyn Future<Output = Result<Figures>> + 'a>>;
 
@@ -243,5 +247,29 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         headline: &[Metric::Held, Metric::Answered],
         by_default: false,
         run: |args, proxy| Box::pin(proxies::websockets(args, proxy, 10_000)),
+    },
+];
+
+pub(crate) const FLEET_CASES: &[FleetCase] = &[
+    FleetCase {
+        name: "fleet-join",
+        about: "`up --proxy --join` to its first response from another host; `docker swarm join`",
+        headline: &[Metric::MedianMs, Metric::SwarmMs],
+        by_default: false,
+        run: join::beside_swarm,
+    },
+    FleetCase {
+        name: "fleet-3",
+        about: "new container to a response from all front ends; 3 members, the other hosts are workers",
+        headline: fleet::FIGURES,
+        by_default: false,
+        run: |args| fleet::new_containers(args, 3),
+    },
+    FleetCase {
+        name: "fleet-50",
+        about: "the same with 50 members",
+        headline: fleet::FIGURES,
+        by_default: false,
+        run: |args| fleet::new_containers(args, 50),
     },
 ];

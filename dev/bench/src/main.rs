@@ -1,5 +1,5 @@
 //! Measures muster and etcd side by side: the same load, in alternating rounds, on fresh data folders.
-//! Compares muster's proxies with Traefik and Caddy in the same way.
+//! Compares muster's proxies with Traefik and Caddy in the same way, and measures fleets in network namespaces.
 //!
 //! `cases` lists the measurements, `cluster` starts the stores and `proxy` the proxies, `grpc` and `load` generate
 //! the load on one thread, and `report` writes the results.
@@ -18,7 +18,8 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::args::Args;
-use crate::cases::{CASES, PROXY_CASES, Run, Running};
+use crate::cases::{CASES, FLEET_CASES, PROXY_CASES, Run, Running};
+use crate::cluster::Store;
 use crate::report::{Figures, Measurement, Report, Subject};
 
 /// Any failure ends the benchmark, so callers never need to tell errors apart.
@@ -41,12 +42,16 @@ fn main() -> ExitCode {
 fn measure(args: &Args) -> Result<()> {
     let mut report = Report::read(args.json.as_deref())?;
     for case in CASES.iter().filter(|case| args.selects(case)) {
-        let run = |store| (case.run)(Run { args, store });
+        let run = |store| run_once((case.run)(Run { args, store }));
         alternate(args, &mut report, case.name, &args.stores, run)?;
     }
     for case in PROXY_CASES.iter().filter(|case| args.selects(case)) {
-        let run = |proxy| (case.run)(args, proxy);
+        let run = |proxy| run_once((case.run)(args, proxy));
         alternate(args, &mut report, case.name, &args.proxies, run)?;
+    }
+    for case in FLEET_CASES.iter().filter(|case| args.selects(case)) {
+        let run = |_| (case.run)(args);
+        alternate(args, &mut report, case.name, &[Store::Muster], run)?;
     }
     print!("{}", report.tables(|_| true));
     match &args.document {
@@ -56,17 +61,17 @@ fn measure(args: &Args) -> Result<()> {
 }
 
 /// Runs one case for all rounds, with each subject in turn.
-fn alternate<'a, S: Copy + Into<Subject>>(
+fn alternate<S: Copy + Into<Subject>>(
     args: &Args,
     report: &mut Report,
     case: &str,
     subjects: &[S],
-    run: impl Fn(S) -> Running<'a>,
+    run: impl Fn(S) -> Result<Figures>,
 ) -> Result<()> {
     let mut measurement = Measurement::new(args, subjects.iter().map(|&one| one.into()))?;
     for round in 1..=args.rounds {
         for &subject in subjects {
-            let figures = run_once(run(subject))?;
+            let figures = run(subject)?;
             let subject: Subject = subject.into();
             eprintln!("{case} {round}/{} {subject:?}: {figures:.3?}", args.rounds);
             measurement.add(subject, figures);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::args::Args;
-use crate::cases::{CASES, Case, PROXY_CASES};
+use crate::cases::{CASES, Case, FLEET_CASES, PROXY_CASES};
 use crate::cluster::Store;
 use crate::proxy::Proxy;
 
@@ -19,6 +19,7 @@ const END: &str = "<!-- bench end -->";
 const STORE_HEAD: &str =
     "| case | measures | etcd | muster | ratio (range) |\n|---|---|--:|--:|--:|\n";
 const PROXY_HEAD: &str = "| case | measures | Traefik | Caddy | muster, nginx | muster, haproxy |\n|---|---|--:|--:|--:|--:|\n";
+const FLEET_HEAD: &str = "| case | measures | figures |\n|---|---|---|\n";
 
 /// The program that a run measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,19 +67,53 @@ pub(crate) enum Metric {
     Orders,
     /// How often the proxy's configuration was replaced.
     Configurations,
+    /// How long `docker swarm join` takes.
+    SwarmMs,
+    /// The number of latencies behind a median and a percentile.
+    Samples,
+    /// CPU time of one host for one new container, by role and program.
+    MemberChangeMs,
+    MemberProxyChangeMs,
+    WorkerChangeMs,
+    WorkerProxyChangeMs,
+    /// Idle CPU of one host, in percent of a core.
+    MemberIdlePercent,
+    MemberProxyIdlePercent,
+    WorkerIdlePercent,
+    WorkerProxyIdlePercent,
+    /// Memory of one host.
+    MemberMib,
+    MemberProxyMib,
+    WorkerMib,
+    WorkerProxyMib,
 }
 
 impl Metric {
     fn format(self, value: f64) -> String {
         let unit = match self {
             Self::PerSecond => "/s",
-            Self::MedianMs | Self::P99Ms | Self::StartMs => " ms",
+            Self::MedianMs
+            | Self::P99Ms
+            | Self::StartMs
+            | Self::SwarmMs
+            | Self::MemberChangeMs
+            | Self::MemberProxyChangeMs
+            | Self::WorkerChangeMs
+            | Self::WorkerProxyChangeMs => " ms",
+            Self::MemberIdlePercent
+            | Self::MemberProxyIdlePercent
+            | Self::WorkerIdlePercent
+            | Self::WorkerProxyIdlePercent => " %",
             Self::OverFloor | Self::OverSeparateFloor | Self::OverOneRoute => " ×",
-            Self::Held | Self::Answered | Self::Orders | Self::Configurations => {
+            Self::Held | Self::Answered | Self::Orders | Self::Configurations | Self::Samples => {
                 return format!("{value:.0}");
             }
             Self::CpuUs => " µs",
-            Self::ResidentMib => " MiB",
+            Self::ResidentMib
+            | Self::MemberMib
+            | Self::MemberProxyMib
+            | Self::WorkerMib
+            | Self::WorkerProxyMib => " MiB",
             Self::GeneratorCores => " cores",
         };
         let decimals = [100.0, 10.0].iter().filter(|bound| value < **bound).count();
@@ -171,6 +206,15 @@ impl Measurement {
             .join(" | ")
     }
 
+    /// One cell with the name and median of each metric that was measured.
+    fn fleet_cell(&self, metrics: &[Metric]) -> String {
+        let lines = metrics.iter().filter_map(|metric| {
+            let median = self.median(Store::Muster, *metric);
+            (!median.is_empty()).then(|| format!("{metric:?}: {median}"))
+        });
+        lines.collect::<Vec<_>>().join("<br>")
+    }
+
     fn values(&self, subject: impl Into<Subject>, metric: Metric) -> Vec<f64> {
         let rounds = self.rounds.get(&subject.into());
         let values = rounds.and_then(|rounds| rounds.get(&metric));
@@ -214,14 +258,17 @@ impl Report {
         self.0.insert(case.to_owned(), measurement);
     }
 
-    /// The tables of the stores and of the proxies, with the measured cases whose names are wanted.
+    /// The tables of the stores, the proxies and the fleets, with the measured cases whose names are wanted.
     pub(crate) fn tables(&self, is_wanted: impl Fn(&str) -> bool) -> String {
         let stores = CASES.iter().filter(|case| is_wanted(case.name));
         let proxies = PROXY_CASES.iter().filter(|case| is_wanted(case.name));
-        self.table(STORE_HEAD, stores, Measurement::cells)
-            + self
-                .table(PROXY_HEAD, proxies, Measurement::proxy_cells)
-                .as_str()
+        let fleets = FLEET_CASES.iter().filter(|case| is_wanted(case.name));
+        [
+            self.table(STORE_HEAD, stores, Measurement::cells),
+            self.table(PROXY_HEAD, proxies, Measurement::proxy_cells),
+            self.table(FLEET_HEAD, fleets, Measurement::fleet_cell),
+        ]
+        .concat()
     }
 
     /// One row for each of `cases` that was measured, and the conditions below. Empty without a row.

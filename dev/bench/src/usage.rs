@@ -1,6 +1,7 @@
 //! CPU time and memory of a process, from proc(5).
 
 use end_to_end::process::Process;
+use end_to_end::programs;
 
 use crate::Result;
 
@@ -26,6 +27,15 @@ pub(crate) fn tree_cpu_seconds(pid: u32) -> Result<f64> {
 
 pub(crate) fn resident_mib(process: &Process) -> f64 {
     process.resident_kib() as f64 / 1024.0
+}
+
+/// A size in the `smaps_rollup` of these processes, such as `Rss:`, added up. Only root may read that of another user.
+pub(crate) fn mapped_mib(pids: &[u32], field: &str) -> Result<f64> {
+    let files = pids.iter().map(|pid| format!("/proc/{pid}/smaps_rollup"));
+    let text = String::from_utf8(programs::as_root("cat").args(files).output()?.stdout)?;
+    let sizes = text.lines().filter_map(|line| line.strip_prefix(field));
+    let kib = sizes.map(|size| size.trim_end_matches("kB").trim().parse::<f64>());
+    Ok(kib.sum::<std::result::Result<f64, _>>()? / 1024.0)
 }
 
 /// Adds fields 14 to 17. The name in field 2 may contain spaces and parentheses, so counting starts after it.
