@@ -97,9 +97,10 @@ book: deps ## build the guides as a book: target/book/index.html
 
 # Selects muster's features too, so that the build of the tests is reused.
 .PHONY: simulate
-simulate: ## run the fault simulation with 100 seeds (more: SEEDS=600, or target/debug/simulate --minutes 60)
+simulate: ## run the fault simulation with 100 seeds, for stores and for fleets (more: SEEDS=600, or target/debug/simulate --minutes 60)
 	cargo build --quiet -p muster -p sim --bin simulate
 	target/debug/simulate --seeds $(or $(SEEDS),100)
+	target/debug/simulate --fleet --seeds $(or $(SEEDS),100)
 
 .PHONY: fuzz
 fuzz: deps ## fuzz the parsers of external input (MINUTES=60 for each target, in parallel)

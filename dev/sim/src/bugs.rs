@@ -69,9 +69,28 @@ pub enum Bug {
     WatchFromNow,
     /// A mirror reads each page of a listing at another revision.
     PagesOfManyRevisions,
+    /// A fleet's leader takes a host that does not answer for one that has lost its store.
+    SilenceIsLoss,
+    /// A leaving host is deleted from the table while it has a member.
+    LeaverDeletedAtOnce,
+    /// A removed voter discards its folder before the others have its removal on disk as committed.
+    GoneBeforeWrite,
+    /// A join is written although the table has changed since it was decided.
+    JoinUnguarded,
 }
 
 impl Bug {
+    /// Whether it is a mistake of a fleet's shell.
+    pub(crate) const fn is_of_fleet(self) -> bool {
+        matches!(
+            self,
+            Self::SilenceIsLoss
+                | Self::LeaverDeletedAtOnce
+                | Self::GoneBeforeWrite
+                | Self::JoinUnguarded
+        )
+    }
+
     /// Whether it is a mistake of an agent's shell.
     pub(crate) const fn is_of_agents(self) -> bool {
         matches!(
@@ -87,7 +106,7 @@ impl Bug {
 }
 
 /// All of them.
-pub const ALL: [Bug; 29] = [
+pub const ALL: [Bug; 33] = [
     Bug::AckBeforeDurable,
     Bug::ThenBeforeSync,
     Bug::SyncCoversLater,
@@ -117,4 +136,8 @@ pub const ALL: [Bug; 29] = [
     Bug::PutWithoutLease,
     Bug::WatchFromNow,
     Bug::PagesOfManyRevisions,
+    Bug::SilenceIsLoss,
+    Bug::LeaverDeletedAtOnce,
+    Bug::GoneBeforeWrite,
+    Bug::JoinUnguarded,
 ];

@@ -114,6 +114,10 @@ impl World {
         let leads = self.leader();
         match leads {
             Some(leader) if self.rng.once_in(2) => leader,
+            _ if self.fleet.exists() => {
+                let copies = self.fleet.copies();
+                copies[self.rng.place(copies.len())]
+            }
             _ => self.rng.place(self.hosts.len()),
         }
     }
@@ -125,7 +129,12 @@ impl World {
 
     fn partition(&mut self) {
         let (mut here, mut there) = (Vec::new(), Vec::new());
-        for host in 0..self.hosts.len() {
+        let ends = if self.fleet.exists() {
+            self.fleet.len()
+        } else {
+            self.hosts.len()
+        };
+        for host in 0..ends {
             if self.rng.once_in(2) {
                 here.push(host);
             } else {
@@ -179,6 +188,7 @@ impl World {
         self.net.is_fault_free = true;
         self.net.heal();
         self.end_agent_faults();
+        self.end_outages();
         for host in 0..self.hosts.len() {
             self.recover_disk(host);
             let disk = &self.hosts[host].disk;

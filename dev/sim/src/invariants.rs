@@ -9,6 +9,7 @@ pub(crate) mod durability;
 pub(crate) mod election;
 #[cfg(test)]
 pub(crate) mod example;
+pub(crate) mod joins;
 pub(crate) mod kept;
 pub(crate) mod liveness;
 pub(crate) mod log_matching;
@@ -17,6 +18,7 @@ pub(crate) mod registered;
 pub(crate) mod rendered;
 pub(crate) mod rest;
 pub(crate) mod state;
+pub(crate) mod voters;
 pub(crate) mod whole;
 
 pub use checker::invariants::Violation;

@@ -65,6 +65,10 @@ pub(crate) struct Plan {
     pub(crate) majority_loss: bool,
     /// Longest pause of a client between two requests.
     pub(crate) think_max: Time,
+    /// Mean time between two actions of a fleet's operator, or faults of its hosts.
+    pub(crate) fleet_every: Time,
+    /// A fleet replaces a voter that has been silent for so long.
+    pub(crate) replace_after: Time,
 }
 
 impl Plan {
@@ -96,6 +100,27 @@ impl Plan {
             members: 3,
             wipes: true,
             majority_loss: true,
+            ..Self::draw(rng)
+        }
+    }
+
+    /// Draws a world that begins with one member and grows as a fleet. A change takes a round of two seconds, so it runs
+    /// longer, with fewer clients. Some fleets are almost idle, because writes hide a commit index that is not on disk.
+    pub(crate) fn of_fleet(rng: &mut Rng) -> Self {
+        Self {
+            members: 1,
+            clients: 2,
+            watchers: 1,
+            safety: rng.between(60, 180) * SECOND,
+            fault_every: rng.between(1_000, 10_000) * MS,
+            outage_max: [500 * MS, 5 * SECOND][rng.place(2)],
+            ttl_seconds: (2, 5),
+            value_bytes: 8,
+            change_every: 0,
+            majority_loss: false,
+            think_max: [500 * MS, 2 * SECOND, 20 * SECOND][rng.place(3)],
+            fleet_every: rng.between(500, 5_000) * MS,
+            replace_after: rng.between(3, 12) * SECOND,
             ..Self::draw(rng)
         }
     }
@@ -155,6 +180,8 @@ impl Plan {
             wipes: rng.once_in(2),
             majority_loss: rng.once_in(8),
             think_max: hurry * [5, 20, 100][rng.place(3)] * MS,
+            fleet_every: 0,
+            replace_after: 0,
         }
     }
 }

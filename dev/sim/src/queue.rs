@@ -11,20 +11,36 @@ use store_watch::batch::{Batch, StreamId};
 use crate::agents::AgentEvent;
 use crate::clock::Time;
 use crate::history::OpId;
+use crate::world::fleet::FleetEvent;
 
 /// An event. `incarnation` names the process it is meant for: a later process does not receive it.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// The driver of a member takes its pending inputs.
-    Turn { host: usize, incarnation: u64 },
+    Turn {
+        host: usize,
+        incarnation: u64,
+    },
     /// A member asked to be woken.
-    Wake { host: usize, incarnation: u64 },
+    Wake {
+        host: usize,
+        incarnation: u64,
+    },
     /// A disk thread looks at its queue.
-    Disk { host: usize, incarnation: u64 },
+    Disk {
+        host: usize,
+        incarnation: u64,
+    },
     /// A sync finishes.
-    SyncEnd { host: usize, incarnation: u64 },
+    SyncEnd {
+        host: usize,
+        incarnation: u64,
+    },
     /// A snapshot thread writes its next chunk.
-    Snapshot { host: usize, incarnation: u64 },
+    Snapshot {
+        host: usize,
+        incarnation: u64,
+    },
     /// A message arrives at the host's current process.
     Deliver {
         from: u64,
@@ -32,7 +48,10 @@ pub(crate) enum Event {
         message: PeerMessage,
     },
     /// A request arrives.
-    Request { host: usize, op: OpId },
+    Request {
+        host: usize,
+        op: OpId,
+    },
     /// An answer arrives at its client.
     Answer {
         op: OpId,
@@ -40,9 +59,14 @@ pub(crate) enum Event {
         outcome: Result<Body, Failure>,
     },
     /// A client picks its next request.
-    Client { client: usize },
+    Client {
+        client: usize,
+    },
     /// A client's request times out.
-    Timeout { client: usize, op: OpId },
+    Timeout {
+        client: usize,
+        op: OpId,
+    },
     /// A stream event arrives at the process that serves the stream.
     Stream {
         host: usize,
@@ -57,29 +81,50 @@ pub(crate) enum Event {
         batch: Batch,
     },
     /// A watcher's connection is gone.
-    StreamEnd { watcher: usize, stream: StreamId },
+    StreamEnd {
+        watcher: usize,
+        stream: StreamId,
+    },
     /// A watcher takes its next step.
-    Watcher { watcher: usize },
+    Watcher {
+        watcher: usize,
+    },
     /// The operator picks its next request.
     Operator,
     /// The operator's request arrives.
-    AdminRequest { host: usize, order: usize },
+    AdminRequest {
+        host: usize,
+        order: usize,
+    },
     /// A host is set up for a new member.
-    Joins { host: usize },
+    Joins {
+        host: usize,
+    },
     /// The next fault.
     Fault,
     /// A process starts.
-    Start { host: usize },
+    Start {
+        host: usize,
+    },
     /// A paused process resumes.
-    Resume { host: usize, incarnation: u64 },
+    Resume {
+        host: usize,
+        incarnation: u64,
+    },
     /// A disk recovers.
-    DiskRecovers { host: usize },
+    DiskRecovers {
+        host: usize,
+    },
     /// A partition heals.
     Heal,
     /// An agent's request arrives at a member.
-    Ask { host: usize, ask: usize },
+    Ask {
+        host: usize,
+        ask: usize,
+    },
     /// An event of an agent or its environment.
     Agents(AgentEvent),
+    Fleet(FleetEvent),
 }
 
 struct Entry {

@@ -17,6 +17,8 @@ pub struct Options {
     pub trace: bool,
     /// Check only observable results (responses, events, states), not disks or logs. A bug is then found only when it does harm.
     pub blind: bool,
+    /// The members belong to a fleet, which changes them itself. A bug of the fleet implies it.
+    pub fleet: bool,
 }
 
 /// The result of a run.
@@ -54,6 +56,8 @@ pub struct Outcome {
     pub registrations: usize,
     /// Files agents put in place.
     pub placed: u64,
+    /// Hosts that a fleet has admitted.
+    pub joins: usize,
 }
 
 /// Maximum printed length of a violation, in characters: a state may hold thousands of values.
@@ -68,6 +72,7 @@ impl Outcome {
             .bug
             .map_or_else(String::new, |bug| format!(" --bug {bug:?}"));
         let blind = if options.blind { " --blind" } else { "" };
+        let fleet = if options.fleet { " --fleet" } else { "" };
         let (seed, steps) = (self.seed, self.steps);
         let seconds = self.simulated.as_secs_f64();
         let mut detail = violation.to_string();
@@ -77,7 +82,7 @@ impl Outcome {
         }
         Some(format!(
             "seed {seed} violated an invariant at step {steps}, after {seconds:.3} s: {detail}\n  \
-             replay: simulate --seed {seed}{bug}{blind} --trace"
+             replay: simulate --seed {seed}{fleet}{bug}{blind} --trace"
         ))
     }
 }
@@ -115,6 +120,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         shown: world.shown_events(),
         registrations: world.agents_ordered(),
         placed: world.agents_placed(),
+        joins: world.fleet.joins.admitted(),
     }
 }
 

@@ -1,13 +1,15 @@
 //! The world: hosts, clients, watchers, the network and the event queue, in one thread.
 //!
 //! Handles one event after the other. A member's effects are in `world/perform.rs`, its applied entries in `world/applied.rs`, its
-//! disk in `world/disk.rs`, clients in `world/clients.rs`, membership changes in `world/operator.rs`, and the fault-free phase in
-//! `world/phases.rs`. One generator decides everything, so a seed determines a run.
+//! disk in `world/disk.rs`, clients in `world/clients.rs`, membership changes in `world/operator.rs` or `world/fleet.rs`, and the
+//! fault-free phase in `world/phases.rs`. One generator decides everything, so a seed determines a run.
 
 mod agents;
 mod applied;
 mod clients;
+mod config;
 mod disk;
+pub(crate) mod fleet;
 mod message_bugs;
 mod operator;
 mod perform;
@@ -15,8 +17,7 @@ mod phases;
 
 use std::collections::BTreeMap;
 
-use store_machine::{Limits, MemberRecord};
-use store_member::Config;
+use store_machine::MemberRecord;
 use store_member::effects::{Effects, PeerMessage};
 use store_member::input::Input;
 use store_member::response::MemberInfo;
@@ -42,6 +43,7 @@ use crate::rng::Rng;
 use crate::run::Options;
 use crate::watcher::Watcher;
 use crate::workload::{Client, Workload};
+use crate::world::fleet::Fleet;
 
 /// Ticks of work a driver takes between an arrival and its turn, at most, in microseconds.
 const TURN_DELAY_MAX: Time = 50;
@@ -75,6 +77,7 @@ pub(crate) struct World {
     pub(crate) faults: u64,
     pub(crate) transfers: u64,
     agents: Option<Agents>,
+    pub(crate) fleet: Fleet,
     effects: Effects,
     bug: Option<Bug>,
     trace: bool,
@@ -83,9 +86,13 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
-        let Options { bug, trace, blind } = options;
+        let Options {
+            bug, trace, blind, ..
+        } = options;
+        let is_fleet = options.fleet || bug.is_some_and(Bug::is_of_fleet);
         let mut rng = Rng::new(seed);
         let plan = match bug {
+            _ if is_fleet => Plan::of_fleet(&mut rng),
             Some(Bug::RoundConfirmedByOldAnswer) => Plan::of_pauses(&mut rng),
             Some(Bug::WipedComesBack) => Plan::with_majority_loss(&mut rng),
             _ => Plan::draw(&mut rng),
@@ -132,7 +139,12 @@ impl World {
             quiet: false,
             faults: 0,
             transfers: 0,
-            agents: Agents::draw(seed, &plan, bug),
+            agents: Agents::draw(seed, &plan, bug).filter(|_| !is_fleet),
+            fleet: if is_fleet {
+                Fleet::founded()
+            } else {
+                Fleet::default()
+            },
             effects: Effects::default(),
             bug,
             trace,
@@ -148,35 +160,6 @@ impl World {
         world.trace_line(|| String::from("a new world"));
         world.begin();
         world
-    }
-
-    /// The shared configuration, plus this member's own settings.
-    fn config_of(&self, id: u64) -> Config {
-        Config {
-            members: vec![World::named(id)],
-            snapshot_count: self.plan.snapshot_count,
-            catch_up_entries: self.plan.catch_up_entries,
-            progress_ms: 3_000,
-            snapshot_part_bytes: self.plan.snapshot_part_bytes,
-            step_keys: self.plan.step_keys,
-            // More membership changes overlap with faults if they need not wait for stable connections.
-            stable_elections: 0,
-            admission_check: self.bug != Some(Bug::WipedComesBack),
-            limits: Limits {
-                quota_bytes: u64::MAX,
-            },
-            ..Config::new(7, id, 0)
-        }
-    }
-
-    fn named(id: u64) -> MemberInfo {
-        MemberInfo {
-            id,
-            name: format!("m{id}"),
-            peer_urls: vec![format!("p{id}")],
-            client_urls: vec![format!("c{id}")],
-            learner: false,
-        }
     }
 
     fn begin(&mut self) {
@@ -199,6 +182,7 @@ impl World {
         for (at, event) in agents.unwrap_or_default() {
             self.queue.push(at, event);
         }
+        self.begin_fleet();
         self.after(2 * SECOND, Event::Fault);
         if self.plan.change_every > 0 {
             self.after(3 * SECOND, Event::Operator);
@@ -340,6 +324,7 @@ impl World {
             }
             Event::DiskRecovers { host } => self.recover_disk(host),
             Event::Heal => self.net.heal(),
+            Event::Fleet(event) => return self.handle_fleet_event(event),
             Event::Agents(agent_event) => return self.handle_agent_event(agent_event),
             _ => {}
         }
@@ -434,7 +419,11 @@ impl World {
     }
 
     fn start(&mut self, place: usize) -> Check {
-        if self.hosts[place].up.is_some() || self.hosts[place].lifecycle != Lifecycle::Runs {
+        let host = &self.hosts[place];
+        if host.up.is_some()
+            || host.lifecycle != Lifecycle::Runs
+            || self.fleet.is_off(place, self.now)
+        {
             return Ok(());
         }
         self.list_members(place);
@@ -477,7 +466,7 @@ impl World {
     /// A joining member gets the member list from the others.
     fn list_members(&mut self, place: usize) {
         let host = &self.hosts[place];
-        if host.config.joining {
+        if host.config.joining && !self.fleet.exists() {
             let others = self.reference.model.members.records.values();
             let others = others.filter(|member| member.id != host.id);
             let others = others.cloned().map(MemberInfo::from);

@@ -20,9 +20,26 @@ fn sound_worlds_keep_every_promise() {
 }
 
 #[test]
+fn sound_fleets_keep_every_promise() {
+    let options = Options {
+        fleet: true,
+        ..Options::default()
+    };
+    for seed in 1..=10 {
+        let outcome = run(seed, options);
+        assert_eq!(outcome.violation, None, "simulate --seed {seed} --fleet");
+        assert!(outcome.joins > 0 && outcome.changes > 0, "{outcome:?}");
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in 7..10 {
-        let (first, second) = (run(seed, Options::default()), run(seed, Options::default()));
+    for (seed, fleet) in [(7, false), (8, false), (9, false), (1, true)] {
+        let options = Options {
+            fleet,
+            ..Options::default()
+        };
+        let (first, second) = (run(seed, options), run(seed, options));
         assert_eq!(format!("{first:?}"), format!("{second:?}"));
     }
 }

@@ -33,6 +33,9 @@ struct Args {
     /// Check only answers, events and states, not disks and logs
     #[arg(long)]
     blind: bool,
+    /// Run fleets, whose hosts join, leave and fail, and whose leader chooses the voters
+    #[arg(long)]
+    fleet: bool,
     /// Print a line per run
     #[arg(long)]
     verbose: bool,
@@ -51,9 +54,10 @@ fn main() -> ExitCode {
         }
     };
     let default_hook = std::panic::take_hook();
+    let fleet = if args.fleet { " --fleet" } else { "" };
     std::panic::set_hook(Box::new(move |panic| {
         println!(
-            "seed {}: a panic\n  replay: simulate --seed {0} --trace",
+            "seed {}: a panic\n  replay: simulate --seed {0}{fleet} --trace",
             current_seed()
         );
         default_hook(panic);
@@ -65,6 +69,7 @@ fn main() -> ExitCode {
         bug,
         trace: args.trace,
         blind: args.blind,
+        fleet: args.fleet,
     };
     let began = Instant::now();
     let outcomes = match (args.seed, args.minutes) {
@@ -153,8 +158,8 @@ fn hunt(seeds: u64) -> ExitCode {
 fn first(bug: Bug, blind: bool, seeds: u64) -> (bool, String) {
     let options = Options {
         bug: Some(bug),
-        trace: false,
         blind,
+        ..Options::default()
     };
     let mut simulated = Duration::ZERO;
     for seed in 1..=seeds {
@@ -183,7 +188,7 @@ fn report(outcomes: &[Outcome], took: Duration, threads: u64, options: Options) 
     let steps = sum(|outcome| outcome.steps);
     let simulated: Duration = outcomes.iter().map(|outcome| outcome.simulated).sum();
     println!(
-        "{} runs, {broken} broken; {} faults, {} leaders, {} entries, {} requests, {} writes done, {} leases ended, {} snapshots handed over, {} changes of members, {} events shown, {} transactions of agents, {} files put in place",
+        "{} runs, {broken} broken; {} faults, {} leaders, {} entries, {} requests, {} writes done, {} leases ended, {} snapshots handed over, {} changes of members, {} events shown, {} transactions of agents, {} files put in place, {} hosts joined",
         outcomes.len(),
         sum(|outcome| outcome.faults),
         sum(|outcome| outcome.leaders as u64),
@@ -196,6 +201,7 @@ fn report(outcomes: &[Outcome], took: Duration, threads: u64, options: Options) 
         sum(|outcome| outcome.shown),
         sum(|outcome| outcome.registrations as u64),
         sum(|outcome| outcome.placed),
+        sum(|outcome| outcome.joins as u64),
     );
     #[expect(clippy::cast_precision_loss, reason = "a rate for display")]
     let rate = steps as f64 / took.as_secs_f64() / threads.min(outcomes.len() as u64).max(1) as f64;

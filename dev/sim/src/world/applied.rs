@@ -215,6 +215,9 @@ impl World {
                 let events = self.reference.model.events(own);
                 agents.committed(&command, events)?;
             }
+            if self.fleet.exists() && revision > before {
+                self.fleet_committed()?;
+            }
             let asked = self.history.of_body(&slot.body);
             match &command {
                 Command::LeaseRevoke { id, .. } if asked.is_none() && reply.is_ok() => {

@@ -15,6 +15,7 @@ use crate::plan::{MS, SECOND};
 use crate::queue::Event;
 use crate::watcher::Connection;
 use crate::world::World;
+use crate::world::fleet::{self, Ticket};
 use crate::world::perform::done;
 
 /// Responses a watcher can take at first.
@@ -85,6 +86,9 @@ impl World {
         if matches!(outcome, Ok(_) | Err(Failure::Refused(_))) {
             self.history.learn(id, revision);
             self.history.done += u64::from(done(outcome));
+        }
+        if client == fleet::CLIENT {
+            return self.fleet_answered(Ticket::Op(id), outcome);
         }
         if self.clients[client].waits_for != Some(id) {
             return;

@@ -15,6 +15,7 @@ use crate::invariants::membership::AdminRequest;
 use crate::plan::{MS, SECOND};
 use crate::queue::Event;
 use crate::world::World;
+use crate::world::fleet::Ticket;
 
 /// The first token of an operator's request; those of clients stay below.
 const FIRST_TOKEN: u64 = 1 << 62;
@@ -180,6 +181,7 @@ impl World {
         outcome: &Result<Body, Failure>,
     ) -> Check {
         self.trace_line(|| format!("operator request {order} is answered with {outcome:?}"));
+        self.fleet_answered(Ticket::Order(order), outcome);
         self.memberships.answered(order, outcome)
     }
 
@@ -238,7 +240,7 @@ impl World {
     }
 
     /// Deletes a member's folder.
-    fn empty(&mut self, place: usize) {
+    pub(super) fn empty(&mut self, place: usize) {
         self.trace_line(|| format!("the folder of member {} is deleted", place + 1));
         self.end(place, End::Killed);
         let host = &mut self.hosts[place];
@@ -273,7 +275,7 @@ impl World {
     }
 
     /// Whether the remaining members have a quorum without this one, for any outcome of the pending changes.
-    fn is_spare(&self, place: usize) -> bool {
+    pub(super) fn is_spare(&self, place: usize) -> bool {
         let id = place as u64 + 1;
         let members = &self.reference.model.members;
         let voters = members.voters();

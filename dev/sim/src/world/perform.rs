@@ -67,6 +67,7 @@ impl World {
                 self.trace_line(|| format!("member {} refuses: its disk was emptied", place + 1));
                 self.hosts[place].lifecycle = Lifecycle::Lost;
                 self.end(place, End::Killed);
+                self.dismiss(place);
                 *effects = Effects::default();
                 return Ok(());
             }
@@ -126,6 +127,7 @@ impl World {
         if ends {
             self.memberships.ended_as_removed(self.hosts[place].id)?;
             self.removed(place);
+            self.dismiss(place);
         }
         Ok(())
     }
@@ -276,7 +278,7 @@ impl World {
             if host >= self.hosts.len() {
                 continue;
             }
-            let link = (place, host);
+            let link = (self.fleet.link_end(place), self.fleet.link_end(host));
             let [first, second] = self.net.send(self.now, link, &self.plan, &mut self.rng);
             if let Some(at) = second {
                 let message = message.clone();

@@ -43,6 +43,7 @@ impl World {
         self.end_faults();
         self.trace_line(|| String::from("peace"));
         self.until_served()?;
+        self.settle_fleet()?;
         self.run(self.now + 3 * SECOND)?;
         self.quiet = true;
         if let Some(agents) = &mut self.agents {
