@@ -4,6 +4,7 @@ mod commands;
 mod host;
 mod joining;
 mod recovery;
+mod traffic;
 mod voters;
 mod workers;
 
