@@ -300,16 +300,10 @@ fn forbidden_calls_are_refused_and_change_nothing() {
         );
     };
     let put = |key: &str, value: &str, lease: i64| {
-        let sign = if lease < 0 { "-" } else { "" };
         let body =
             json!({"key": encoded(key), "value": encoded(value), "lease": lease.to_string()});
         refused(
-            &[
-                "put",
-                &format!("--lease={sign}{:x}", lease.unsigned_abs()),
-                key,
-                value,
-            ],
+            &["put", &format!("--lease={lease:x}"), key, value],
             "kv/put",
             body,
         );
@@ -330,19 +324,11 @@ fn forbidden_calls_are_refused_and_change_nothing() {
         );
         let lease = pair["lease"].as_i64().unwrap();
         put(own_key, &own_value, lease);
-        let id = format!(
-            "{}{:x}",
-            if lease < 0 { "-" } else { "" },
-            lease.unsigned_abs()
-        );
+        let id = format!("{lease:x}");
         let body = json!({"ID": lease.to_string()});
+        refused(&["lease", "revoke", &id], "lease/revoke", body.clone());
         refused(
-            &["lease", "revoke", "--", &id],
-            "lease/revoke",
-            body.clone(),
-        );
-        refused(
-            &["lease", "keep-alive", "--once", "--", &id],
+            &["lease", "keep-alive", "--once", &id],
             "lease/keepalive",
             body,
         );

@@ -163,12 +163,15 @@ fn bad_number(text: &str) -> String {
     format!("strconv.ParseInt: parsing {text:?}: invalid syntax")
 }
 
-/// Parses a hexadecimal lease ID.
+/// Parses a hexadecimal lease ID. A negative one, as a fleet's worker has, is printed without a sign.
 fn lease_id(text: &str, context: &str) -> Result<i64, Failure> {
-    i64::from_str_radix(text, 16).map_err(|_| {
-        let reason = bad_number(text);
-        Failure::bad_arguments(format!(
-            "bad lease ID{context} ({reason}), expecting ID in Hex"
-        ))
-    })
+    let unsigned = |_| u64::from_str_radix(text, 16).map(u64::cast_signed);
+    i64::from_str_radix(text, 16)
+        .or_else(unsigned)
+        .map_err(|_| {
+            let reason = bad_number(text);
+            Failure::bad_arguments(format!(
+                "bad lease ID{context} ({reason}), expecting ID in Hex"
+            ))
+        })
 }
