@@ -21,6 +21,7 @@ const CALLS_MAX: usize = 8;
 
 pub(crate) async fn run(node: Arc<Node>) {
     let started = Instant::now();
+    let mut had_leader = false;
     loop {
         let has_moved = follow_address(&node);
         let ordered = node.order.borrow().as_ref().map(|(_, at)| *at);
@@ -31,7 +32,12 @@ pub(crate) async fn run(node: Arc<Node>) {
             if !answers.iter().any(Result::is_ok) {
                 use_token(&node).await;
             }
-            problem = is_silent.then(|| diagnose(&node, &answers));
+            let has_leader = answers.iter().flatten().any(|report| report.has_leader);
+            // After a network fault, the leader gets one round to call back.
+            let is_certain = std::mem::replace(&mut had_leader, has_leader) || !has_leader;
+            problem = (is_silent && is_certain).then(|| diagnose(&node, has_leader, &answers));
+        } else {
+            had_leader = false;
         }
         // A leader reports its own problem.
         if crate::leader::leading(&node).is_none() {
@@ -79,9 +85,9 @@ async fn use_token(node: &Node) {
     }
 }
 
-fn diagnose(node: &Node, answers: &[Result<Report, String>]) -> Problem {
+fn diagnose(node: &Node, has_leader: bool, answers: &[Result<Report, String>]) -> Problem {
     let socket = node.state().socket;
-    if answers.iter().flatten().any(|report| report.has_leader) {
+    if has_leader {
         return Problem::new(format!(
             "the leader does not reach port {} of this host at {}",
             socket.port(),
