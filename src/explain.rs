@@ -22,6 +22,9 @@ pub(crate) struct Args {
     /// Container engine whose labels are checked [default: unix:///var/run/docker.sock]
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     docker_host: Option<String>,
+    /// Name of this host, if its agent was started with --node [default: the engine's host name]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     #[command(flatten)]
     registry: dns::RegistryArgs,
 }
@@ -30,11 +33,13 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     let Args {
         name,
         docker_host,
+        node,
         registry,
     } = args;
     let is_dns_name = dns::is_own_name(&registry, &name);
     let flags = registrator::with_client_variables(&registrator::Args {
         docker_host,
+        node,
         prefix: registry.prefix,
         connection: registry.connection.without_stray_password(),
         ..registrator::Args::default()
