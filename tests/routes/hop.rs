@@ -232,8 +232,9 @@ fn only_listed_certificates_pass(proxy: &str) {
     put(&endpoint, ("shop", "h2"), service.port, &json!({}));
     let hosts = [("h1", 2), ("h2", 3), ("h3", 4)];
     let [h1, mut h2, h3] = hosts.map(|(name, number)| Host::start(proxy, &endpoint, name, number));
-    h1.join("member");
+    // A worker's port is open even while there is no front end.
     h2.join("worker");
+    h1.join("member");
     h3.join("worker");
     h1.answers("shop.test", "a");
     let pool = h2.pool();
@@ -264,9 +265,6 @@ fn only_listed_certificates_pass(proxy: &str) {
     h2.process.signal(Signal::CONT);
     h1.answers("shop.test", "a");
 
-    // Another front end keeps the port open.
-    let (key, entry) = pinned::member(other.path(), "h4", ([127, 0, 0, 5], 1).into());
-    echo::put_value(&endpoint, &key, &entry);
     let _ = store.client().run(&["del", "/muster/fleet/hosts/h1"]);
     wait::until("the removed host to be refused", wait::LONG, || {
         let found = h1.knock(&h2, true, &pool);

@@ -182,8 +182,12 @@ impl<'a> Hop<'a> {
                 "certificate": file(host.certificate.clone())}));
         }
         let front_ends = fleet.hosts().filter(|host| host.is_front_end());
-        let front_ends = String::from_iter(front_ends.map(|host| &*host.certificate));
-        let port = own.hop_port.filter(|_| !front_ends.is_empty());
+        let mut front_ends = String::from_iter(front_ends.map(|host| &*host.certificate));
+        if front_ends.is_empty() {
+            // The port stays open for the checks of other hosts, and a proxy refuses an empty list.
+            front_ends.clone_from(&own.certificate);
+        }
+        let port = own.hop_port;
         let mut pools = Vec::new();
         for served in &table.routes {
             let login = Login::find(served, records, table, Some(fleet));
