@@ -95,6 +95,11 @@ build: ## build the optimised binary: target/release/muster
 book: deps ## build the guides as a book: target/book/index.html
 	$(CACHE)/clients/mdbook/bin/mdbook build
 
+.PHONY: screenshots
+screenshots: deps ## take the manual's pictures of the web page from a running muster: docs/images/
+	cargo build -p muster -p demo-web
+	$(WITH_DOCKER) scripts/screenshots.sh target/debug/muster target/debug/demo-web
+
 # Selects muster's features too, so that the build of the tests is reused.
 .PHONY: simulate
 simulate: ## run the fault simulation with 100 seeds, for stores and for fleets (more: SEEDS=600, or target/debug/simulate --minutes 60)

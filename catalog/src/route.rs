@@ -10,6 +10,7 @@ pub mod lookalike;
 mod options;
 mod redirect;
 mod table;
+pub mod trace;
 
 use std::fmt;
 

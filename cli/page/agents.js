@@ -1,63 +1,43 @@
-// The Agents view: the agents by host, their progress, and the revision and errors of each file.
+// The agents of one host or of all: their progress, and the revision and errors of each file.
 
-import { columns, h, show } from "./dom.js";
-import { Mirror } from "./mirror.js";
-import { agentOf } from "./registry.js";
+import { columns, h } from "./dom.js";
+import { toHost } from "./registry.js";
 import { age, holds, number, plural } from "./format.js";
-
-const PREFIX = "/muster/status/";
-// 2,000 agents: a thousand hosts.
-const AGENTS_MAX = 2_000;
 
 const TONES = { current: "good", waiting: "warn" };
 
-export class Agents {
-  static hint = "Search hosts, files, errors…";
+export const draw = (agents) =>
+  agents.sort((a, b) => (a.key < b.key ? 1 : -1)).map((agent) => ({ confd, dns, registrator })[agent.agent](agent));
 
-  constructor({ root, linked, changed }) {
-    this.root = root;
-    this.mirror = new Mirror({ prefix: PREFIX, keysMax: AGENTS_MAX, linked, changed });
-    this.link = this.mirror.link;
-  }
+export const none = () =>
+  h(
+    "div.empty",
+    h("p", "No agents"),
+    h("p", "No agent is running, or status publishing is disabled (", h("code", "--publish-status=false"), ")."),
+  );
 
-  draw(query) {
-    if (!this.mirror.listed) return;
-    const agents = [...this.mirror.pairs.values()].map(agentOf).filter(Boolean);
-    const hosts = Map.groupBy(agents, ({ node }) => node);
-    const files = agents.flatMap(({ resources }) => resources);
-    const stale = files.filter(({ failure }) => failure).length;
-    const found = [...hosts].filter(([, agents]) => !query || holds(JSON.stringify(agents), query));
-    show(
-      this.root,
-      h(
-        "p.summary",
-        h("strong", plural(hosts.size, "host")),
-        h("span", plural(agents.length, "agent")),
-        h("span", plural(files.length, "file")),
-        stale > 0 && h("span.state.bad", `${stale} stale`),
+export const drawAll = (agents, query) => {
+  const hosts = Map.groupBy(agents, ({ node }) => node);
+  const files = agents.flatMap(({ resources }) => resources);
+  const stale = files.filter(({ failure }) => failure).length;
+  const found = [...hosts].filter(([, agents]) => !query || holds(JSON.stringify(agents), query));
+  return [
+    h(
+      "p.summary",
+      h("strong", plural(hosts.size, "host")),
+      h("span", plural(agents.length, "agent")),
+      h("span", plural(files.length, "file")),
+      stale > 0 && h("span.state.bad", `${stale} stale`),
+    ),
+    agents.length === 0 && none(),
+    agents.length > 0 && found.length === 0 && h("p.empty", `No results for “${query}”.`),
+    found
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(([node, agents]) =>
+        h("section.host", { "data-key": node }, h("h2", h("a.row.quiet", { href: toHost(node) }, node)), draw(agents)),
       ),
-      agents.length === 0 &&
-        h(
-          "div.empty",
-          h("p", "No agents"),
-          h("p", "No agent is running, or status publishing is disabled (", h("code", "--publish-status=false"), ")."),
-        ),
-      agents.length > 0 && found.length === 0 && h("p.empty", `No results for “${query}”.`),
-      found
-        .sort(([a], [b]) => (a < b ? -1 : 1))
-        .map(([node, agents]) =>
-          h(
-            "section.host",
-            { "data-key": node },
-            h("h2", node),
-            agents
-              .sort((a, b) => (a.key < b.key ? 1 : -1))
-              .map((agent) => ({ confd, dns, registrator })[agent.agent](agent)),
-          ),
-        ),
-    );
-  }
-}
+  ];
+};
 
 const head = (agent, ...facts) =>
   h(

@@ -1,8 +1,10 @@
-// Client for the store's JSON gateway (POST /v3/…), the page's only data source. The store authorizes each request as
-// the current user.
+// Client for the store's JSON gateway (POST /v3/…), the page's source of keys, and for the page's report. The store
+// authorizes each request as the current user.
 
 // 10 s: longer than the store takes to report that it has no leader.
 const TIMEOUT_MS = 10_000;
+// 40 s: the store allows 30 s for the upload.
+const REPORT_TIMEOUT_MS = 40_000;
 
 /** An error response, or no response (status 0). */
 export class RequestError extends Error {
@@ -31,7 +33,7 @@ const post = async (path, body, signal, more = {}) => {
   for (const [name, value] of Object.entries(more)) all.set(name, value);
   let response;
   try {
-    response = await fetch(`../v3/${path}`, { method: "POST", headers: all, body, signal, cache: "no-store" });
+    response = await fetch(path, { method: "POST", headers: all, body, signal, cache: "no-store" });
   } catch (error) {
     throw new RequestError(`no response (${error.message})`);
   }
@@ -48,8 +50,19 @@ const post = async (path, body, signal, more = {}) => {
 };
 
 /** Sends one unary request, without retries. */
-export const call = async (path, request = {}, more = {}) => {
-  const response = await post(path, JSON.stringify(request), AbortSignal.timeout(TIMEOUT_MS), more);
+export const call = (path, request = {}, more = {}) => exchange(`../v3/${path}`, request, TIMEOUT_MS, more);
+
+/** Has the server judge keys; see report.js. */
+export const judge = (question) => exchange("report", question, REPORT_TIMEOUT_MS);
+
+/** Returns a member's metrics, or "" if they are not available. */
+export const metrics = async (more) => {
+  const options = { headers: { ...Object.fromEntries(headers), ...more }, signal: AbortSignal.timeout(TIMEOUT_MS) };
+  return fetch("../metrics", options).then((response) => (response.ok ? response.text() : "")).catch(() => "");
+};
+
+const exchange = async (path, request, timeoutMs, more) => {
+  const response = await post(path, JSON.stringify(request), AbortSignal.timeout(timeoutMs), more);
   try {
     return await response.json();
   } catch (error) {
@@ -59,7 +72,7 @@ export const call = async (path, request = {}, more = {}) => {
 
 /** Sends requests on one stream and yields the responses until `signal` aborts. */
 export async function* stream(path, requests, signal) {
-  const response = await post(path, requests.map((request) => JSON.stringify(request)).join("\n"), signal);
+  const response = await post(`../v3/${path}`, requests.map((request) => JSON.stringify(request)).join("\n"), signal);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let pieces = [];
   try {

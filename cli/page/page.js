@@ -1,17 +1,18 @@
 // Entry point: routes between views and dispatches user input to the current one.
 
 import { account, begin } from "./account.js";
-import { Agents } from "./agents.js";
 import { h } from "./dom.js";
+import { Hosts } from "./hosts.js";
 import * as keyboard from "./keyboard.js";
 import { Keys } from "./keys.js";
 import * as login from "./login.js";
 import { showConnection, toRange } from "./banner.js";
-import { Routes } from "./routes.js";
-import { Services } from "./services.js";
+import { Overview } from "./overview.js";
 import { Store } from "./store.js";
 
-const VIEWS = { services: Services, service: Services, routes: Routes, agents: Agents, store: Store, keys: Keys, key: Keys, new: Keys };
+/** The first word of a URL → the tab that it belongs to. */
+const TABS = { route: "routes", service: "services", host: "hosts", agents: "hosts", key: "keys", new: "keys" };
+const VIEWS = { routes: Overview, services: Overview, hosts: Hosts, certificates: Overview, store: Store, keys: Keys };
 
 // 10 s between redraws is enough: ages are shown in seconds only for the first two minutes.
 const AGES_MS = 10_000;
@@ -55,20 +56,21 @@ const land = () => {
 
 const open = () => {
   const [, section, path = ""] = /^#\/(\w+)\/?(.*)$/s.exec(location.hash) ?? [];
-  const View = Object.hasOwn(VIEWS, section) && VIEWS[section];
+  const tab = Object.hasOwn(TABS, section) ? TABS[section] : section;
+  const View = Object.hasOwn(VIEWS, tab) && VIEWS[tab];
   if (!View) {
     isLanding = true;
-    location.replace("#/services");
+    location.replace("#/routes");
     return;
   }
   for (const link of document.querySelectorAll("header nav a")) {
-    const isCurrent = VIEWS[/\w+/.exec(link.hash)[0]] === View;
-    if (isCurrent) link.setAttribute("aria-current", "page");
+    if (/\w+/.exec(link.hash)[0] === tab) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
   const before = address;
   address = location.hash;
-  if (view instanceof View && view.go) {
+  document.title = `${tab} · muster`;
+  if (view instanceof View && view.go && view.accepts?.(section, path) !== false) {
     if (!view.go(section, path)) search.value = "";
     changed();
     return;
@@ -76,7 +78,6 @@ const open = () => {
   if (view) leave(before);
   search.parentElement.hidden = !View.hint;
   search.placeholder = View.hint ?? "";
-  document.title = `${View === Keys ? "keys" : section} · muster`;
   linked({ state: "connecting" });
   const known = left.get(View);
   left.delete(View);
@@ -85,7 +86,7 @@ const open = () => {
     return;
   }
   search.value = "";
-  const root = h("div", { class: View === Keys ? "keys" : section });
+  const root = h("div", { class: tab });
   main.replaceChildren(root);
   view = new View({ root, section, path, linked, changed });
 };

@@ -1,8 +1,19 @@
 // Parses instance records (layouts `native` and `registrator`) and agent status values. docs/registrator.md describes
 // the layouts.
 
-import { shown, textOf } from "./bytes.js";
+import { bytesOf, shown, textOf, toPath } from "./bytes.js";
 import { age, holds } from "./format.js";
+
+/** The default prefix of the records. */
+export const REGISTRY = "/services/";
+
+/** The URL of the list `routes` or `services`. */
+export const toList = (section, prefix) => `#/${section}${prefix === REGISTRY ? "" : `/${toPath(prefix)}`}`;
+
+/** The URL of one `route` or `service`. */
+export const toEntry = (section, prefix, name) => `${toList(section, prefix)}/${toPath(bytesOf(name))}`;
+
+export const toHost = (name) => toEntry("host", REGISTRY, name);
 
 export const json = (bytes) => {
   const text = textOf(bytes);
@@ -17,17 +28,13 @@ export const json = (bytes) => {
 const parts = (names, value) => Object.fromEntries(names.split(" ").map((name) => [name, value]));
 
 // The fields that the page reads, with their defaults.
-const ROUTE = { ...parts("host path owned_by", ""), exact: false };
 const RECORD = {
   ...parts("name instance address node proto port_name updated_at", ""),
   ...parts("port weight", 0),
   state: "up",
   tags: [""],
   addresses: [parts("address", "")],
-  routes: [ROUTE],
-  protected_routes: [ROUTE],
-  guarded_routes: [ROUTE],
-  container: { ...parts("name image project started_at", ""), port: 0 },
+  container: parts("name image started_at", ""),
   health: parts("source since", ""),
 };
 const FILE = {
@@ -57,19 +64,21 @@ const coerce = (form, input) => {
 const ADDRESS = /^(?:[\d.]+|\[[\da-f:.]+\]):\d+$/i;
 
 /** Parses a pair under `prefix` as an instance; returns null if it is not one. */
-export const instanceOf = (prefix, { key, value, created }) => {
+export const instanceOf = (prefix, { key, value }) => {
   const path = shown(key.slice(prefix.length));
   const cut = path.lastIndexOf("/");
   if (cut < 1) return null;
   const [service, id] = [path.slice(0, cut), path.slice(cut + 1)];
   const record = coerce(RECORD, json(value));
   if (record?.name === service && record.instance === id && record.address && record.port) {
-    record.routes.push(...record.protected_routes, ...record.guarded_routes);
     const host = record.address.includes(":") ? `[${record.address}]` : record.address;
-    return { key, created, service, id, address: `${host}:${record.port}`, state: record.state, record };
+    return { key, service, id, address: `${host}:${record.port}`, state: record.state, node: record.node, record };
   }
-  return ADDRESS.test(value) ? { key, created, service, id, address: value, state: "up", record: null } : null;
+  return ADDRESS.test(value) ? { key, service, id, address: value, state: "up", record: null } : null;
 };
+
+/** An instance that a check keeps out of the registry, from the report. It has a `reason`, and no key or record. */
+export const withheldOf = ({ container, ...rest }) => ({ ...rest, id: container, record: null });
 
 export const TONES = { up: "good", down: "bad" };
 
@@ -98,7 +107,7 @@ export const agentOf = ({ key, value }) => {
 };
 
 /** Whether an instance matches the search. */
-export const matches = ({ service, id, address, state, record }, query) => {
-  const { node, container, tags = [] } = record ?? {};
-  return holds([service, id, address, state, node, container?.name, container?.image, ...tags].join("\n"), query);
+export const matches = ({ service, id, address, state, node, reason, record }, query) => {
+  const { container, tags = [] } = record ?? {};
+  return holds([service, id, address, state, node, reason, container?.name, container?.image, ...tags].join("\n"), query);
 };

@@ -1,29 +1,55 @@
-// The page of one service: its routes and the details of its instances.
+// The page of one service: its routes, its DNS names and the details of its instances.
 
 import { toPath } from "./bytes.js";
 import { columns, h } from "./dom.js";
-import { instanceAge, matches } from "./registry.js";
-import { rank, state } from "./state.js";
+import { instanceAge, matches, toEntry, toHost, toList } from "./registry.js";
+import { rank, state, verdict } from "./state.js";
 import { age } from "./format.js";
-
-/** Returns the URL of a service's page. */
-export const toService = (prefix, name) =>
-  `#/service/${prefix === "/services/" ? "" : `${toPath(prefix)}/`}${encodeURI(name)}`;
 
 export const check = ({ record }) => record?.health && `${record.health.source} ${age(record.health.since)}`;
 
-/** `routes` are those of all services. */
-export const draw = (name, instances, routes, query) => {
+export const nameIn = ({ record, id }) => record?.container?.name || id;
+
+export const hostLink = ({ node }) => node && h("a.quiet", { href: toHost(node) }, node);
+
+export const rowKey = ({ key, node, id, address }) => (key ? btoa(key) : `${node} ${id} ${address}`);
+
+/** Says why an instance is not registered, after `indent` empty cells. */
+export const reasonRow = (instance, indent, colspan) =>
+  instance.reason &&
+  h(
+    "tr.problem",
+    { "data-key": `${rowKey(instance)} reason` },
+    Array.from({ length: indent }, () => h("td")),
+    h(`td.${instance.state === "down" ? "bad" : "warn"}`, { colspan }, `not registered: ${instance.reason}`),
+  );
+
+/** Returns a function from a service to its routes and DNS names, each with `text`, `link()` and perhaps `route`. */
+export const namesOf = (report, prefix) => {
+  const claims = (report?.routes ?? []).flatMap((route) =>
+    [...new Set([route.service, ...Object.keys(route.rivals)])].map((service) => ({ service, route })),
+  );
+  const [routes, dns] = [Map.groupBy(claims, ({ service }) => service), new Map(Object.entries(report?.dns ?? {}))];
+  const ofRoute = ({ service, route }) => {
+    const refusal = Object.hasOwn(route.rivals, service) && route.rivals[service];
+    const href = toEntry("route", prefix, route.name);
+    return { text: route.text, route, refusal, link: () => h(`a.mono${refusal ? ".refused" : ""}`, { href, title: refusal }, route.text) };
+  };
+  const ofName = (text) => ({ text, link: () => h("span.mono.muted", { title: "DNS name" }, text) });
+  return (service) => [...(routes.get(service) ?? []).map(ofRoute), ...(dns.get(service) ?? []).map(ofName)];
+};
+
+export const draw = (name, instances, names, prefix, query) => {
   const up = instances.filter((instance) => instance.state === "up").length;
   const found = instances.filter((instance) => matches(instance, query));
   found.sort((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1));
   return [
-    h("nav.crumbs", { "aria-label": "Services" }, h("a", { href: "#/services" }, "all services")),
+    h("nav.crumbs", { "aria-label": "Services" }, h("a", { href: toList("services", prefix) }, "all services")),
     h("h2.title", name),
     instances.length === 0
       ? h("p.empty", "No instance is registered under this name.")
       : h("p.summary", h(`span${up < instances.length ? ".warn" : ""}`, `${up} of ${instances.length} up`)),
-    reached(name, routes),
+    reached(names(name)),
     found.length > 0 &&
       h(
         "table.instances",
@@ -33,41 +59,37 @@ export const draw = (name, instances, routes, query) => {
   ];
 };
 
-/** Lists the service's routes and marks those that another service owns. */
-const reached = (name, routes) => {
-  const own = routes.filter(({ services }) => services.includes(name));
-  return (
-    own.length > 0 &&
-    h(
-      "ul.routes",
-      { "aria-label": "Routes" },
-      own.map(({ text, services: [owner] }) =>
-        h(
-          "li",
-          { "data-key": text },
-          h("span.mono", text),
-          owner !== name && h("span.bad", " belongs to ", h("b", owner), ", which claimed it first"),
-        ),
+const reached = (names) =>
+  names.length > 0 &&
+  h(
+    "ul.routes",
+    { "aria-label": "Routes and DNS names" },
+    names.map(({ route, refusal, link }) =>
+      h(
+        "li",
+        link(),
+        " ",
+        refusal ? h("span.bad", `does not count: ${refusal}`) : route ? verdict(route) : h("small", "DNS name"),
       ),
-    )
+    ),
   );
-};
 
 const instanceRows = (instance) => {
-  const { key, address, record, id } = instance;
+  const { key, address, record } = instance;
   const more = facts(instance);
   return [
     h(
       "tr",
-      { "data-key": btoa(key) },
+      { "data-key": rowKey(instance) },
       h("td.status", state(instance.state)),
-      h("td.address", h("a.row", { href: `#/key/${toPath(key)}`, title: "open record" }, address)),
-      h("td.host", record?.node),
-      h("td.container", record?.container?.name || id),
+      h("td.address", key ? h("a.row", { href: `#/key/${toPath(key)}`, title: "open record" }, address) : address),
+      h("td.host", hostLink(instance)),
+      h("td.container", nameIn(instance)),
       h("td.check", check(instance)),
       h("td.weight", record && String(record.weight)),
       h("td.age", instanceAge(instance)),
     ),
+    reasonRow(instance, 1, 6),
     more.length > 0 &&
       h(
         "tr.more-of",

@@ -1,63 +1,23 @@
-// The Services view: all services or a single one (service.js), next to the journal of changes.
+// The list of services with their instances. Services with an instance that is down come first.
 
-import { fromPath, shown, toPath } from "./bytes.js";
-import { columns, h, show } from "./dom.js";
-import { Journal } from "./journal.js";
-import { Mirror } from "./mirror.js";
-import { instanceAge, instanceOf, matches } from "./registry.js";
-import { routesOf } from "./routes.js";
-import { check, draw, toService } from "./service.js";
+import { shown } from "./bytes.js";
+import { columns, h } from "./dom.js";
+import { instanceAge, matches, toEntry } from "./registry.js";
+import { check, hostLink, nameIn, reasonRow, rowKey } from "./service.js";
 import { STATES, rank, state } from "./state.js";
-import { number, plural } from "./format.js";
+import { holds, number, plural } from "./format.js";
 
-// 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
-const INSTANCES_MAX = 5_000;
-// 1,000 revisions: a megabyte at most, and on a quiet host a day.
-const HISTORY = 1_000;
 // 8 instances per service are easy to scan; those that are not up come first.
 const SHOWN_AT_FIRST = 8;
 // 400 rows render in a few milliseconds. Beyond that, unhealthy services come first and the search finds the rest.
 const ROWS_MAX = 400;
 
 export class Services {
-  static hint = "Search services, hosts, containers…";
-
-  constructor({ root, section, path, linked, changed }) {
-    this.prefix = folderOf(section, path) || "/services/";
+  constructor(prefix) {
+    this.prefix = prefix;
     this.expanded = new Set();
     /** The only state that is shown; null for all. */
     this.only = null;
-    this.opened = new Date();
-    this.journal = new Journal(this.prefix);
-    root.classList.add("with-aside");
-    this.table = root.appendChild(h("section", { "aria-label": "Services" }));
-    this.detail = root.appendChild(h("section", { "aria-label": "Service" }));
-    this.aside = root.appendChild(h("aside", { "aria-label": "Changes" }));
-    this.mirror = new Mirror({
-      prefix: this.prefix,
-      keysMax: INSTANCES_MAX,
-      history: HISTORY,
-      linked,
-      changed,
-      onEvent: (event, before) => this.journal.note(event, before, this.timeOf(event.pair)),
-      replaced: () => (this.journal = new Journal(this.prefix)),
-    });
-    this.link = this.mirror.link;
-    this.go(section, path);
-  }
-
-  /** Navigates to one service (`service`), or back to the previous position in the list (`services`). */
-  go(section, path) {
-    if (section === "service" && !this.name) this.scroll = scrollY;
-    this.name = section === "service" ? nameOf(path) : null;
-    this.table.hidden = Boolean(this.name);
-    this.detail.hidden = !this.name;
-    scrollTo(0, this.name ? 0 : (this.scroll ?? 0));
-    return false;
-  }
-
-  leave() {
-    if (this.name) location.hash = `#/services/${this.prefix === "/services/" ? "" : toPath(this.prefix)}`;
   }
 
   /** Toggles the state filter, or expands or collapses a service. */
@@ -66,22 +26,9 @@ export class Services {
     else if (action === "whole" && !this.expanded.delete(name)) this.expanded.add(name);
   }
 
-  /** Estimates an event's time: now for a live event, an upper bound (`isLatest`) for a replayed one. */
-  timeOf({ revision }) {
-    const { listed, missed } = this.mirror;
-    return { at: revision <= listed ? this.opened : new Date(), isLatest: revision <= Math.max(listed, missed) };
-  }
-
-  draw(query) {
-    if (!this.mirror.listed) return;
-    const all = [...this.mirror.pairs.values()].map((pair) => instanceOf(this.prefix, pair)).filter(Boolean);
-    if (this.name) {
-      const own = all.filter(({ service }) => service === this.name);
-      show(this.detail, draw(this.name, own, routesOf(all), query));
-    } else {
-      show(this.table, this.summary(all), all.length ? this.rows(all, query) : this.emptyState());
-    }
-    show(this.aside, h("h2", "Changes"), this.journal.draw(query, this.name));
+  /** `names` is the result of `namesOf`. */
+  draw(all, names, query) {
+    return [this.summary(all), all.length ? this.rows(all, names, query) : this.emptyState()];
   }
 
   summary(all) {
@@ -100,8 +47,6 @@ export class Services {
           state(word, `${number(count)} ${word}`),
         ),
       ),
-      this.mirror.isTruncated &&
-        h("span.warn", `showing the first ${number(this.mirror.pairs.size)} keys below ${shown(this.prefix)}`),
     );
   }
 
@@ -113,10 +58,11 @@ export class Services {
     );
   }
 
-  rows(all, query) {
+  rows(all, names, query) {
+    const isNamed = ({ service }) => names(service).some(({ text }) => holds(text, query));
     const services = new Map();
     for (const instance of all) {
-      if (!matches(instance, query) || (this.only && instance.state !== this.only)) continue;
+      if (!(matches(instance, query) || isNamed(instance)) || (this.only && instance.state !== this.only)) continue;
       if (!services.has(instance.service)) services.set(instance.service, []);
       services.get(instance.service).push(instance);
     }
@@ -128,14 +74,16 @@ export class Services {
       instances.sort((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1));
       rows += Math.min(instances.length, SHOWN_AT_FIRST);
     }
-    if (rows > ROWS_MAX) sorted.sort(([, [a]], [, [b]]) => rank(a) - rank(b));
+    // Other states pass within seconds, and would make the rows jump.
+    const order = (instance) => (rows > ROWS_MAX ? rank(instance) : Number(instance.state !== "down"));
+    sorted.sort(([, [a]], [, [b]]) => order(a) - order(b));
     let left = ROWS_MAX;
     const bodies = [];
     for (const [name, instances] of sorted) {
       if (left <= 0) break;
       const shownNow = instances.slice(0, this.expanded.has(name) ? left : Math.min(left, SHOWN_AT_FIRST));
       left -= shownNow.length;
-      bodies.push(this.service(name, instances, shownNow));
+      bodies.push(this.service(name, instances, shownNow, names(name)));
     }
     const hidden = services.size - bodies.length;
     return [
@@ -144,22 +92,23 @@ export class Services {
     ];
   }
 
-  service(name, instances, shownNow) {
+  service(name, instances, shownNow, names) {
+    const href = toEntry("service", this.prefix, name);
     const up = instances.filter((instance) => instance.state === "up").length;
     const isExpanded = this.expanded.has(name);
     const more = instances.length - shownNow.length;
     return h(
       "tbody",
       { "data-key": name },
-      shownNow.map((instance, at) =>
+      shownNow.map((instance, at) => [
         h(
           "tr",
-          { "data-key": btoa(instance.key) },
+          { "data-key": rowKey(instance) },
           at === 0
             ? h(
                 "th.name",
                 { scope: "rowgroup" },
-                h("a", { href: toService(this.prefix, name), title: name }, name),
+                h("a", { href, title: name }, name),
                 " ",
                 h(
                   `span.count${up < instances.length ? ".warn" : ""}`,
@@ -168,13 +117,14 @@ export class Services {
               )
             : h("td.name"),
           h("td.status", state(instance.state)),
-          h("td.address", h("a.row", { href: toService(this.prefix, name), title: instance.address }, instance.address)),
-          h("td.host", { title: instance.record?.node }, instance.record?.node),
+          h("td.address", h("a.row", { href, title: instance.address }, instance.address)),
+          h("td.host", { title: instance.node }, hostLink(instance)),
           h("td.container", { title: nameIn(instance) }, nameIn(instance)),
           h("td.check", check(instance)),
           h("td.age", instanceAge(instance)),
         ),
-      ),
+        reasonRow(instance, 2, 5),
+      ]),
       (more > 0 || (isExpanded && instances.length > SHOWN_AT_FIRST)) &&
         h(
           "tr.more",
@@ -186,15 +136,13 @@ export class Services {
             h("button.row.plain", { "data-do": "whole", "data-name": name }, more > 0 ? `${more} more` : "fewer"),
           ),
         ),
+      names.length > 0 &&
+        h(
+          "tr.names",
+          { "data-key": "\0names" },
+          h("td.name"),
+          h("td", { colspan: 6 }, names.slice(0, SHOWN_AT_FIRST).map(({ link }) => [link(), " "]), names.length > SHOWN_AT_FIRST && "…"),
+        ),
     );
   }
 }
-
-const nameIn = ({ record, id }) => record?.container?.name || id;
-
-/** Extracts the prefix from the URL: empty for `#/service/web`, `/other/` for `#/service//other//web`. */
-const folderOf = (section, path) => {
-  const bytes = fromPath(path);
-  return section === "service" ? bytes.slice(0, bytes.lastIndexOf("//") + 1) : bytes;
-};
-const nameOf = (path) => shown(fromPath(path).slice(folderOf("service", path) ? folderOf("service", path).length + 1 : 0));

@@ -3,13 +3,13 @@
 import { session } from "./account.js";
 import { shown, toPath } from "./bytes.js";
 import { columns, h, show } from "./dom.js";
-import { call, range, stream } from "./gateway.js";
+import { call, metrics, range, stream } from "./gateway.js";
 import { Link, sleep } from "./link.js";
 import { number, size, duration } from "./format.js";
 
 // 3 s: a leader change appears promptly, and 100 open pages cause about 30 polls per second.
 const POLL_MS = 3_000;
-// Leases and the compact revision are fetched every fifth round.
+// Leases, the compact revision and the metrics are fetched every fifth round.
 const SLOW_ROUNDS = 5;
 // 50 leases with their keys; each costs one request.
 const LEASES_SHOWN = 50;
@@ -17,6 +17,8 @@ const LEASES_SHOWN = 50;
 const PROBE_KEY = "\0muster ui";
 // 2 s: the compact revision is optional, so do not wait long for it.
 const TIMEOUT_MS = 2_000;
+// Stands for the member that serves the page.
+const OWN = "own";
 // Percent of the quota from which the store itself warns.
 const FULL = 80;
 
@@ -87,19 +89,26 @@ const quotaFigure = ({ size: used, quota }) => {
   ]);
 };
 
-const row = (member, { leader, applied }) => {
-  const { id, name, urls, isLearner, status, cause } = member;
+const row = (member, { leader, applied, members, pages }) => {
+  const { id, name, isLearner, status, cause } = member;
+  // In a fleet every member has the same loopback URL, which identifies none.
+  const urls = member.urls.filter((url) => !members.some((other) => other.id !== id && other.urls.includes(url)));
+  const hex = BigInt(id).toString(16);
+  const sample = (pattern) => new RegExp(`^${pattern}`, "m").exec(pages.get(session.members ? id : OWN) ?? "")?.[1];
+  const connected = status ? "1" : sample(`etcd_network_active_peers{.*Remote="${hex}"} (\\d)`);
+  const isAway = cause || connected === "0";
+  const version = session.version ?? sample('muster_build_info{version="(.*?)"');
   const role = id === leader ? "leader" : isLearner ? "learner" : "follower";
   const behind = status ? applied - status.applied : 0;
   return h(
     "tr",
     { "data-key": id },
-    h("th", { scope: "row", title: BigInt(id).toString(16) }, name || "never started"),
+    h("th", { scope: "row", title: hex }, name || "never started"),
     h(
       "td.status",
-      h(`span.state.${cause ? "bad" : id === leader ? "good" : "plain"}`, { title: cause?.message }, cause ? "away" : role),
+      h(`span.state.${isAway ? "bad" : connected || id === leader ? "good" : "plain"}`, { title: cause?.message }, isAway ? "away" : role),
     ),
-    h("td.version", status?.version),
+    h("td.version", status && (version ? `muster ${version}` : `etcd ${status.version}`)),
     h("td.size", status && size(status.size)),
     h("td.applied", status && number(status.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
     // Link to the web page of members that cannot be queried from here.
@@ -123,8 +132,8 @@ const lease = ({ id, left, granted, keys }) =>
 
 // ---- requests ----
 
-/** Polls the store. `leases` and `kept` are reused if passed in, even if they record a failure. */
-const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = compactRevision().catch(() => null) }) => {
+/** Polls the store. `leases`, `kept` and `pages` are reused if passed in, even if they record a failure. */
+const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = compactRevision().catch(() => null), pages }) => {
   const [{ members: list }, alarms, leases, kept] = await Promise.all([
     call("cluster/member/list"),
     call("maintenance/alarm").catch(() => ({})),
@@ -148,7 +157,15 @@ const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAske
     alarms: (alarms.alarms ?? []).map(({ alarm, memberID }) => `${alarm} on ${name(memberID)}`),
     leases,
     kept,
+    pages: pages ?? (await fetchMetrics(members)),
   };
+};
+
+// The metrics name muster's version, and the members that a member is connected to.
+const fetchMetrics = async (members) => {
+  if (!session.members) return new Map([[OWN, members.length > 1 ? await metrics() : ""]]);
+  const answering = members.filter(({ status }) => status);
+  return new Map(await Promise.all(answering.map(async ({ id }) => [id, await metrics({ "muster-member": id })])));
 };
 
 // A member reports only its own status. `muster ui` can query every member; a store's own page only that member.

@@ -1,5 +1,11 @@
 //! The web page: its embedded files (`page/`) and their HTTP responses. The page fetches its data from the server's
-//! JSON gateway (`/v3/…`), so it grants no extra access. The store receives it as a function, [`for_store`].
+//! JSON gateway (`/v3/…`), so it grants no extra access, and has `page/report.rs` judge that data. The store receives it
+//! as a function, [`for_store`].
+
+mod hosts;
+mod options;
+mod report;
+mod routes;
 
 use bytes::Bytes;
 use http::header::{
@@ -7,6 +13,8 @@ use http::header::{
     REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+
+use self::report::ReportError;
 
 /// URL prefix of the page's files. The page expects the gateway at `../v3/`.
 pub(crate) const PATH_PREFIX: &str = "/ui/";
@@ -18,12 +26,16 @@ const POLICY: HeaderValue = HeaderValue::from_static(
      form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
 );
 
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path of the session information, the only file that the server generates.
 pub(crate) const SESSION: &str = "/ui/session.json";
+
+/// The only path that takes a POST.
+const REPORT: &str = "/ui/report";
 
 struct File {
     name: &'static str,
@@ -49,11 +61,13 @@ const FILES: &[File] = &[
     file!("account.js", SCRIPT),
     file!("agents.js", SCRIPT),
     file!("bytes.js", SCRIPT),
+    file!("certificates.js", SCRIPT),
     file!("diff.js", SCRIPT),
     file!("dom.js", SCRIPT),
     file!("draft.js", SCRIPT),
     file!("gateway.js", SCRIPT),
     file!("history.js", SCRIPT),
+    file!("hosts.js", SCRIPT),
     file!("journal.js", SCRIPT),
     file!("key.js", SCRIPT),
     file!("keyboard.js", SCRIPT),
@@ -64,6 +78,9 @@ const FILES: &[File] = &[
     file!("mirror.js", SCRIPT),
     file!("banner.js", SCRIPT),
     file!("registry.js", SCRIPT),
+    file!("overview.js", SCRIPT),
+    file!("report.js", SCRIPT),
+    file!("route.js", SCRIPT),
     file!("routes.js", SCRIPT),
     file!("service.js", SCRIPT),
     file!("services.js", SCRIPT),
@@ -79,14 +96,15 @@ pub(crate) fn matches_path(path: &str) -> bool {
     path.starts_with(PATH_PREFIX) || path == "/ui"
 }
 
-/// Serves the page from a member. The session is empty: the page queries that member, as the user who logs in.
-pub fn for_store(request: &Request<()>) -> Response<Bytes> {
-    serve(request, Bytes::from_static(b"{}"))
+/// Serves the page from a member. The session has no login: the page queries that member, as the user who logs in.
+pub fn for_store(request: &Request<Bytes>) -> Response<Bytes> {
+    let session = concat!(r#"{"version":""#, env!("CARGO_PKG_VERSION"), r#""}"#);
+    serve(request, Bytes::from_static(session.as_bytes()))
 }
 
-/// Serves a file of the page. `session` is a JSON object with the optional fields `members` (every member can be
-/// queried), `user` and `token` (an existing login).
-pub(crate) fn serve<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
+/// Serves a file of the page, or a report. `session` is a JSON object with the optional fields `version` (the member's),
+/// `members` (every member can be queried), `user` and `token` (an existing login).
+pub(crate) fn serve(request: &Request<Bytes>, session: Bytes) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     let headers = response.headers_mut();
     let fixed: [(HeaderName, HeaderValue); 4] = [
@@ -97,6 +115,23 @@ pub(crate) fn serve<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> 
         (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     headers.extend(fixed);
+    if request.method() == Method::POST && request.uri().path() == REPORT {
+        let now = crate::overview::screen::now() / 1_000_000_000;
+        let (status, body) = match report::report(request.body(), now) {
+            Ok(report) => (StatusCode::OK, report),
+            Err(error) => {
+                let status = match error {
+                    ReportError::Malformed(_) => StatusCode::BAD_REQUEST,
+                    ReportError::TooLarge(..) => StatusCode::PAYLOAD_TOO_LARGE,
+                };
+                (status, serde_json::json!({"message": error.to_string()}))
+            }
+        };
+        headers.insert(CONTENT_TYPE, JSON);
+        *response.status_mut() = status;
+        *response.body_mut() = body.to_string().into();
+        return response;
+    }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
@@ -110,7 +145,7 @@ pub(crate) fn serve<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> 
     };
     if path == SESSION {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(CONTENT_TYPE, JSON);
         *response.body_mut() = session;
         return response;
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue, SET_COOKIE};
 use hyper::service::service_fn;
@@ -31,6 +31,9 @@ use crate::page;
 
 /// Pause after a failed accept, so that closing connections can free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// 16 MiB, as on a store's own port.
+const REPORT_BYTES_MAX: usize = 16 << 20;
 
 /// Flags of `muster ui`.
 #[derive(Debug, clap::Args)]
@@ -121,7 +124,12 @@ async fn handle(gate: &Gate, members: &Members, request: Request<Incoming>) -> P
             page::SESSION => members.session().await,
             _ => Bytes::new(),
         };
-        let mut response = page::serve(&request, session);
+        let (head, body) = request.into_parts();
+        let body = match Limited::new(body, REPORT_BYTES_MAX).collect().await {
+            Ok(body) => body.to_bytes(),
+            Err(cause) => return text_response(StatusCode::PAYLOAD_TOO_LARGE, &cause.to_string()),
+        };
+        let mut response = page::serve(&Request::from_parts(head, body), session);
         if let Some(cookie) = cookie {
             response.headers_mut().insert(SET_COOKIE, cookie);
         }

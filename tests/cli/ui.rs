@@ -1,6 +1,8 @@
 //! The web page in a headless Chromium: how it shows real agents, that it updates automatically, that a keyboard and a phone are
 //! enough, which users may write, and that `muster ui` serves it for an etcd to one browser alone.
 
+mod routes;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -17,10 +19,8 @@ use serde_json::Value;
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// The views, and something that only its own one shows.
-const VIEWS: [(&str, &str); 7] = [
-    ("services", "web"),
+const VIEWS: [(&str, &str); 5] = [
     ("service/shop", "image registry.example.com/shop:1.4"),
-    ("routes", "shop.example.com"),
     ("agents", "n1"),
     ("store", "Members"),
     ("keys/", "/config/"),
@@ -30,10 +30,11 @@ const VIEWS: [(&str, &str); 7] = [
 /// An invalid record, as a foreign writer might store it.
 const ODD_RECORD: &str = r#"{"name":"web","instance":"odd","address":167772161,"port":80}"#;
 /// An instance of a shop, which claims a host name.
-const SHOP: &str = r#"{"name":"shop","instance":"n4-1","node":"a-host-with-a-long-name.example.com","address":"10.0.0.4",
+const SHOP: &str = r#"{"version":1,"id":"shop-1","proto":"tcp","priority":10,"updated_at":"",
+"name":"shop","instance":"n4-1","node":"a-host-with-a-long-name.example.com","address":"10.0.0.4",
 "addresses":[{"address":"10.0.0.4","family":"ipv4"},{"address":"fd00::4","family":"ipv6"}],"port":80,"port_name":"web",
 "weight":100,"state":"up","tags":["v2"],"meta":{"region":"eu"},"routes":[{"host":"shop.example.com","path":"/"}],
-"container":{"name":"shop-1","image":"registry.example.com/shop:1.4","started_at":"2026-12-01T00:00:00Z"}}"#;
+"container":{"id":"1","port":80,"name":"shop-1","image":"registry.example.com/shop:1.4","started_at":"2026-12-01T00:00:00Z"}}"#;
 const ODD_STATUS: &str = r#"{"agent":"confd","node":"n0"}"#;
 
 fn run_commands(store: &Store, commands: &[&[&str]]) {
@@ -47,13 +48,39 @@ fn overhang(browser: &Browser) -> Value {
     browser.run("return Math.max(0, document.documentElement.scrollWidth - innerWidth)")
 }
 
+/// Opens each view at each width and in each colour scheme, and saves its picture.
+fn all_sizes_fit(browser: &Browser, views: &[(&str, &str)]) {
+    for (scheme, size) in [
+        ("light", DESKTOP),
+        ("dark", DESKTOP),
+        ("light", PHONE),
+        ("dark", PHONE),
+    ] {
+        browser.prefer(scheme);
+        browser.resize(size);
+        for (view, seen) in views {
+            browser.run(&format!("location.hash = '#/{view}'"));
+            browser.wait("main", seen);
+            assert_eq!(overhang(browser), 0, "{view} {size:?}");
+            // A letter on each line fits into any window.
+            let high = "return [...document.querySelectorAll('main td')].filter(cell => cell.textContent.length > 3 && \
+                        cell.offsetHeight > 2 * cell.offsetWidth).length";
+            assert_eq!(browser.run(high), 0, "{view} {size:?}");
+            let name = view.split('/').next().unwrap_or(view);
+            browser.screenshot(&format!("{name}-{scheme}-{}", size.0));
+        }
+    }
+    browser.resize(DESKTOP);
+}
+
 /// A held route, a route of two Compose projects, and a route that a front end rejects.
 fn route_problems_are_shown(store: &Store, browser: &Browser) {
     let [one, two] = ["one", "two"].map(|project| {
         SHOP.replace("n4-1", project)
-            .replace(r#""name":"shop-1""#, &format!(r#""project":"{project}""#))
+            .replace(r#""image""#, &format!(r#""project":"{project}","image""#))
     });
-    let status = r#"{"agent":"confd","node":"n9","resources":[{"name":"proxy",
+    let status = r#"{"agent":"confd","version":1,"node":"n9","program":"","since":"","confdir":"","revision":1,
+        "resources":[{"name":"proxy","dest":"","state":"current","revision":1,
         "proxy":{"registry":"/services/","left_out":{"shop.example.com/":"too long"}}}]}"#;
     let pairs = [
         (
@@ -68,12 +95,14 @@ fn route_problems_are_shown(store: &Store, browser: &Browser) {
         run_commands(store, &[&["put", key, value]]);
     }
     for text in [
-        "wiki.example.com wiki 0 held",
-        "the Compose projects one, two",
-        "left out by n9/proxy: too long",
+        "failing wiki.example.com wiki none",
+        "n9/proxy leaves out shop.example.com: too long",
     ] {
         browser.wait("main table.routes", text);
     }
+    browser.click("main [data-key='shop.example.com/'] a.row");
+    browser.wait("main .steps", "the Compose projects one, two");
+    browser.wait("main .front-ends", "failing n9/proxy");
     for (key, _) in pairs {
         run_commands(store, &[&["del", key]]);
     }
@@ -127,7 +156,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
         .started();
 
     let browser = Browser::start();
-    browser.open(&format!("{endpoint}/ui/"));
+    browser.open(&format!("{endpoint}/ui/#/services"));
     // Gone as soon as the page is reloaded.
     browser.run("window.mark = 'here'");
     browser.wait("main .services", "web 1 up 10.0.0.9:80 n1");
@@ -173,12 +202,13 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     vanishes(&browser, "shop 1 up");
     browser.click("main .summary [data-name=down]");
     browser.run("location.hash = '#/service/copy'");
-    browser.wait("main ul.routes", "belongs to shop, which claimed it first");
-    browser.run("location.hash = '#/routes'");
     browser.wait(
-        "main table.routes",
-        "shop.example.com shop 1 copy claimed it later",
+        "main ul.routes",
+        "does not count: service shop had it before",
     );
+    browser.run("location.hash = '#/routes'");
+    browser.wait("main table.routes", "warning shop.example.com shop 1 up");
+    browser.wait("main table.routes", "service copy does not count");
     route_problems_are_shown(&store, &browser);
     browser.run("location.hash = '#/services'");
     browser.wait("main .services", "db 1 up 10.0.0.8:5432");
@@ -187,13 +217,17 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     browser.press("/n1");
     browser.wait("main .services", "web");
     vanishes(&browser, "db");
-    browser.press([key::ESCAPE, key::ESCAPE, '2'].iter().collect::<String>());
-    browser.wait("main", "check fails");
-    browser.wait("main", "current");
-    browser.press("3");
+    browser.press([key::ESCAPE, key::ESCAPE, '3'].iter().collect::<String>());
+    browser.wait("main table.hosts", "bad: check fails");
+    browser.press([key::DOWN, key::ENTER].iter().collect::<String>());
+    browser.wait("main .files", "current");
+    browser.press("5");
     browser.wait("main .figures", "Leader default");
-    browser.wait("main .members", "leader 3.");
-    browser.press("4");
+    browser.wait(
+        "main .members",
+        concat!("leader muster ", env!("CARGO_PKG_VERSION")),
+    );
+    browser.press("6");
     browser.wait("main .entries", "/config/ 1 key");
     browser.press([key::DOWN, key::ENTER].iter().collect::<String>());
     browser.wait("main .entries", "app");
@@ -211,21 +245,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     assert_eq!(browser.text("main button[data-do=edit]"), "");
     assert_eq!(browser.run("return window.mark"), "here");
 
-    for (scheme, size) in [("light", DESKTOP), ("dark", DESKTOP), ("light", PHONE)] {
-        browser.prefer(scheme);
-        browser.resize(size);
-        for (view, seen) in VIEWS {
-            browser.run(&format!("location.hash = '#/{view}'"));
-            browser.wait("main", seen);
-            assert_eq!(overhang(&browser), 0, "{view} {size:?}");
-            // A letter on each line fits into any window.
-            let high = "return [...document.querySelectorAll('main td')].filter(cell => cell.textContent.length > 3 && \
-                        cell.offsetHeight > 2 * cell.offsetWidth).length";
-            assert_eq!(browser.run(high), 0, "{view} {size:?}");
-            let name = view.split('/').next().unwrap_or(view);
-            browser.screenshot(&format!("{name}-{scheme}-{}", size.0));
-        }
-    }
+    all_sizes_fit(&browser, &VIEWS);
     assert_eq!(browser.console_errors(), Vec::<String>::new());
 
     // The policy is in force: a picture from elsewhere does not belong to the page.
@@ -417,7 +437,9 @@ fn the_page_shows_that_a_member_has_no_leader() {
     let client = cluster.client(0);
     let _ = client.run(&["put", "/services/db/n2:db:5432", "10.0.0.7:5432"]);
     let browser = Browser::start();
-    browser.open(&format!("http://{}/ui/", cluster.address(0)));
+    browser.open(&format!("http://{}/ui/#/store", cluster.address(0)));
+    browser.wait("main .members .good", "follower");
+    browser.press("2");
     browser.wait("main .services", "10.0.0.7:5432");
     browser.wait("#link", "live");
     cluster.kill(1);
@@ -434,7 +456,7 @@ fn the_page_reloads_its_data_from_a_recreated_store() {
     let old: &[&str] = &["put", "/services/db/n2:db:5432", "10.0.0.7:5432"];
     run_commands(&store, &[old, old]);
     let browser = Browser::start();
-    browser.open(&format!("{}/ui/", store.endpoint()));
+    browser.open(&format!("{}/ui/#/services", store.endpoint()));
     browser.wait("main .services", "db 1 up 10.0.0.7:5432");
     browser.wait("#link", "live · revision 3");
     store.kill();
@@ -482,8 +504,23 @@ fn shown_by_muster_ui(browser: &Browser, store_kind: StoreKind, version: &str) {
     browser.open(&url);
     browser.wait("#account", "root · log out");
     assert_eq!(browser.run("return location.search"), "");
-    browser.press("3");
-    browser.wait("main .members", &format!("default leader {version}"));
+    browser.wait("main", "No container claims a host name");
+    run_commands(
+        &store,
+        &[&["--user", "root:secret", "put", "/services/shop/n4-1", SHOP]],
+    );
+    browser.wait("main table.routes", "shop.example.com shop 1 up");
+    let lock = [
+        "/muster/routes/services/held.test/",
+        r#"{"service":"wiki"}"#,
+    ];
+    run_commands(
+        &store,
+        &[&["--user", "root:secret", "put", lock[0], lock[1]]],
+    );
+    browser.wait("main table.routes", "failing held.test");
+    browser.press("5");
+    browser.wait("main .members", &format!("default leader etcd {version}"));
     browser.run("location.hash = '#/key//config/app'");
     browser.wait("main .value", "one");
     // A restarted etcd accepts no earlier login; a client that has the password logs in again silently.
@@ -509,6 +546,8 @@ fn a_member_that_hangs_is_passed_over() {
     let browser = Browser::start();
     browser.open(&url);
     browser.wait("#link", "live");
+    browser.press("5");
+    browser.wait("main .members", "leader muster");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod commands;
 mod host;
 mod joining;
+mod page;
 mod recovery;
 mod traffic;
 mod voters;

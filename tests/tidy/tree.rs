@@ -19,7 +19,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Everything below the root of the repository that is text.
+    /// Everything below the root of the repository that is text. Pictures are empty, so that links to them resolve.
     pub(crate) fn read() -> Tree {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut files = BTreeMap::new();
@@ -34,6 +34,8 @@ impl Tree {
                 }
                 if kind.is_dir() {
                     folders.push(path);
+                } else if path.extension().is_some_and(|kind| kind == "png") {
+                    files.insert(path.to_str().unwrap().to_owned(), String::new());
                 } else if kind.is_file()
                     && let Ok(text) = std::fs::read_to_string(root.join(&path))
                 {

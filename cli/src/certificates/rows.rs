@@ -38,7 +38,7 @@ pub(crate) struct Facts {
 pub(crate) struct Row {
     pub(crate) name: String,
     /// `acme`, `imported`, `file`, `local` or `none`.
-    source: &'static str,
+    pub(crate) source: &'static str,
     leaf: Option<Leaf>,
     front_ends: BTreeSet<String>,
     pub(crate) is_routed: bool,
@@ -220,22 +220,36 @@ impl Row {
         })
     }
 
-    fn cells(&self, now: i64) -> Vec<Cell> {
-        let end = self.leaf.as_ref().map(|leaf| match leaf.not_after - now {
-            left @ 0.. => format!("{} (in {})", date(leaf.not_after), format_seconds(left)),
-            _ => format!("{} (expired)", date(leaf.not_after)),
-        });
+    /// Its name, and those of its certificate.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let names = self.leaf.iter().flat_map(|leaf| &leaf.names);
+        names.chain([&self.name]).map(String::as_str)
+    }
+
+    /// `None` while it has no certificate.
+    pub(crate) fn issuer(&self) -> Option<&str> {
+        self.leaf.as_ref().map(|leaf| &*leaf.issuer)
+    }
+
+    pub(crate) fn state(&self, now: i64) -> Cell {
         let next = self
             .next_attempt
             .map(|at| format!(" (next attempt in {})", format_seconds(at - now)));
-        let state = match (&self.problem, &self.leaf) {
+        match (&self.problem, &self.leaf) {
             (Some(problem), _) => {
                 Cell::new(&format!("{problem}{}", next.unwrap_or_default()), Tone::Bad)
             }
             (None, None) => Cell::new("being ordered", Tone::Warn),
             (None, Some(_)) if self.is_routed => Cell::new("ok", Tone::Good),
             (None, Some(_)) => "not in use".into(),
-        };
+        }
+    }
+
+    fn cells(&self, now: i64) -> Vec<Cell> {
+        let end = self.leaf.as_ref().map(|leaf| match leaf.not_after - now {
+            left @ 0.. => format!("{} (in {})", date(leaf.not_after), format_seconds(left)),
+            _ => format!("{} (expired)", date(leaf.not_after)),
+        });
         let front_ends = Vec::from_iter(self.front_ends.iter().map(String::as_str)).join(", ");
         let or_dash = |text: &str| Cell::from(if text.is_empty() { "-" } else { text });
         vec![
@@ -244,7 +258,7 @@ impl Row {
             or_dash(self.leaf.as_ref().map_or("", |leaf| &leaf.issuer)),
             or_dash(&end.unwrap_or_default()),
             or_dash(&front_ends),
-            state,
+            self.state(now),
         ]
     }
 }

@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::agent::{CERTIFICATE_FILES_MAX, CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
-use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed};
+use catalog::certificate::{
+    IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed, is_within, names_for,
+};
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Table, Tls};
 use certs::Leaf;
@@ -62,21 +64,9 @@ impl Survey {
     pub(super) async fn read(link: &Link, prefix: &str) -> Result<Self, Failure> {
         let registry = format!("{}/", prefix.trim_end_matches('/'));
         let statuses = list(link, CONFD_PREFIX).await?;
-        let mut survey = Self {
-            front_ends: statuses
-                .iter()
-                .flat_map(|pair| FrontEnd::from_status(&pair.value, &registry))
-                .collect(),
-            facts: stored_facts(&list(link, PREFIX).await?),
-        };
-        let private = Vec::from_iter(
-            survey
-                .authorities()
-                .keys()
-                .filter_map(|pem| Leaf::from_pem(pem)?.permitted_domains())
-                .flatten(),
-        );
-        survey.facts.has_built_in = survey.front_ends.iter().any(|one| one.proxy.http.is_some());
+        let front_ends = statuses.iter();
+        let front_ends = front_ends.flat_map(|pair| FrontEnd::from_status(&pair.value, &registry));
+        let stored = list(link, PREFIX).await?;
         let records = list(link, &registry).await?;
         let records = records
             .iter()
@@ -86,6 +76,23 @@ impl Survey {
             since: *since,
             record,
         }));
+        Ok(Self::new(front_ends.collect(), &stored, &table))
+    }
+
+    /// `stored` has the keys below [`PREFIX`].
+    pub(crate) fn new(front_ends: Vec<FrontEnd>, stored: &[KeyValue], table: &Table<'_>) -> Self {
+        let mut survey = Self {
+            front_ends,
+            facts: stored_facts(stored),
+        };
+        let private = Vec::from_iter(
+            survey
+                .authorities()
+                .keys()
+                .filter_map(|pem| Leaf::from_pem(pem)?.permitted_domains())
+                .flatten(),
+        );
+        survey.facts.has_built_in = survey.front_ends.iter().any(|one| one.proxy.http.is_some());
         for served in table
             .routes
             .iter()
@@ -103,7 +110,56 @@ impl Survey {
                 *service = Some(served.service.to_owned());
             }
         }
-        Ok(survey)
+        survey
+    }
+
+    /// The rows without connecting to a front end: each is taken to serve the best certificate that it has for a host. A
+    /// row of the local CA has the CA's dates. `is_complete` says whether the stored certificates were readable.
+    pub(crate) fn reported_rows(&mut self, is_complete: bool, now: i64) -> Vec<Row> {
+        let facts = &mut self.facts;
+        let proxies = self.front_ends.iter().map(|one| &one.proxy);
+        let proxies = proxies.filter(|proxy| proxy.https.is_some());
+        facts.has_built_in &= is_complete
+            && proxies
+                .clone()
+                .all(|one| one.files.len() < CERTIFICATE_FILES_MAX);
+        let files = BTreeSet::from_iter(proxies.clone().flat_map(|one| &one.files));
+        let files = Vec::from_iter(files.into_iter().filter_map(|pem| Leaf::from_pem(pem)));
+        let mut leaves = Vec::from_iter(files.iter().chain(facts.stored.values()));
+        leaves.sort_by_key(|leaf| (leaf.is_valid_at(now), leaf.may_be_trusted(), leaf.not_after));
+        let mut ranks = BTreeMap::new();
+        for (rank, leaf) in leaves.iter().enumerate() {
+            ranks.extend(leaf.names.iter().map(|name| (name, rank)));
+        }
+        let authority = proxies
+            .clone()
+            .find_map(|one| Leaf::from_pem(one.authority.as_ref()?));
+        let private = authority
+            .as_ref()
+            .and_then(Leaf::permitted_domains)
+            .unwrap_or_default();
+        for host in facts
+            .hosts
+            .keys()
+            .filter(|_| proxies.clone().next().is_some())
+        {
+            let best = names_for(host)
+                .iter()
+                .filter_map(|name| ranks.get(name).copied())
+                .max();
+            let local = || {
+                let is_private = private.iter().any(|domain| is_within(host, domain));
+                let mut leaf = authority.clone().filter(|_| is_private)?;
+                leaf.names = vec![host.clone()];
+                Some(leaf)
+            };
+            if let Some(leaf) = best.map(|rank| leaves[rank].clone()).or_else(local) {
+                facts
+                    .seen
+                    .insert(host.clone(), BTreeMap::from([(String::new(), leaf)]));
+            }
+        }
+        facts.rows(now)
     }
 
     /// The certificates of the local CAs, each with the front ends that announce it.

@@ -19,8 +19,9 @@ impl Style {
     }
 }
 
-/// Selects a cell's colour.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Selects a cell's colour. The worst is the greatest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Tone {
     #[default]
     Plain,

@@ -1,10 +1,10 @@
 use super::*;
 
-/// 120 KiB: a page that loads at once over a slow line, and an image that has better things to hold.
-const BYTES_MAX: usize = 120 * 1024;
+/// 150 KiB: a page that loads at once over a slow line, and an image that has better things to hold.
+const BYTES_MAX: usize = 150 * 1024;
 
 fn get(path: &str) -> Response<Bytes> {
-    let request = Request::get(path).body(()).unwrap();
+    let request = Request::get(path).body(Bytes::new()).unwrap();
     serve(&request, Bytes::from_static(b"{}"))
 }
 
@@ -53,12 +53,14 @@ fn paths_methods_and_etags_are_handled() {
     assert_eq!(get("/ui").headers()[LOCATION], PATH_PREFIX);
     assert_eq!(get("/ui/../Cargo.toml").status(), 404);
     assert_eq!(get("/ui/session.json").body(), "{}");
-    let request = Request::post("/ui/").body(()).unwrap();
+    let request = Request::post("/ui/").body(Bytes::new()).unwrap();
     assert_eq!(serve(&request, Bytes::new()).status(), 405);
+    let request = Request::post(REPORT).body("[".into()).unwrap();
+    assert_eq!(serve(&request, Bytes::new()).status(), 400);
     let tag = get("/ui/page.css").headers()[ETAG].clone();
     let known = |tag| {
         let request = Request::get("/ui/page.css").header(IF_NONE_MATCH, tag);
-        serve(&request.body(()).unwrap(), Bytes::new())
+        serve(&request.body(Bytes::new()).unwrap(), Bytes::new())
     };
     assert_eq!(known(tag).status(), 304);
     assert_eq!(

@@ -16,7 +16,8 @@ use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use store_ctl::web;
 
-use super::{Body, grpc};
+use super::{Body, grpc, text_response};
+use crate::doctor::page;
 
 /// The API paths that the page uses.
 const ALLOWED_PATHS: [&str; 11] = [
@@ -34,6 +35,9 @@ const ALLOWED_PATHS: [&str; 11] = [
 ];
 /// The path that the page writes through.
 const WRITE_PATH: &str = "/v3/kv/txn";
+
+/// The page finds a member's version of muster there.
+const METRICS_PATH: &str = "/metrics";
 
 /// Names the member that a request is for, by its id.
 const MEMBER: HeaderName = HeaderName::from_static("muster-member");
@@ -97,6 +101,9 @@ impl Members {
     ) -> Result<Response<Body>, ForwardError> {
         let (parts, body) = request.into_parts();
         let path = parts.uri.path();
+        if let (METRICS_PATH, Some(id)) = (path, parts.headers.get(MEMBER)) {
+            return self.metrics(id, parts.headers.get(AUTHORIZATION)).await;
+        }
         if parts.method != Method::POST || !ALLOWED_PATHS.contains(&path) {
             return Err((
                 StatusCode::NOT_FOUND,
@@ -117,6 +124,20 @@ impl Members {
         self.try_endpoints(&endpoints, path, &body.to_bytes(), token)
             .await
             .map(|(_, response)| response)
+    }
+
+    async fn metrics(
+        &self,
+        member: &HeaderValue,
+        token: Option<&HeaderValue>,
+    ) -> Result<Response<Body>, ForwardError> {
+        for url in self.member_urls(member, token).await? {
+            let page = Box::pin(page::get(&url, METRICS_PATH, &self.globals));
+            if let Ok(Ok(page)) = tokio::time::timeout(REQUEST_TIMEOUT, page).await {
+                return Ok(text_response(StatusCode::OK, &page.text));
+            }
+        }
+        Err((StatusCode::BAD_GATEWAY, "The member has no metrics.".into()))
     }
 
     fn has_login(&self, token: Option<&HeaderValue>) -> bool {

@@ -19,7 +19,6 @@ mod rule;
 mod settings;
 pub(crate) mod static_config;
 mod tls;
-pub(crate) mod trace;
 mod traefik;
 
 use std::collections::{BTreeMap, BTreeSet};

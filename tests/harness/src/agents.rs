@@ -23,16 +23,22 @@ impl Agent {
     /// A registrator that registers the containers of `engine` in the store at `endpoint`; not started yet.
     #[must_use]
     pub fn registrator(binary: &str, engine: &Engine, endpoint: &str) -> Self {
+        Self::registrator_at(binary, &engine.address(), endpoint, "here")
+    }
+
+    /// Like [`Agent::registrator`], for the engine at an address and a host of this name.
+    #[must_use]
+    pub fn registrator_at(binary: &str, engine: &str, endpoint: &str, node: &str) -> Self {
         let agent = Self::new("registrator", binary);
         agent
             .with(&[
                 "--endpoints",
                 endpoint,
                 "--docker-host",
-                &engine.address(),
+                engine,
                 "--internal",
             ])
-            .with(&["--ttl", &TTL_SECONDS.to_string(), "--node", "here"])
+            .with(&["--ttl", &TTL_SECONDS.to_string(), "--node", node])
     }
 
     /// A registrator of the host `n1` without an engine, which registers the services in a file (and watches that file); not

@@ -37,6 +37,7 @@ pub mod key {
     pub const ENTER: char = '\u{e007}';
     /// Escape.
     pub const ESCAPE: char = '\u{e00c}';
+    pub const TAB: char = '\u{e004}';
 }
 
 /// A browser with one window and no past.

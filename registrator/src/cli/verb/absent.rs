@@ -2,13 +2,13 @@
 //! The registrators' statuses name those that a check withholds. Others are known only to this host's engine.
 
 use catalog::agent::{Agent, Withheld, registrator_key};
+use catalog::route::trace::Trace;
 use catalog::route::{Route, Table};
 use etcd_client::{GetOptions, KvClient};
 
 use super::inspector::Inspector;
 use crate::rules::container::{Container, Run};
 use crate::rules::routes::Claims;
-use crate::rules::routes::trace::Trace;
 use crate::system::clock::wall_nanos;
 
 /// Each costs a request to the engine, and a host may keep thousands.

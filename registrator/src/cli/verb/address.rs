@@ -1,5 +1,5 @@
 //! `muster explain` for an address or a container: asks the engine, the store and every front end, and follows one request along
-//! the whole way (`routes/trace.rs`).
+//! the whole way (`catalog::route::trace`).
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use catalog::agent::{FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
-use catalog::fleet::Host;
+use catalog::fleet::{self, Host};
 use catalog::record::Record;
+use catalog::route::trace::{Trace, request};
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
 use etcd_client::{GetOptions, KvClient};
@@ -25,7 +26,6 @@ use super::{
 use crate::observe::probe;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome};
-use crate::rules::routes::trace::{Trace, request};
 use crate::rules::routes::{Claims, Context};
 use crate::settings::config::{Args, Config};
 use crate::system::clock::wall_nanos;
@@ -218,7 +218,7 @@ async fn trace_route(
         )?,
     };
     hops::trace(trace, hosts, served, &front_ends).await;
-    let front_ends = hops::front_ends(hosts, front_ends);
+    let front_ends = fleet::front_ends(hosts, front_ends);
     let mut statuses = Vec::new();
     for front_end in &front_ends {
         trace.status = None;

@@ -1,18 +1,18 @@
 //! The facts for the steps of `muster explain` in a fleet: its hosts, and whether their hop ports are open.
-//! `routes/trace.rs` judges them.
+//! `catalog::route::trace` judges them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use catalog::agent::FrontEnd;
-use catalog::fleet::{HOSTS_PREFIX, Host, Role};
+use catalog::fleet::{HOSTS_PREFIX, Host};
 use catalog::route::ServedRoute;
+use catalog::route::trace::Trace;
 use etcd_client::{GetOptions, KvClient};
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::observe::probe;
-use crate::rules::routes::trace::Trace;
 
 /// As long as a front end waits for another host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,22 +49,4 @@ pub(super) async fn trace(
     for (host, fault) in join_all(probes).await {
         trace.hop(host, served, proxies, fault);
     }
-}
-
-/// Leaves out the proxies that serve only other hosts, and gives the others the address of their host.
-pub(super) fn front_ends(hosts: &[Host], mut proxies: Vec<FrontEnd>) -> Vec<FrontEnd> {
-    proxies.retain_mut(|front_end| {
-        let node = front_end.name.split('/').next();
-        let Some(host) = hosts.iter().find(|host| Some(&*host.name) == node) else {
-            return true;
-        };
-        let proxy = &mut front_end.proxy;
-        for address in proxy.http.iter_mut().chain(&mut proxy.https) {
-            if address.ip().is_unspecified() {
-                address.set_ip(host.address);
-            }
-        }
-        host.role == Role::Member || !front_end.name.ends_with("/proxy")
-    });
-    proxies
 }

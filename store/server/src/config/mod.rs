@@ -81,8 +81,11 @@ pub enum AutoCompaction {
     Revisions(u64),
 }
 
-/// Answers a request for `/ui` or a path below it.
-pub type Page = fn(&hyper::Request<()>) -> hyper::Response<bytes::Bytes>;
+/// Answers a request for `/ui` or a path below it. Only a POST has a body.
+pub type Page = fn(&hyper::Request<bytes::Bytes>) -> hyper::Response<bytes::Bytes>;
+
+/// 16 MiB: the page posts up to 5,000 records of about 1 KiB, with the agents' statuses and the certificates.
+pub(crate) const PAGE_BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Checked settings of one store process.
 #[derive(Clone, Debug)]

@@ -5,6 +5,7 @@ pub(crate) mod access;
 pub(crate) mod gateway;
 mod health;
 pub(crate) mod metrics;
+mod page;
 mod query;
 pub(crate) mod v2;
 mod vars;
@@ -44,6 +45,7 @@ pub(crate) fn routes() -> Vec<String> {
     let posts = gateway::paths().map(|path| format!("POST /v3/{path}"));
     gets.map(|path| format!("GET {path}"))
         .chain(posts)
+        .chain(["POST /ui/report".to_owned()])
         .collect()
 }
 
@@ -117,7 +119,7 @@ async fn handle(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
         return v2::serve(api, request).await;
     }
     if let Some(page) = api.access.page.filter(|_| is_page(path)) {
-        return page(&request.map(drop)).map(Body::from);
+        return Box::pin(page::serve(&api, page, request)).await;
     }
     let known = PATHS.contains(&path) || health::Probe::from_path(path).is_some();
     if !known {

@@ -1,20 +1,22 @@
-//! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `verb/address.rs` collects
-//! the facts.
+//! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `muster explain` and the
+//! web page collect the facts.
 
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 
-use catalog::agent::{FrontEnd, Withheld};
-use catalog::fleet::Host;
-use catalog::reach::is_direct;
-use catalog::record::{Record, State};
-use catalog::route::{HASH_KINDS, Options, Route, RouteError, ServedRoute, Table, lock};
+use serde::Serialize;
+
+use crate::agent::{FrontEnd, Withheld};
+use crate::fleet::Host;
+use crate::reach::is_direct;
+use crate::record::{Record, State};
+use crate::route::{HASH_KINDS, Options, Route, RouteError, ServedRoute, Table, lock};
 
 /// The ways in which a held route passes on.
 const RELEASE: &str = "create the new container on the same engine, wait for --route-hold, or run";
 
 /// Parses the host and path of an address, typed or copied from a browser.
-pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
+pub fn request(text: &str) -> Result<Route, RouteError> {
     match Route::parse(&format!(
         "http://{}",
         text.split_once("://").map_or(text, |(_, rest)| rest).trim()
@@ -25,45 +27,71 @@ pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    Ok,
+    Note,
+    Failed,
+    /// What to do about the step before.
+    Hint,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Step {
+    pub verdict: Verdict,
+    pub name: String,
+    pub text: String,
+}
+
 /// The steps so far. A method returns `None` if its step failed.
 #[derive(Debug, Default)]
-pub(crate) struct Trace {
-    pub(crate) text: String,
-    pub(crate) has_failed: bool,
+pub struct Trace {
+    /// The steps as lines for a terminal.
+    pub text: String,
+    pub steps: Vec<Step>,
+    pub has_failed: bool,
     /// The status of the last response.
-    pub(crate) status: Option<u16>,
+    pub status: Option<u16>,
 }
 
 impl Trace {
-    fn line(&mut self, verdict: &str, step: &str, text: impl Display) {
+    fn line(&mut self, verdict: Verdict, step: &str, text: impl Display) {
         // Names come from records, which must not control the terminal.
         let text = text.to_string().replace(char::is_control, "?");
+        let word = match verdict {
+            Verdict::Ok => "ok",
+            Verdict::Note => "note",
+            Verdict::Failed => "FAILED",
+            Verdict::Hint => "hint",
+        };
         // Writing to a string does not fail.
-        let _ = writeln!(self.text, "  {verdict:<6} {step:<11} {text}");
+        let _ = writeln!(self.text, "  {word:<6} {step:<11} {text}");
+        let name = step.to_owned();
+        self.steps.push(Step {
+            verdict,
+            name,
+            text,
+        });
     }
 
-    pub(crate) fn pass(&mut self, step: &str, text: impl Display) {
-        self.line("ok", step, text);
+    pub fn pass(&mut self, step: &str, text: impl Display) {
+        self.line(Verdict::Ok, step, text);
     }
 
-    pub(crate) fn note(&mut self, step: &str, text: impl Display) {
-        self.line("note", step, text);
+    pub fn note(&mut self, step: &str, text: impl Display) {
+        self.line(Verdict::Note, step, text);
     }
 
-    pub(crate) fn fail<T>(
-        &mut self,
-        step: &str,
-        text: impl Display,
-        hint: impl Display,
-    ) -> Option<T> {
-        self.line("FAILED", step, text);
-        self.line("hint", "", hint);
+    pub fn fail<T>(&mut self, step: &str, text: impl Display, hint: impl Display) -> Option<T> {
+        self.line(Verdict::Failed, step, text);
+        self.line(Verdict::Hint, "", hint);
         self.has_failed = true;
         None
     }
 
     /// Reports a container that claims the address and has no record. While others serve the address, it is only a note.
-    pub(crate) fn absent(&mut self, text: impl Display, hint: impl Display, is_served: bool) {
+    pub fn absent(&mut self, text: impl Display, hint: impl Display, is_served: bool) {
         match is_served {
             true => self.note("container", text),
             false => self.fail("container", text, hint).unwrap_or(()),
@@ -71,7 +99,7 @@ impl Trace {
     }
 
     /// Reports a container that the registrator on `node` keeps out of the registry.
-    pub(crate) fn withheld(&mut self, node: &str, one: &Withheld, is_served: bool) {
+    pub fn withheld(&mut self, node: &str, one: &Withheld, is_served: bool) {
         let name = &one.container;
         let hint = match one.state {
             State::Starting => format!(
@@ -87,7 +115,7 @@ impl Trace {
 
     /// Finds the route that matches a request, restricted to `service` if given. `locks` is the key prefix of the route
     /// locks.
-    pub(crate) fn route<'a>(
+    pub fn route<'a>(
         &mut self,
         table: &'a Table<'a>,
         requested: &Route,
@@ -133,11 +161,10 @@ impl Trace {
         }
         self.pass(
             "record",
-            format!(
-                "{} instance(s) claim {}",
-                served.instances.len(),
-                served.route
-            ),
+            match served.instances.len() {
+                1 => format!("1 instance claims {}", served.route),
+                count => format!("{count} instances claim {}", served.route),
+            },
         );
         self.pass("owner", format!("service {}", served.service));
         for one in refused {
@@ -235,7 +262,7 @@ impl Trace {
     }
 
     /// Finds the login service of a route among all `records`.
-    pub(crate) fn login(
+    pub fn login(
         &mut self,
         served: &ServedRoute<'_>,
         table: &Table<'_>,
@@ -288,7 +315,7 @@ impl Trace {
     }
 
     /// Whether a front end can enforce the protection of a route.
-    pub(crate) fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+    pub fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
         let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
         if asks
             && front_end
@@ -307,7 +334,7 @@ impl Trace {
     }
 
     /// Compares the status of a request without credentials with the one that the options demand.
-    pub(crate) fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
+    pub fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
         self.status = Some(status);
         let asks_login = options.forward_auth.is_some();
         match status {
@@ -356,7 +383,7 @@ impl Trace {
     }
 
     /// Whether a front end runs on a current configuration that contains the route.
-    pub(crate) fn configuration(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+    pub fn configuration(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
         let FrontEnd { name, dest, .. } = front_end;
         if let Some(reason) = front_end.proxy.left_out.get(&lock::name(route)) {
             let hint = "the proxy rejects this route and serves the others; correct its labels or the template";
@@ -380,7 +407,7 @@ impl Trace {
 
     /// Whether other hosts' front ends reach the instances on a host of the fleet. `fault` says why its hop port took no
     /// connection.
-    pub(crate) fn hop(
+    pub fn hop(
         &mut self,
         host: &Host,
         served: &ServedRoute<'_>,
@@ -429,7 +456,7 @@ impl Trace {
     }
 
     /// Names the part of the way that fails, if front ends of a fleet answered with a gateway error.
-    pub(crate) fn failing_hop(
+    pub fn failing_hop(
         &mut self,
         hosts: &[Host],
         served: &ServedRoute<'_>,
@@ -465,7 +492,7 @@ impl Trace {
     }
 
     /// Reports the instances that a front end leaves out because their addresses are local to its own host.
-    pub(crate) fn reach(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
+    pub fn reach(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
         let reason = |one: &&Record| {
             one.container.as_ref()?.engine.as_ref()?;
             let contains = |network: &&String| {
@@ -523,7 +550,7 @@ fn idle_hint(record: &Record) -> String {
 
 #[cfg(test)]
 mod tests {
-    use catalog::agent::Failure;
+    use crate::agent::Failure;
 
     use super::*;
 

@@ -1,0 +1,113 @@
+// The views of the registry: routes, services and certificates. They share their data and the journal of changes.
+
+import { fromPath, shown } from "./bytes.js";
+import * as certificates from "./certificates.js";
+import { h, show } from "./dom.js";
+import { Journal } from "./journal.js";
+import { REGISTRY, instanceOf, toList, withheldOf } from "./registry.js";
+import { FLEET, Report } from "./report.js";
+import * as route from "./route.js";
+import * as routes from "./routes.js";
+import * as service from "./service.js";
+import { Services } from "./services.js";
+
+// 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
+const INSTANCES_MAX = 5_000;
+// 1,000 revisions: a megabyte at most, and on a quiet host a day.
+const HISTORY = 1_000;
+
+const LISTS = { route: "routes", service: "services" };
+
+export class Overview {
+  static hint = "Search routes, services, hosts…";
+
+  constructor({ root, section, path, linked, changed }) {
+    const prefix = folderOf(section, path) || REGISTRY;
+    Object.assign(this, { root, prefix, opened: new Date(), journal: new Journal(prefix), services: new Services(prefix) });
+    this.content = root.appendChild(h("section"));
+    this.aside = root.appendChild(h("aside", { "aria-label": "Changes" }));
+    this.report = new Report({
+      prefix,
+      registry: prefix,
+      others: ["/muster/status/", certificates.PREFIX, "/muster/routes/", ...FLEET],
+      keysMax: INSTANCES_MAX,
+      history: HISTORY,
+      linked,
+      changed,
+      onEvent: (event, before) => this.journal.note(event, before, this.timeOf(event.pair)),
+      replaced: () => (this.journal = new Journal(prefix)),
+    });
+    this.link = this.report.link;
+    this.go(section, path);
+  }
+
+  /** Whether the URL is about this view's prefix. */
+  accepts(section, path) {
+    return (folderOf(section, path) || REGISTRY) === this.prefix;
+  }
+
+  /** Navigates to a list or one of its entries. The way back to the list restores the position and the focus. */
+  go(section, path) {
+    if (section in LISTS && LISTS[section] === this.section) this.back = { scroll: scrollY, href: location.hash };
+    this.restored = (LISTS[this.section] === section && this.back) || { scroll: 0 };
+    this.section = section;
+    this.name = section in LISTS ? nameOf(section, path) : null;
+    this.report.describe(section === "route" ? this.name : null);
+    this.aside.hidden = section === "certificates";
+    this.root.className = this.aside.hidden ? section : `${section} with-aside`;
+    this.content.replaceChildren();
+    return false;
+  }
+
+  leave() {
+    if (this.name !== null) location.hash = toList(LISTS[this.section], this.prefix);
+  }
+
+  do(action, name) {
+    this.services.do(action, name);
+  }
+
+  /** Estimates an event's time: now for a live event, an upper bound (`isLatest`) for a replayed one. */
+  timeOf({ revision }) {
+    const { listed, missed } = this.report;
+    return { at: revision <= listed ? this.opened : new Date(), isLatest: revision <= Math.max(listed, missed) };
+  }
+
+  draw(query) {
+    const { report, section, name } = this;
+    if (!report.listed) return;
+    show(this.content, report.drawLimits(), this.drawSection(query));
+    const only = section === "route" ? (report.result?.route?.service ?? "") : name;
+    show(this.aside, h("h2", "Changes"), this.journal.draw(query, only));
+    if (!this.restored) return;
+    scrollTo(0, this.restored.scroll);
+    const row = [...this.content.querySelectorAll("a.row")].find((link) => link.hash === this.restored.href);
+    row?.focus({ preventScroll: true });
+    this.restored = null;
+  }
+
+  drawSection(query) {
+    const { report, section, name, prefix } = this;
+    const { result } = report;
+    if (section === "routes") return result && routes.draw(result.routes, prefix, query);
+    if (section === "route") return result?.asked === name && route.draw(name, result.route, prefix, query);
+    if (section === "certificates") return result && [certificates.draw(result.certificates, query), report.drawDenied(certificates.PREFIX)];
+    // A pair is replaced when it changes, so each is parsed once.
+    const registered = [...report.pairs.values()].map((pair) => (pair.instance ??= instanceOf(prefix, pair)));
+    const all = [...registered.filter(Boolean), ...(result?.withheld ?? []).map(withheldOf)];
+    const names = service.namesOf(result, prefix);
+    if (section === "services") return this.services.draw(all, names, query);
+    return service.draw(name, all.filter((one) => one.service === name), names, prefix, query);
+  }
+}
+
+/** Extracts the prefix from the URL: empty for `#/service/web`, `/other/` for `#/service//other//web`. */
+const folderOf = (section, path) => {
+  const bytes = fromPath(path);
+  return section in LISTS ? bytes.slice(0, bytes.lastIndexOf("//") + 1) : bytes;
+};
+
+const nameOf = (section, path) => {
+  const folder = folderOf(section, path);
+  return shown(fromPath(path).slice(folder ? folder.length + 1 : 0));
+};

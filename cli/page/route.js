@@ -1,0 +1,102 @@
+// The view of one route: the steps of `muster explain`, its instances, front ends, certificate and options.
+
+import { validity } from "./certificates.js";
+import { columns, h } from "./dom.js";
+import { holds, plural } from "./format.js";
+import { toEntry, toHost, toList } from "./registry.js";
+import { site, sourceText } from "./routes.js";
+import { problemRow, rank, state, verdict } from "./state.js";
+
+// 100 instances, those that are not up first; the search finds the rest.
+const INSTANCES_MAX = 100;
+// The step "instances" names them all.
+const STEP_CHARS_MAX = 600;
+
+const TONES = { ok: "good", note: "plain", failed: "bad" };
+
+/** `route` is null if nothing claims `name`. */
+export const draw = (name, route, prefix, query) => [
+  h("nav.crumbs", { "aria-label": "Routes" }, h("a", { href: toList("routes", prefix) }, "all routes")),
+  h("h2.title", route?.text ?? name),
+  route ? parts(route, prefix, query) : h("p.empty", "No container claims this route."),
+];
+
+const parts = (route, prefix, query) => [
+  h(
+    "p.summary",
+    verdict(route),
+    h("span", "service ", h("a.row", { href: toEntry("service", prefix, route.service) }, route.service)),
+    site(route, route.url),
+  ),
+  h("h3", "Steps"),
+  h("ol.steps", route.steps.map(step)),
+  route.command && h("p.muted", "To send a request through each front end, run ", h("code", route.command)),
+  h("h3", "Instances"),
+  instances(route, query),
+  h("h3", "Front ends"),
+  route.front_ends.length === 0
+    ? h("p.muted", "None is known.")
+    : h("table.list.front-ends", columns("State", "Front end", "HTTP", "HTTPS"), route.front_ends.map(frontEnd)),
+  h("h3", "Certificate"),
+  route.certificate ? certificate(route.certificate) : h("p.muted", "None is known."),
+  h("h3", "Options"),
+  pairs("options", route.options),
+];
+
+const step = ({ verdict, name, text }) =>
+  h(
+    `li.is-${verdict}`,
+    verdict === "hint" ? h("span") : h(`span.state.${TONES[verdict]}`, verdict),
+    h("b", name || verdict),
+    // Odd parts were in back quotes.
+    h("span", clipped(text).split("`").map((part, at) => (at % 2 ? h("code", part) : part))),
+  );
+
+const clipped = (text) => (text.length > STEP_CHARS_MAX ? `${text.slice(0, STEP_CHARS_MAX)}…` : text);
+
+const instances = (route, query) => {
+  const found = route.instances.filter((one) => holds(Object.values(one).join("\n"), query));
+  found.sort((a, b) => rank(a) - rank(b) || a.container.localeCompare(b.container, "en", { numeric: true }));
+  const row = (one) =>
+    h(
+      "tbody",
+      h(
+        "tr",
+        h("td.status", state(one.state)),
+        h("th", { scope: "row" }, one.container, one.service !== route.service && h("small", ` of ${one.service}`)),
+        h("td.mono", one.address),
+        h("td", h("a.row.quiet", { href: toHost(one.node) }, one.node)),
+      ),
+      problemRow({ problem: one.reason, tone: one.state === "down" ? "bad" : "warn" }, 3),
+    );
+  if (found.length === 0) return h("p.muted", query ? `No results for “${query}”.` : "None.");
+  return [
+    h("table.list.instances-of", columns("State", "Container", "Address", "Host"), found.slice(0, INSTANCES_MAX).map(row)),
+    found.length > INSTANCES_MAX && h("p.muted", `${plural(found.length - INSTANCES_MAX, "more instance")}: search for them.`),
+  ];
+};
+
+const frontEnd = (one) =>
+  h(
+    "tbody",
+    h(
+      "tr",
+      h("td.status", verdict(one)),
+      h("th", { scope: "row" }, h("a.row.quiet", { href: toHost(one.node) }, one.name)),
+      h("td.mono", one.http),
+      h("td.mono", one.https),
+    ),
+    problemRow(one, 3),
+  );
+
+const certificate = (one) =>
+  pairs("certificate", [
+    ["State", one.problem ? h("span.bad", one.problem) : verdict(one)],
+    ["Names", one.names.join(", ")],
+    ["Source", sourceText(one.source)],
+    ["Issuer", one.issuer],
+    ["Valid", validity(one)],
+  ]);
+
+const pairs = (kind, all) =>
+  h(`dl.pairs.${kind}`, all.filter(([, value]) => value).map(([name, value]) => [h("dt", name), h("dd", value)]));

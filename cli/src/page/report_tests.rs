@@ -1,0 +1,228 @@
+use certs::SealingKey;
+
+use super::*;
+
+const NOW: i64 = 1_800_000_000;
+const ANN: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
+
+type Pair = (String, Value);
+
+fn record(service: &str, number: u8, state: &str, route: &Value) -> Pair {
+    let value = json!({"version": 1, "id": format!("{service}-{number}"), "instance": format!("i{number}"), "name": service,
+        "node": "n1", "address": format!("10.0.0.{number}"), "addresses": [{"address": "10.0.0.1", "family": "ipv4"}], "port": 80,
+        "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "state": state, "tags": [], "meta": {},
+        "routes": [route], "updated_at": "t"});
+    (format!("/services/{service}/i{number}"), value)
+}
+
+fn route(host: &str) -> Value {
+    json!({"host": host, "path": "/"})
+}
+
+fn front_end(mut proxy: Value) -> Pair {
+    proxy["registry"] = "/services/".into();
+    let value = json!({"agent": "confd", "version": 1, "node": "n1", "program": "", "since": "", "confdir": "", "revision": 1,
+        "resources": [{"name": "proxy", "dest": "nginx.conf", "state": "current", "revision": 1, "proxy": proxy}]});
+    ("/muster/status/confd/n1/etc".to_owned(), value)
+}
+
+/// Service, number, state and host of each instance.
+fn withheld(all: &[(&str, u8, &str, &str)]) -> Pair {
+    let all = all.iter().map(|(service, number, state, host)| {
+        json!({"container": format!("{service}-{number}"), "service": service, "address": format!("10.0.0.{number}:80"),
+            "state": state, "reason": "its check says no", "routes": [route(host)]})
+    });
+    let value = json!({"agent": "registrator", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
+        "containers": 1, "services": 1, "instances": 1, "pending": 0, "withheld": Vec::from_iter(all)});
+    ("/muster/status/registrator/n1".to_owned(), value)
+}
+
+fn ask(pairs: &[Pair], route: &str, denied: &[&str]) -> Result<Value, ReportError> {
+    let keys = pairs.iter().zip(1..);
+    let keys = Vec::from_iter(keys.map(|((key, value), at)| json!([key, value.to_string(), at])));
+    let question =
+        json!({"registry": "/services/", "keys": keys, "route": route, "denied": denied});
+    report(question.to_string().as_bytes(), NOW)
+}
+
+/// The given fields of each object, as lines.
+fn lines(list: &Value, fields: &[&str]) -> Vec<String> {
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
+    };
+    let line = |one: &Value| Vec::from_iter(fields.iter().map(|name| text(&one[name]))).join(" ");
+    list.as_array().unwrap().iter().map(line).collect()
+}
+
+#[test]
+fn routes_are_listed_worst_first_with_their_cause() {
+    let pairs = [
+        record("fine", 1, "up", &route("a.test")),
+        record("half", 2, "up", &route("b.test")),
+        record("first", 3, "up", &route("c.test")),
+        record("second", 4, "up", &route("c.test")),
+        record("long", 5, "up", &route("z.test")),
+        (
+            "/muster/routes/services/h.test/".to_owned(),
+            json!({"service": "gone"}),
+        ),
+        (
+            "/muster/routes/services/s.test/".to_owned(),
+            json!({"service": "sick"}),
+        ),
+        front_end(json!({"left_out": {"z.test/": "too long"}})),
+        withheld(&[
+            // It has a record by now.
+            ("fine", 1, "starting", "a.test"),
+            ("half", 6, "down", "b.test"),
+            ("new", 7, "starting", "n.test"),
+            ("sick", 8, "down", "s.test"),
+        ]),
+    ];
+    let report = ask(&pairs, "", &[]).unwrap();
+    assert_eq!(
+        lines(
+            &report["routes"],
+            &["state", "text", "service", "up", "total"]
+        ),
+        [
+            "failing h.test gone 0 0",
+            "failing s.test sick 0 1",
+            "failing z.test long 1 1",
+            "warning b.test half 1 2",
+            "warning c.test first 1 1",
+            "starting n.test new 0 1",
+            "ok a.test fine 1 1",
+        ]
+    );
+    let causes = [
+        "has no instance",
+        "says no",
+        "too long",
+        "says no",
+        "had it before",
+        "says no",
+        "null",
+    ];
+    for (problem, cause) in lines(&report["routes"], &["problem"]).iter().zip(causes) {
+        assert!(problem.contains(cause), "{problem}");
+    }
+    assert_eq!(
+        lines(&report["withheld"], &["container"]),
+        ["half-6", "new-7", "sick-8"]
+    );
+}
+
+#[test]
+fn a_route_is_described_without_its_secrets() {
+    let mut guarded = route("a.test");
+    guarded["options"] =
+        json!({"auth": {"users": {"ann": ANN}}, "request_headers": {"x-token": "secret"}});
+    let pairs = [
+        record("web", 1, "up", &guarded),
+        front_end(json!({"http": "0.0.0.0:8080"})),
+    ];
+    let report = ask(&pairs, "a.test", &[]).unwrap();
+    let found = &report["route"];
+    assert_eq!(found["url"], "http://a.test:8080/");
+    assert_eq!(
+        lines(&found["front_ends"], &["name", "problem"]),
+        ["n1/proxy null"]
+    );
+    assert!(
+        found["options"]
+            .as_array()
+            .unwrap()
+            .contains(&json!(["Password", "ann"])),
+        "{found}"
+    );
+    let text = report.to_string();
+    assert!(!text.contains(ANN) && !text.contains("secret"), "{text}");
+    assert_eq!(ask(&pairs, "b.test", &[]).unwrap()["route"], Value::Null);
+}
+
+#[test]
+fn a_route_lacks_a_certificate_only_if_all_sources_are_known() {
+    let required = |host: &str| json!({"host": host, "path": "/", "options": {"tls": "required"}});
+    let folder = tempfile::tempdir().unwrap();
+    let key = SealingKey::read_or_create(&folder.path().join("key")).unwrap();
+    let authority = certs::authority::certificate(&key, &[]).unwrap();
+    let pairs = [
+        record("private", 1, "up", &required("a.test")),
+        record("public", 2, "up", &required("example.com")),
+        front_end(json!({"http": "0.0.0.0:80", "https": "0.0.0.0:443", "authority": authority})),
+    ];
+    let routes = |denied| {
+        lines(
+            &ask(&pairs, "", denied).unwrap()["routes"],
+            &["state", "url", "https"],
+        )
+    };
+    assert_eq!(
+        routes(&[]),
+        [
+            "failing http://example.com/ none",
+            "ok https://a.test/ local"
+        ]
+    );
+    assert_eq!(
+        routes(&[certificate::PREFIX]),
+        ["ok https://a.test/ local", "ok http://example.com/ null"]
+    );
+}
+
+#[test]
+fn a_workers_proxy_is_a_hop_and_no_front_end() {
+    let host = json!({"version": 1, "id": "1", "name": "n1", "role": "worker", "address": "10.1.0.1", "port": 4380,
+        "hop_port": 4381, "certificate": "", "joined_at": ""});
+    let pairs = [
+        record("web", 1, "up", &route("a.test")),
+        front_end(json!({})),
+        ("/muster/fleet/hosts/n1".to_owned(), host),
+        (
+            "/muster/fleet/status/n1".to_owned(),
+            json!({"silent_since": "2020-01-01T00:00:00.000Z"}),
+        ),
+    ];
+    for (count, verdict, state) in [(3, "ok hop", "joining"), (4, "failed hop", "silent")] {
+        let report = ask(&pairs[..count], "a.test/", &[]).unwrap();
+        let steps = lines(&report["route"]["steps"], &["verdict", "name"]);
+        assert!(steps.iter().any(|step| step == verdict), "{steps:?}");
+        assert_eq!(report["route"]["front_ends"], json!([]));
+        assert_eq!(lines(&report["hosts"], &["state"]), [state]);
+    }
+}
+
+#[test]
+fn services_have_dns_names_while_a_dns_server_runs() {
+    let dns = json!({"agent": "dns", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
+        "domains": ["muster.internal"], "services": 1});
+    let pairs = [
+        record("Shop_API", 1, "up", &route("a.test")),
+        record("a_b", 2, "up", &route("b.test")),
+        record("a-b", 3, "up", &route("c.test")),
+        ("/muster/status/dns/n1/53".to_owned(), dns),
+    ];
+    let expected =
+        json!({"Shop_API": ["shop-api.muster.internal"], "a-b": ["a-b.muster.internal"]});
+    assert_eq!(ask(&pairs, "", &[]).unwrap()["dns"], expected);
+    assert_eq!(ask(&pairs[..3], "", &[]).unwrap()["dns"], json!({}));
+}
+
+#[test]
+fn an_invalid_route_gets_no_link_and_too_many_get_no_report() {
+    let odd = record("odd", 1, "up", &route("evil.test@a.test"));
+    let report = ask(&[odd], "", &[]).unwrap();
+    assert_eq!(
+        lines(&report["routes"], &["state", "url"]),
+        ["failing null"]
+    );
+    let mut many = record("many", 1, "up", &route("a.test"));
+    many.1["routes"] = vec![route("a.test"); CLAIMS_MAX + 1].into();
+    assert!(matches!(
+        ask(&[many], "", &[]),
+        Err(ReportError::TooLarge(..))
+    ));
+}
