@@ -1,6 +1,8 @@
 //! Requests between hosts that have joined with an invitation. `routes/hop.rs` has the details of the hop.
 
 use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use end_to_end::{http, port, wait};
 use serde_json::json;
@@ -13,6 +15,15 @@ fn with_proxy(name: &str, proxy: &str) -> (Host, SocketAddr) {
     let listen = format!("--proxy-listen={plain}");
     let flags = ["--without=registrator", "--proxy", proxy, &listen];
     (Host::new(name).with(&flags), plain)
+}
+
+/// Writes the record of a service on a host's loopback, with the route `localhost/NAME`.
+fn register(member: &Host, name: &str, node: &str, port: u16) {
+    let record = json!({"version": 1, "id": name, "instance": name, "name": name, "node": node, "address": "127.0.0.1",
+        "addresses": [{"address": "127.0.0.1", "family": "ipv4"}], "port": port, "proto": "tcp", "port_name": "80",
+        "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
+        "routes": [{"host": "localhost", "path": format!("/{name}"), "strip": true}]});
+    member.put(&format!("/services/{name}/{name}"), &record.to_string());
 }
 
 #[test]
@@ -34,12 +45,7 @@ fn each_member_serves_every_hosts_instances_and_a_worker_only_its_hop_port() {
     let port = hosts[0].0.endpoint.rsplit(':').next().expect("a port");
     let port: u16 = port.parse().expect("a number");
     for (Host { name, .. }, _) in &hosts {
-        let record = json!({"version": 1, "id": name, "instance": name, "name": name, "node": name, "address": "127.0.0.1",
-            "addresses": [{"address": "127.0.0.1", "family": "ipv4"}], "port": port, "proto": "tcp", "port_name": "80",
-            "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
-            "routes": [{"host": "localhost", "path": format!("/{name}"), "strip": true}]});
-        let key = format!("/services/{name}/{name}");
-        hosts[0].0.put(&key, &record.to_string());
+        register(&hosts[0].0, name, name, port);
     }
     for (front, plain) in &hosts[..2] {
         for (Host { name, .. }, _) in &hosts {
@@ -59,5 +65,65 @@ fn each_member_serves_every_hosts_instances_and_a_worker_only_its_hop_port() {
     }
     for (host, _) in hosts.iter_mut().rev() {
         host.stop();
+    }
+}
+
+/// A POST is never repeated, so it must not meet a connection that a reload closes.
+fn posts_survive_reloads(near: &str, far: &str) {
+    let ((mut h1, front), (mut h2, _)) = (with_proxy("h1", near), with_proxy("h2", far));
+    h1.start();
+    h2.join(&h1.invite(&[]));
+    let port = h1
+        .endpoint
+        .rsplit(':')
+        .next()
+        .and_then(|port| port.parse().ok())
+        .expect("a port");
+    let send = |method: &str, name: &str| {
+        let text = format!(
+            "{method} /{name}/version HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx"
+        );
+        http::request(front, &text).map(|response| response.status)
+    };
+    let add = |name: &str| {
+        register(&h1, name, "h2", port);
+        wait::until(name, wait::LONG, || {
+            send("GET", name)
+                .and_then(|status| (status == 200).then_some(()).ok_or(status.to_string()))
+        });
+    };
+    add("steady");
+    let (expected, is_done) = (send("POST", "steady"), AtomicBool::new(false));
+    assert!(matches!(expected, Ok(200..500)), "{expected:?}");
+    let failures = |method| {
+        let results = std::iter::repeat_with(|| send(method, "steady"))
+            .take_while(|_| !is_done.load(Relaxed));
+        Vec::from_iter(results.filter(|result| *result != expected && *result != Ok(200)))
+    };
+    std::thread::scope(|scope| {
+        let clients =
+            ["POST", "POST", "POST", "GET"].map(|method| scope.spawn(move || failures(method)));
+        let added = scope
+            .spawn(|| (0..12).for_each(|number| add(&format!("new{number}"))))
+            .join();
+        is_done.store(true, Relaxed);
+        added.expect("all routes");
+        for client in clients {
+            assert_eq!(client.join().expect("no panic"), [], "{near} to {far}");
+        }
+    });
+    h2.stop();
+    h1.stop();
+}
+
+#[test]
+fn no_post_between_hosts_is_lost_at_a_reload() {
+    let _busy = end_to_end::processor::busy();
+    for (near, far) in [
+        ("nginx", "nginx"),
+        ("haproxy", "nginx"),
+        ("nginx", "haproxy"),
+    ] {
+        posts_survive_reloads(near, far);
     }
 }
