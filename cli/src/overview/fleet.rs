@@ -79,20 +79,12 @@ pub(crate) async fn read(connection: &Connection, globals: &Globals) -> Result<F
 
 /// Probes all ports of all hosts at once.
 pub(crate) async fn probe(fleet: &mut Fleet) {
-    // Without a front end, no proxy opens its port.
-    let has_front_end = fleet.rows.iter().any(|row| row.host.is_front_end());
-    join_all(
-        fleet
-            .rows
-            .iter_mut()
-            .map(|row| probe_host(row, has_front_end)),
-    )
-    .await;
+    join_all(fleet.rows.iter_mut().map(probe_host)).await;
 }
 
-async fn probe_host(row: &mut Row, has_front_end: bool) {
+async fn probe_host(row: &mut Row) {
     let address = row.host.address;
-    let ports = std::iter::once(row.host.port).chain(row.host.hop_port.filter(|_| has_front_end));
+    let ports = std::iter::once(row.host.port).chain(row.host.hop_port);
     let probe = |port| async move { (port, Port::probe(SocketAddr::new(address, port)).await) };
     row.ports = join_all(ports.map(probe)).await;
 }
