@@ -34,35 +34,45 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     }
     // Before validation, which creates the proxy's folder.
     let mut signals = Shutdown::listen()?;
+    loop {
+        if let Some(status) = Box::pin(run_parts(args, &mut signals)).await? {
+            return Ok(status);
+        }
+    }
+}
+
+/// Returns `None` if the parts should start again.
+async fn run_parts(args: &Args, signals: &mut Shutdown) -> Result<Option<ExitCode>, Failure> {
     let started_at = Instant::now();
     let settings = tokio::select! {
         // Cancel-safe: the next start finishes an interrupted join.
         settings = Box::pin(validate_and_join(args)) => settings?,
-        () = signals.requested() => return Ok(ExitCode::SUCCESS),
+        () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
     };
-    let started = tokio::select! {
+    let mut parts = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
-        started = Parts::start(&settings) => started.map(Some),
-        () = signals.requested() => Ok(None),
+        started = Parts::start(&settings) => started?,
+        () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
     };
-    let Ok(Some(mut parts)) = started else {
-        return started.map(|_| ExitCode::SUCCESS);
+    let outdated = parts.outdated(&settings);
+    let restarts = tokio::select! {
+        // All arms are safe to cancel: they only wait and print.
+        restarts = outdated => restarts,
+        () = show(&mut parts, started_at) => false,
+        () = signals.requested() => false,
     };
-    let removed = parts.removed();
-    tokio::select! {
-        () = removed => {}
-        // Safe to cancel: it only waits and prints.
-        () = show(&mut parts, started_at) => {}
-        () = signals.requested() => {}
-    }
-    print_line("stopping (once more to force)");
+    print_line(if restarts {
+        "starting again with the new address"
+    } else {
+        "stopping (once more to force)"
+    });
     tokio::select! {
         stopped = parts.stop() => {
             print_line("stopped");
-            stopped.map(|()| ExitCode::SUCCESS)
+            stopped.map(|()| (!restarts).then_some(ExitCode::SUCCESS))
         }
         // Cancelling the stop cuts clients and commands short; that is what a second signal asks for.
-        () = signals.requested() => Ok(ExitCode::from(FORCED)),
+        () = signals.requested() => Ok(Some(ExitCode::from(FORCED))),
     }
 }
 

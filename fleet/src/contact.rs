@@ -26,6 +26,9 @@ pub(crate) async fn run(node: Arc<Node>) {
         let has_moved = follow_address(&node);
         let ordered = node.order.borrow().as_ref().map(|(_, at)| *at);
         let is_silent = ordered.unwrap_or(started).elapsed() >= ORDER_AGE_MAX;
+        if has_moved {
+            node.has_moved.cancel();
+        }
         let mut problem = None;
         if is_silent || has_moved || ordered.is_none() {
             let answers = ping_members(&node).await;

@@ -83,6 +83,8 @@ pub(crate) struct Node {
     pub(crate) problem: Mutex<Option<Problem>>,
     /// Cancelled when the host learns that it has been removed.
     pub(crate) removed: CancellationToken,
+    /// Cancelled when the host has replaced its address.
+    pub(crate) has_moved: CancellationToken,
 }
 
 impl Node {
@@ -104,6 +106,7 @@ impl Node {
             wake_leader: Notify::new(),
             problem: Mutex::default(),
             removed,
+            has_moved: CancellationToken::new(),
         }
     }
 

@@ -161,6 +161,12 @@ impl Fleet {
         self.service.removed.clone().cancelled_owned()
     }
 
+    /// Completes when a host that was in a fleet at its start has replaced its address.
+    pub fn moved(&self) -> impl Future<Output = ()> + use<> {
+        let token = self.service.node.get().map(|node| node.has_moved.clone());
+        token.unwrap_or_default().cancelled_owned()
+    }
+
     /// A leader hands over first. A removed host gives up the fleet's data, and fails with the status of a removed member.
     pub async fn stop(self) -> Result<(), Failure> {
         let service = &self.service;

@@ -53,6 +53,8 @@ pub(crate) struct Membership {
     pub(crate) config: fleet::Config,
     /// `None` outside a fleet, and before the join.
     pub(crate) state: Option<State>,
+    /// The registrator's address comes from the state, so the parts must start again when it changes.
+    pub(crate) gives_address: bool,
 }
 
 impl Membership {
@@ -97,7 +99,11 @@ impl Membership {
                 .collect(),
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
-        let membership = Self { config, state };
+        let membership = Self {
+            config,
+            state,
+            gives_address: false,
+        };
         if membership.is_worker() && args.acme.options()?.is_some() {
             return Err(Failure::usage("--acme: a worker has no certificates")
                 .hint("use --acme on the members"));
@@ -116,12 +122,13 @@ impl Membership {
 
     /// Gives the agents the host's name in the fleet. On a worker or without a proxy, its published ports get its
     /// address there.
-    pub(crate) fn apply(&self, args: &mut Args) {
+    pub(crate) fn apply(&mut self, args: &mut Args) {
         let Some(state) = &self.state else {
             return;
         };
         args.node = Some(state.name.clone());
         if args.ip.is_none() && (self.is_worker() || (args.proxy.is_none() && !args.internal)) {
+            self.gives_address = true;
             args.internal |= args.proxy.is_some();
             args.ip = state.address_unless_default().map(|ip| ip.to_string());
         }

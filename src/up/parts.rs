@@ -124,13 +124,25 @@ impl Parts {
         Ok(())
     }
 
-    /// Completes when the host has been removed from its fleet.
-    pub(crate) fn removed(&self) -> impl Future<Output = ()> + use<> {
-        let removed = self.store.as_ref().map(|(fleet, _)| fleet.removed());
+    /// Completes when the host has been removed from its fleet, or has a new address that its settings depend on. Returns
+    /// whether the parts should start again.
+    pub(crate) fn outdated(&self, settings: &Settings) -> impl Future<Output = bool> + use<> {
+        let events = self
+            .store
+            .as_ref()
+            .map(|(fleet, _)| (fleet.removed(), fleet.moved()));
+        let follows = settings
+            .store
+            .as_ref()
+            .is_some_and(|store| store.gives_address);
         async move {
-            match removed {
-                Some(removed) => removed.await,
-                None => std::future::pending().await,
+            let Some((removed, moved)) = events else {
+                return std::future::pending().await;
+            };
+            tokio::select! {
+                // Both only observe.
+                () = removed => false,
+                () = moved, if follows => true,
             }
         }
     }

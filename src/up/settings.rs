@@ -259,7 +259,7 @@ impl Settings {
         let wanted = |kind| !args.without.contains(&kind);
         let data_dir = args.data_dir()?;
         let mut notes = Vec::new();
-        let (store, connection) = match args.external_store()? {
+        let (mut store, connection) = match args.external_store()? {
             Some(connection) => (None, connection),
             None => {
                 if args.connection.variables.endpoints.is_some() {
@@ -279,7 +279,7 @@ impl Settings {
             }
         };
         let mut args = args.clone();
-        store.iter().for_each(|store| store.apply(&mut args));
+        store.iter_mut().for_each(|store| store.apply(&mut args));
         let args = &args;
         let is_worker = store.as_ref().is_some_and(Membership::is_worker);
         // The join brings the sealing key, and the flags are validated again after it.

@@ -154,3 +154,42 @@ fn a_host_that_knows_no_member_any_more_returns_with_a_new_token() {
     h3.await_votes("h2=copy h3=voter");
     assert_eq!(h2.get("key"), "value");
 }
+
+/// In a network namespace of its own, as after a reboot with another address from DHCP.
+#[test]
+fn a_host_without_a_proxy_registers_its_new_address() {
+    const SCRIPT: &str = r#"
+        set -e
+        address() { ip addr flush dev eth0; ip addr add "$1/24" dev eth0; ip route add default via 10.9.0.254; }
+        ip link set lo up; ip link add eth0 type veth peer name eth1; ip link set eth0 up; ip link set eth1 up
+        address 10.9.0.1
+        "$0" up --data-dir "$1" --without confd --docker-host none --node h1 &
+        until "$0" invite --data-dir "$1" --quiet; do sleep 0.1; done
+        kill $!; wait
+        address 10.9.0.2
+        "$0" up --data-dir "$1" --without confd --docker-host none &
+        until "$0" ctl get --prefix /muster/status/registrator/ | grep -F '"addresses":["10.9.0.2"]'; do sleep 0.2; done
+    "#;
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new("unshare");
+    command.args([
+        "--map-root-user",
+        "--net",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-c",
+        SCRIPT,
+    ]);
+    let mut process = Process::spawn(
+        "namespace",
+        command.arg(env!("CARGO_BIN_EXE_muster")).arg(folder.path()),
+    );
+    assert!(
+        process.wait_exit(wait::LONG).success(),
+        "{}",
+        process.tail()
+    );
+}
