@@ -1,4 +1,4 @@
-//! Parses command lines with etcdctl's rules (`store-flags`), including the environment variables of the flags.
+//! Parses command lines with etcdctl's rules (in the crate `syntax`), including the environment variables of the flags.
 //! Abbreviated commands resolve as they do in etcdctl.
 
 use std::ffi::{OsStr, OsString};

@@ -210,7 +210,7 @@ pub struct Args {
     /// Adopt gliderlabs registrator's entries for this node, and delete those without a running container
     #[arg(long, hide = true)]
     pub cleanup: bool,
-    // The following flags have no effect; docs/registrator.md explains why.
+    // The following flags have no effect; docs/from-registrator.md explains why.
     /// Accepted for compatibility with gliderlabs registrator
     #[arg(long, hide = true)]
     pub ttl_refresh: Option<String>,
