@@ -317,7 +317,8 @@ pub(crate) async fn recover(args: &RecoverArgs) -> Result<(), Failure> {
                 );
                 confirm(args.yes)
             },
-        )?;
+        )
+        .await?;
         println!("restored; start `muster up`, and the other hosts follow by themselves");
         return Ok(());
     }

@@ -68,6 +68,12 @@ async fn run_parts(args: &Args, signals: &mut Shutdown) -> Result<Option<ExitCod
     });
     tokio::select! {
         stopped = parts.stop() => {
+            // A kept proxy would go on serving the routes of the fleet that has removed this host.
+            if stopped.is_err() && args.proxy_keep {
+                // The settings hold the lock of its folder.
+                drop(settings);
+                crate::confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
+            }
             print_line("stopped");
             stopped.map(|()| (!restarts).then_some(ExitCode::SUCCESS))
         }

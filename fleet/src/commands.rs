@@ -190,6 +190,24 @@ async fn invite(
     })
 }
 
+/// The refusal of an invitation without a majority. Its token admits no host, but tells the fleet's hosts where this one is.
+pub(crate) fn locator(node: &Node) -> Result<Problem, Problem> {
+    let state = node.state();
+    let token = Token {
+        fleet: state.fleet.clone(),
+        role: Role::Member,
+        secret: random_hex::<SECRET_BYTES>()?,
+        contacts: vec![Contact {
+            id: node.identity.id.clone(),
+            socket: state.socket,
+        }],
+    };
+    Ok(Problem::temporary("no host can join, because no majority of the voters answers").hint(format!(
+        "`muster status` names the silent ones. If they run but all have new addresses, restart them with --join {}",
+        token.encode()
+    )))
+}
+
 /// Marks the host. The leader takes its vote, if it has one, and then deletes it.
 async fn remove(
     node: &Node,

@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 
 use crate::address;
+use crate::identity::Identity;
 use crate::keys::no_majority;
 use crate::leader::ROUND_PAUSE;
 use crate::message::{Problem, Report};
 use crate::node::{Node, lock};
+use crate::wire;
 
 /// Two of the leader's rounds, each with a host that does not answer.
 const ORDER_AGE_MAX: Duration = Duration::from_secs(8);
@@ -41,6 +43,25 @@ pub(crate) async fn run(node: Arc<Node>) {
             problem = (is_silent && is_certain).then(|| diagnose(&node, has_leader, &answers));
         } else {
             had_leader = false;
+        }
+        // A copy that started while this host was off has taken its entry.
+        let (name, socket) = {
+            let state = node.state();
+            (state.name.clone(), state.socket)
+        };
+        let listed = node.host(&node.identity.id).map(|own| own.socket());
+        if let Some(listed) =
+            listed.filter(|listed| *listed != socket && address::is_own(listed.ip()) == Some(false))
+            && let Err(copy) = check_no_original(&node.identity, &name, listed).await
+        {
+            let text = format!(
+                "a second host with the key of {name} is running at {}",
+                listed.ip()
+            );
+            problem = Some(Problem {
+                message: text,
+                ..copy
+            });
         }
         // A leader reports its own problem.
         if crate::leader::leading(&node).is_none() {
@@ -105,6 +126,19 @@ fn diagnose(node: &Node, has_leader: bool, answers: &[Result<Report, String>]) -
         }
         _ => no_majority(),
     }
+}
+
+/// Fails if this host's key answers at an address that is not this host's. Two hosts with one key would share a vote.
+pub(crate) async fn check_no_original(
+    identity: &Identity,
+    name: &str,
+    socket: SocketAddr,
+) -> Result<(), Problem> {
+    if wire::connect(identity, &identity.id, socket).await.is_err() {
+        return Ok(());
+    }
+    Err(Problem::new(format!("this data folder is a copy of that of {name}, which is running at {}", socket.ip()))
+        .hint("stop one of the two; to make this a host of its own, delete its data folder and join with --join"))
 }
 
 /// Replaces an address that the host has lost. Returns whether it did.

@@ -281,7 +281,7 @@ mod tests {
                 |params| {
                     params
                         .distinguished_name
-                        .push(rcgen::DnType::CommonName, "other")
+                        .push(rcgen::DnType::CommonName, "other");
                 },
                 false,
             ),
@@ -289,7 +289,7 @@ mod tests {
                 |params| {
                     params
                         .subject_alt_names
-                        .push(rcgen::SanType::DnsName("other".try_into().unwrap()))
+                        .push(rcgen::SanType::DnsName("other".try_into().unwrap()));
                 },
                 false,
             ),

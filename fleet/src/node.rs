@@ -309,6 +309,9 @@ impl Node {
     /// Gets the table from a member that a token names, when all members in this host's table are gone or have moved.
     pub(crate) async fn ping_contact(&self, contact: &Contact) -> io::Result<()> {
         let mut stream = wire::connect(&self.identity, &contact.id, contact.socket).await?;
+        if let Some(host) = self.host(&contact.id) {
+            self.note_address(&host, contact.socket);
+        }
         let request = Request::Ping {
             table: None,
             order: None,

@@ -4,17 +4,20 @@
 use std::path::Path;
 
 use agent::Failure;
-use catalog::fleet::{PREFIX, Role};
+use catalog::fleet::{Host, PREFIX, Role};
 use futures::future::join_all;
 use store_machine::request::RangeRequest;
-use store_server::replica::handle::Consistency;
+use store_server::replica::handle::{Consistency, MemberInfo};
+use tokio::time::timeout;
 
-use crate::folder::{Folder, STORE};
+use crate::folder::{Folder, STORE, State};
+use crate::identity::Identity;
 use crate::keys::{self, Stored};
-use crate::message::{Outcome, Problem};
+use crate::message::{Hello, Outcome, PROTOCOL, Problem, Reply, Report, Request};
 use crate::node::{Node, now_ms};
 use crate::table::{Table, Version, peer_url};
 use crate::voters::majority;
+use crate::wire;
 
 const RESTORING: &str = "store.restoring";
 
@@ -51,8 +54,8 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
     };
     let mut voters = store.handle.members(Consistency::Serializable).await?.body;
     voters.retain(|member| !member.learner);
-    let is_present = |member: &&store_server::replica::handle::MemberInfo| {
-        let runs = |(host, report): (&catalog::fleet::Host, &crate::message::Report)| {
+    let is_present = |member: &&MemberInfo| {
+        let runs = |(host, report): (&Host, &Report)| {
             member.peer_urls == [peer_url(&host.id)]
                 && report.copy == Some(member.id)
                 && report.applied.is_some()
@@ -80,7 +83,7 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
 
 /// Replaces the store of a stopped member. `unpack` restores the backup into the folder that it is given, and `confirm`
 /// gets the names of the backup's hosts.
-pub fn restore(
+pub async fn restore(
     folder: &Folder,
     unpack: impl FnOnce(&Path) -> Result<(), Failure>,
     confirm: impl FnOnce(&[String]) -> Result<(), Failure>,
@@ -100,8 +103,9 @@ pub fn restore(
             Failure::new("muster up is running with this data folder").hint("stop it first")
         );
     }
-    let (id, path) = (folder.identity()?.id, folder.path(RESTORING));
-    let prepare = || {
+    let identity = folder.identity()?;
+    let (id, path) = (identity.id.clone(), folder.path(RESTORING));
+    let prepare = async {
         unpack(&path)?;
         let stored = read(&path)?;
         if stored
@@ -115,6 +119,7 @@ pub fn restore(
             ))
             .hint("restore it on a member that was in the fleet at that time"));
         }
+        check_stopped(&identity, &state, &stored.hosts).await?;
         confirm(
             &stored
                 .hosts
@@ -126,7 +131,9 @@ pub fn restore(
     };
     // A leftover makes `unpack` fail with the reason.
     let _ = std::fs::remove_dir_all(&path);
-    let stored = prepare().inspect_err(|_| drop(std::fs::remove_dir_all(&path)))?;
+    let stored = prepare
+        .await
+        .inspect_err(|_| drop(std::fs::remove_dir_all(&path)))?;
     // The old store goes first, so that it never runs under the new generation.
     folder.set_aside(STORE)?;
     let generation = next_generation(state.table.version);
@@ -141,6 +148,45 @@ pub fn restore(
     folder.save(&state)?;
     std::fs::rename(&path, folder.path(STORE))
         .map_err(|error| Failure::during("move the restored store into place", &error))
+}
+
+/// Refuses while the fleet works or this host's original runs, so that the test of a backup does not roll the fleet back.
+async fn check_stopped(identity: &Identity, state: &State, hosts: &[Host]) -> Result<(), Failure> {
+    let is_active = async |host: &Host| {
+        let mut stream = wire::connect(identity, &host.id, host.socket())
+            .await
+            .ok()?;
+        let hello = Hello {
+            protocol: PROTOCOL,
+            fleet: state.fleet.clone(),
+            version: state.table.version,
+            // Its address in the backup's table, so that no host takes it for a new one.
+            socket: hosts.iter().find(|own| own.id == identity.id)?.socket(),
+            request: Request::Ping {
+                table: None,
+                order: None,
+            },
+        };
+        wire::send(&mut stream, &hello).await.ok()?;
+        match wire::receive(&mut stream, wire::MEMBER_BYTES_MAX)
+            .await
+            .ok()?
+        {
+            Reply::Pong { report, .. } if !report.has_leader && host.id != identity.id => None,
+            _ => Some(host.name.clone()),
+        }
+    };
+    let members = hosts.iter().filter(|host| host.role == Role::Member);
+    let answers =
+        join_all(members.map(|host| timeout(2 * wire::CONNECT_TIMEOUT, is_active(host)))).await;
+    let active: Vec<String> = answers.into_iter().flatten().flatten().collect();
+    if active.is_empty() {
+        return Ok(());
+    }
+    Err(
+        Failure::new(format!("the fleet is running, on {}", active.join(", ")))
+            .hint("to take the whole fleet back to this backup, stop muster on those hosts first"),
+    )
 }
 
 fn read(path: &Path) -> Result<Stored, Failure> {

@@ -195,11 +195,17 @@ impl Service {
             );
             return Err(Problem::new(text).hint("stop it, or use another --data-dir"));
         }
-        if let Some(given) = self
+        let identity = folder.identity()?;
+        let given = self
             .config
             .address
-            .filter(|given| given.socket() != state.socket)
+            .filter(|given| given.socket() != state.socket);
+        if given.is_some()
+            || (state.is_own_address && address::is_own(state.socket.ip()) == Some(false))
         {
+            contact::check_no_original(&identity, &state.name, state.socket).await?;
+        }
+        if let Some(given) = given {
             (state.socket, state.is_own_address) =
                 (given.socket(), address::is_own(given.ip) == Some(true));
             folder.save(&state)?;
@@ -208,7 +214,7 @@ impl Service {
             wire::listen(state.socket)?,
             relay::bind(&self.config.store.listen_client)?,
         );
-        let node = self.node(folder.identity()?, state);
+        let node = self.node(identity, state);
         self.copy.resume(&node).await?;
         self.run(&node, listener, clients);
         Ok(())
@@ -274,7 +280,13 @@ impl Service {
         if let Command::Recover { confirmed } = command {
             return recovery::recover(&node, confirmed).await;
         }
-        let outcome = commands::submit(&node, command).await?;
+        let is_invite = matches!(command, Command::Invite(_));
+        let outcome = match commands::submit(&node, command).await {
+            Err(problem) if is_invite && problem == keys::no_majority() && node.is_member() => {
+                return Err(commands::locator(&node)?);
+            }
+            outcome => outcome?,
+        };
         if let Outcome::Removed { name, .. } = &outcome {
             await_removal(&node, name).await?;
         }

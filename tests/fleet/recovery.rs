@@ -97,6 +97,11 @@ fn a_backup_restores_the_fleet_on_a_new_machine_and_no_host_needs_a_token() {
             .unwrap()
             .success()
     );
+    let rehearsal = new.try_ask(&restore).unwrap_err();
+    assert!(
+        rehearsal.contains("the fleet is running, on h1"),
+        "{rehearsal}"
+    );
     h1.put("key", "lost");
     h1.kill();
     h2.kill();

@@ -127,3 +127,18 @@ fn no_post_between_hosts_is_lost_at_a_reload() {
         posts_survive_reloads(near, far);
     }
 }
+
+#[test]
+fn a_removed_host_stops_the_proxy_that_it_would_keep() {
+    let ((mut h1, _), (mut h2, front)) = (with_proxy("h1", "nginx"), with_proxy("h2", "nginx"));
+    h2.flags.push("--proxy-keep".to_owned());
+    h1.start();
+    h2.join(&h1.invite(&[]));
+    wait::until("the proxy", wait::LONG, || {
+        TcpStream::connect(front).map_err(|error| error.to_string())
+    });
+    h1.ask(&["hosts", "remove", "h2"]);
+    h2.ends_as_removed();
+    assert!(TcpStream::connect(front).is_err());
+    h1.stop();
+}

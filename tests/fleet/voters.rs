@@ -193,3 +193,55 @@ fn a_host_without_a_proxy_registers_its_new_address() {
         process.tail()
     );
 }
+
+#[test]
+fn members_that_all_moved_at_once_meet_again_with_the_token_that_invite_offers() {
+    let mut hosts: [Host; 3] = fleet_of();
+    hosts[0].put("key", "value");
+    for host in &mut hosts {
+        host.kill();
+        host.address = free_address();
+    }
+    hosts[0].start();
+    let refusal = hosts[0].try_ask(&["invite"]).unwrap_err();
+    let token = refusal
+        .split_whitespace()
+        .find(|word| word.starts_with("muster1_"))
+        .expect(&refusal);
+    hosts[1].join(token);
+    hosts[2].join(token);
+    hosts[0].await_votes("h1=voter h2=voter h3=voter");
+    assert_eq!(hosts[2].get("key"), "value");
+    assert!(
+        Host::new("h4")
+            .refused(token)
+            .contains("does not know this token")
+    );
+}
+
+#[test]
+fn a_copy_of_a_running_hosts_data_folder_does_not_start() {
+    let [h1, h2] = fleet_of();
+    let mut clone = Host::new("h2");
+    fs::create_dir(clone.data()).unwrap();
+    let mut copy = std::process::Command::new("cp");
+    assert!(
+        copy.arg("-a")
+            .arg(h2.data().join("fleet"))
+            .arg(clone.data())
+            .status()
+            .unwrap()
+            .success()
+    );
+    let process = clone.spawn(&[]);
+    assert!(!process.wait_exit(wait::LONG).success());
+    assert!(
+        process.tail().contains("a copy of that of h2"),
+        "{}",
+        process.tail()
+    );
+    assert_eq!(
+        h1.entries("hosts").unwrap()["h2"]["address"],
+        h2.address.to_string()
+    );
+}
