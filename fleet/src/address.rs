@@ -46,6 +46,35 @@ impl FromStr for Given {
     }
 }
 
+/// The address that replaces `current`, if any. `home` is the host's first one, and `routed` the routing table's choice.
+pub(crate) fn next(
+    current: IpAddr,
+    home: IpAddr,
+    is_own: impl Fn(IpAddr) -> Option<bool>,
+    routed: impl FnOnce() -> Option<IpAddr>,
+) -> Option<IpAddr> {
+    if home != current && is_own(home) == Some(true) {
+        return Some(home);
+    }
+    if is_own(current) != Some(false) {
+        return None;
+    }
+    // The port is bound for one address family. While a private network is down, the route is the public one.
+    routed().filter(|ip| {
+        ip.is_ipv4() == current.is_ipv4()
+            && !ip.is_loopback()
+            && (is_private(*ip) || !is_private(home))
+    })
+}
+
+fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        // 100.64.0.0/10 is common in VPNs.
+        IpAddr::V4(ip) => ip.is_private() || matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(ip) => ip.is_unique_local(),
+    }
+}
+
 /// `None` if the interfaces cannot be listed.
 pub(crate) fn is_own(ip: IpAddr) -> Option<bool> {
     let interfaces = if_addrs::get_if_addrs().ok()?;
@@ -84,6 +113,34 @@ pub(crate) fn of_this_host() -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lost_address_is_replaced_until_it_is_back_and_never_a_private_by_a_public_one() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        for (current, home, own, expected) in [
+            ("10.0.0.1", "10.0.0.1", &["10.9.0.1", "10.0.0.1"][..], None),
+            ("10.0.0.1", "10.0.0.1", &["10.9.0.1"], Some("10.9.0.1")),
+            ("10.9.0.1", "10.0.0.1", &["10.9.0.1"], None),
+            (
+                "10.9.0.1",
+                "10.0.0.1",
+                &["10.9.0.1", "10.0.0.1"],
+                Some("10.0.0.1"),
+            ),
+            ("100.64.0.1", "100.64.0.1", &["203.0.113.1"], None),
+            (
+                "203.0.113.1",
+                "203.0.113.1",
+                &["203.0.113.2"],
+                Some("203.0.113.2"),
+            ),
+            ("10.0.0.1", "10.0.0.1", &["fd00::1"], None),
+        ] {
+            let is_own = |address| Some(own.iter().any(|one| ip(one) == address));
+            let found = next(ip(current), ip(home), is_own, || Some(ip(own[0])));
+            assert_eq!(found, expected.map(ip), "{current} {own:?}");
+        }
+    }
 
     #[test]
     fn an_address_is_read_with_or_without_a_port() {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 
 use crate::address;
+use crate::folder::State;
 use crate::identity::Identity;
 use crate::keys::no_majority;
 use crate::leader::ROUND_PAUSE;
@@ -141,30 +142,28 @@ pub(crate) async fn check_no_original(
         .hint("stop one of the two; to make this a host of its own, delete its data folder and join with --join"))
 }
 
-/// Replaces an address that the host has lost. Returns whether it did.
+/// Replaces an address that the host has lost, and returns to its first one when that is back. Returns whether it did.
 fn follow_address(node: &Node) -> bool {
-    let (socket, is_own_address) = {
-        let state = node.state();
-        (state.socket, state.is_own_address)
+    let (socket, home) = match &*node.state() {
+        state if state.is_own_address => (state.socket, state.home.unwrap_or(state.socket.ip())),
+        _ => return false,
     };
-    if !is_own_address || address::is_own(socket.ip()) != Some(false) {
-        return false;
-    }
-    let members = node.members();
-    let found = members
-        .iter()
-        .find_map(|host| address::towards(host.address));
-    // The port is bound for one address family.
-    let found = found
-        .or_else(address::of_this_host)
-        .filter(|ip| ip.is_ipv4() == socket.is_ipv4() && !ip.is_loopback());
-    let Some(ip) = found else {
+    let routed = || {
+        let members = node.members();
+        let found = members
+            .iter()
+            .find_map(|host| address::towards(host.address));
+        found.or_else(address::of_this_host)
+    };
+    let Some(ip) = address::next(socket.ip(), home, address::is_own, routed) else {
         return false;
     };
     tracing::warn!(
-        "this host has lost the address {}; announcing {ip} to the fleet",
+        "this host's address in the fleet changes from {} to {ip}",
         socket.ip()
     );
-    node.update(|state| state.socket = SocketAddr::new(ip, socket.port()))
-        .is_ok()
+    let change = |state: &mut State| {
+        (state.socket, state.home) = (SocketAddr::new(ip, socket.port()), Some(home));
+    };
+    node.update(change).is_ok()
 }

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use catalog::fleet::HOSTS_PREFIX;
 use store_machine::revision::Revision;
@@ -29,6 +29,9 @@ const LEARNERS_MAX: usize = 8;
 
 /// Before a watch of the table is opened again. A watch ends when a snapshot arrives or the store stops.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// Longer than an election.
+const STUCK_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(crate) struct Running {
@@ -57,8 +60,26 @@ pub(crate) struct CopyState {
     /// The store listens for the local clients itself, because it started before the fleet was founded.
     pub(crate) has_ports: bool,
     is_closed: bool,
+    /// Since when the store has been unable to serve while another member leads, and why.
+    stuck: Option<(Instant, &'static str)>,
+    /// It has been stuck for [`STUCK_TIME`], so clients are sent to other voters.
+    pub(crate) is_bypassed: bool,
     pub(crate) dismissed: Option<u64>,
     pub(crate) problem: Option<Problem>,
+}
+
+impl CopyState {
+    /// What the leader should know about this copy.
+    pub(crate) fn fault(&self) -> Option<String> {
+        let stuck = self
+            .stuck
+            .filter(|_| self.is_bypassed)
+            .map(|(_, cause)| cause.to_owned());
+        self.problem
+            .as_ref()
+            .map(|problem| problem.message.clone())
+            .or(stuck)
+    }
 }
 
 pub(crate) struct LocalCopy {
@@ -84,6 +105,39 @@ impl LocalCopy {
     pub(crate) async fn voter(&self) -> Option<Running> {
         let running = self.state().running?;
         running.is_voter().await.then_some(running)
+    }
+
+    /// Completes when clients should leave this host's store.
+    pub(crate) async fn bypassed(&self) {
+        drop(
+            self.state
+                .subscribe()
+                .wait_for(|state| state.is_bypassed)
+                .await,
+        );
+    }
+
+    /// Called for each order, which shows that a leader works. Returns whether the store must give up the client ports.
+    async fn check_health(&self) -> bool {
+        let Some(Running { handle, .. }) = self.state().running else {
+            return false;
+        };
+        let cause = match handle.status().await.map(|status| status.body) {
+            Ok(status) if status.leader == handle.member_id() => None,
+            Ok(status) if status.disk_full => Some("the disk of its store is full"),
+            Ok(status) if status.leader == 0 && status.applied_index > 0 => {
+                Some("its store has no contact with the leader's")
+            }
+            _ => None,
+        };
+        self.state.send_if_modified(|state| {
+            let since = state.stuck.map_or_else(Instant::now, |(since, _)| since);
+            state.stuck = cause.map(|cause| (since, cause));
+            let is_bypassed = cause.is_some() && since.elapsed() >= STUCK_TIME;
+            std::mem::replace(&mut state.is_bypassed, is_bypassed) != is_bypassed
+        });
+        let state = self.state.borrow();
+        state.is_bypassed && state.has_ports
     }
 
     /// Starts the store of a host outside a fleet, and waits until it serves.
@@ -219,6 +273,17 @@ impl LocalCopy {
         let Some(order) = order else {
             return Ok(());
         };
+        let is_listed = order
+            .members
+            .iter()
+            .any(|one| one.started && state.id == Some(one.id));
+        if is_listed && (state.running.is_none() || self.check_health().await) {
+            self.halt(&mut slot).await;
+            return Ok(self
+                .launch(&mut slot, store_config(node, &order.members))
+                .await
+                .map(drop)?);
+        }
         let is_due = |own: &&Listed| {
             !own.started
                 && state.dismissed != Some(own.id)

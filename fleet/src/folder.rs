@@ -34,8 +34,11 @@ pub struct State {
     pub role: Role,
     /// Where other hosts reach this one.
     pub(crate) socket: SocketAddr,
-    /// The address was one of this host's own, so it is replaced when the host loses it.
+    /// The address is one of this host's own that the operator did not choose, so it is replaced when the host loses it.
     pub(crate) is_own_address: bool,
+    /// The address before the first replacement. The host returns to it when it has it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) home: Option<std::net::IpAddr>,
     /// The id of the last token that was given to this host.
     pub(crate) invitation: Option<String>,
     /// The generation to which the store's folder belongs.

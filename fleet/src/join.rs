@@ -320,7 +320,9 @@ impl Applicant<'_> {
             name: own.name.clone(),
             role: own.role,
             socket: self.socket,
-            is_own_address: address::is_own(self.socket.ip()) == Some(true),
+            is_own_address: self.config.address.is_none()
+                && address::is_own(self.socket.ip()) == Some(true),
+            home: None,
             invitation: Some(self.token.id()),
             store_generation: table.version.generation,
             table,

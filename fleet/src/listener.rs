@@ -199,7 +199,8 @@ impl Service {
         host: &Host,
         loopback: bool,
     ) -> io::Result<()> {
-        let Some(store) = self.node.copy.voter().await else {
+        let copy = &self.node.copy;
+        let Some(store) = copy.voter().await.filter(|_| !copy.state().is_bypassed) else {
             return wire::send(&mut stream, &Reply::NoVote).await;
         };
         let has_leader = store.handle.counters().leader.get() != 0;
@@ -217,7 +218,11 @@ impl Service {
             }
             Ok(())
         };
-        self.while_listed(host, false, serve).await
+        tokio::select! {
+            // Cancelling it closes the connection, and the client's host finds another voter.
+            served = self.while_listed(host, false, serve) => served,
+            () = copy.bypassed() => Ok(()),
+        }
     }
 
     /// Runs `serve` until the host is removed, or begins to leave unless that is allowed.

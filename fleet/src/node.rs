@@ -208,7 +208,7 @@ impl Node {
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
-            problem: copy.problem.as_ref().map(|problem| problem.message.clone()),
+            problem: copy.fault(),
         }
     }
 

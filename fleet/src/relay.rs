@@ -94,8 +94,17 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
         if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
     // Without it, replies are only later.
     let _ = socket.set_nodelay();
-    if let Some(store) = node.copy.voter().await {
-        return store.entrance.serve(socket.into(), loopback).await;
+    if let Some(store) = node
+        .copy
+        .voter()
+        .await
+        .filter(|_| !node.copy.state().is_bypassed)
+    {
+        return tokio::select! {
+            // Cancelling it closes the connection, and the client comes again.
+            () = store.entrance.serve(socket.into(), loopback) => {}
+            () = node.copy.bypassed() => {}
+        };
     }
     if let Some(mut voter) = Box::pin(find_voter(&node, loopback)).await {
         // The client notices a broken connection, and connects again.

@@ -200,14 +200,16 @@ impl Service {
             .config
             .address
             .filter(|given| given.socket() != state.socket);
-        if given.is_some()
-            || (state.is_own_address && address::is_own(state.socket.ip()) == Some(false))
-        {
+        if given.is_some() || address::is_own(state.socket.ip()) == Some(false) {
             contact::check_no_original(&identity, &state.name, state.socket).await?;
         }
-        if let Some(given) = given {
-            (state.socket, state.is_own_address) =
-                (given.socket(), address::is_own(given.ip) == Some(true));
+        if let Some(socket) = self
+            .config
+            .address
+            .map(Given::socket)
+            .filter(|_| given.is_some() || state.is_own_address)
+        {
+            (state.socket, state.is_own_address, state.home) = (socket, false, None);
             folder.save(&state)?;
         }
         let (listener, clients) = (
@@ -368,7 +370,8 @@ impl Service {
             name,
             role: Role::Member,
             socket,
-            is_own_address: address::is_own(socket.ip()) == Some(true),
+            is_own_address: given.or(self.config.address).is_none(),
+            home: None,
             invitation: None,
             store_generation: 0,
             table: Table {

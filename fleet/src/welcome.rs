@@ -88,7 +88,7 @@ impl Welcome {
         if !commit {
             let sealing_key_id = sealing_key.id().to_owned();
             return Ok(Reply::Checked {
-                ports: ports_to_reach(node, &stored),
+                ports: ports_to_reach(node, &stored).await,
                 sealing_key_id,
             });
         }
@@ -174,7 +174,7 @@ async fn check_gone(node: &Node, old: &Host) -> Result<(), Problem> {
 }
 
 /// The ports of the voters that answer, and of this host's proxy.
-fn ports_to_reach(node: &Node, stored: &Stored) -> Vec<(String, SocketAddr)> {
+async fn ports_to_reach(node: &Node, stored: &Stored) -> Vec<(String, SocketAddr)> {
     let mut ports = Vec::new();
     for host in &stored.hosts {
         if host.id == node.identity.id {
@@ -185,6 +185,7 @@ fn ports_to_reach(node: &Node, stored: &Stored) -> Vec<(String, SocketAddr)> {
         } else if let Some(status) = stored.statuses.get(&host.name)
             && matches!(status.vote, Vote::Leader | Vote::Voter)
             && status.silent_since.is_none()
+            && node.ping(host, None).await.is_ok()
         {
             ports.push((host.name.clone(), host.socket()));
         }

@@ -245,3 +245,40 @@ fn a_copy_of_a_running_hosts_data_folder_does_not_start() {
         h2.address.to_string()
     );
 }
+
+/// The first host is the hardest case: its store has the client port since before the fleet.
+#[test]
+#[ignore = "run by `make long`"]
+fn a_voter_with_a_full_disk_uses_the_others_and_is_named() {
+    let disk = end_to_end::small_disk::SmallDisk::new(256);
+    let mut hosts = ["h1", "h2", "h3"].map(Host::new);
+    fs::create_dir(disk.mount().join("data")).unwrap();
+    std::os::unix::fs::symlink(disk.mount().join("data"), hosts[0].data()).unwrap();
+    let [h1, h2, h3] = &mut hosts;
+    h1.start();
+    let token = h1.invite(&[]);
+    h2.join(&token);
+    h3.join(&token);
+    h2.await_votes("h1=voter h2=voter h3=voter");
+    disk.fill();
+    let large = end_to_end::etcdctl::Etcdctl::new(end_to_end::etcdctl::Release::V3_5, &h2.endpoint);
+    let value = "x".repeat(1 << 20);
+    wait::until("the full disk in the list", wait::LONG, || {
+        // A write may fail while the leader changes.
+        (0..8).for_each(|_| drop(large.output_with_input(&["put", "large"], &value)));
+        let listed = h2.try_run(&["hosts"]).unwrap_or_else(|output| output);
+        listed
+            .contains("the disk of its store is full")
+            .then_some(())
+            .ok_or(listed)
+    });
+    h1.put("key", "through the others");
+    assert_eq!(h1.get("key"), "through the others");
+    disk.empty();
+    wait::until("the copy to work again", wait::LONG, || {
+        let status = &h2.entries("status")?["h1"];
+        (status["problem"].is_null() && status["vote"] != "none")
+            .then_some(())
+            .ok_or(status.to_string())
+    });
+}

@@ -235,6 +235,12 @@ impl<'a> Rights<'a> {
             .chain(marked);
         match owners.find(|owner| *owner != service) {
             Some(owner) => Err(format!("route {route} belongs to service {owner}")),
+            // A refused record must not hold its route.
+            None if others.is_empty()
+                && stored.get(format!("{LOCKS}{name}").as_bytes()).is_none() =>
+            {
+                Err(format!("no record has the route {route}"))
+            }
             None => Ok(()),
         }
     }

@@ -456,7 +456,8 @@ fn another_services_route_is_claimed_only_as_lost() {
 fn a_lock_is_taken_only_if_no_other_host_has_the_route() {
     let name = format!("{LOCKS}a.test/");
     for (fleet, expected) in [
-        (Fleet::new(), ALLOWED),
+        (Fleet::new(), "no record has the route"),
+        (Fleet::new().with(&record("w", "web", &["a.test"])), ALLOWED),
         (Fleet::new().with_lock("w", "a.test/", "old"), ALLOWED),
         (Fleet::new().with(&record("m", "web", &["a.test"])), ALLOWED),
         (
