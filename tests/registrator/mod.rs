@@ -487,7 +487,7 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
         // A third agent takes over because of its flag; the second then becomes a standby.
         let mut successor = start(&["--takeover"]);
         successor.wait_line("taking over from process", wait::LONG);
-        // That line precedes the write. The second agent notices only when a write of its own fails.
+        // That line precedes the write. The second agent notices only when one of its keys changes.
         let pid = format!("\"pid\":{},", successor.pid());
         wait::until("the third agent's presence key", wait::LONG, || {
             let found = fixture.store.client().value("/muster/agents/here")?;

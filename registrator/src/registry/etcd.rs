@@ -267,6 +267,13 @@ impl Session for EtcdSession {
 
     fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
+            // A successor makes the same writes first, so this agent may have none that would fail.
+            if let Some(revision) = self.presence_revision {
+                let found = call(self.client.kv_client().get(self.presence.key(), None)).await?;
+                if found.kvs().iter().any(|kv| kv.mod_revision() != revision) {
+                    return Err(RegistryError::TakenOver);
+                }
+            }
             let (taken, stored) = self.spec.read(&self.client, &self.presence).await?;
             match stored {
                 Err(RegistryError::Denied(reason)) => Ok(keys_denied(reason)),

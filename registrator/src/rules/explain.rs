@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use catalog::record::eq_ignoring_time;
+use catalog::record::{Record, eq_ignoring_time};
 use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
@@ -55,6 +55,21 @@ pub struct KeyExplanation {
     pub same: bool,
 }
 
+/// Whether a command would write the stored value. What a record says of processes is left out, because the command and the
+/// agent may have different rights to see them.
+#[must_use]
+pub fn is_same_value(stored: &[u8], wanted: &[u8]) -> bool {
+    let visible = |json| {
+        let mut record = Record::from_json(json).ok()?;
+        let container = record.container.as_mut()?;
+        (container.engine, container.process) = (None, None);
+        record.updated_at.clear();
+        Some(record)
+    };
+    eq_ignoring_time(stored, wanted)
+        || visible(stored).is_some_and(|stored| Some(stored) == visible(wanted))
+}
+
 impl Explanation {
     /// Compares a container's evaluation with the values in the store.
     #[must_use]
@@ -69,7 +84,7 @@ impl Explanation {
             let stored = stored.get(key);
             KeyExplanation {
                 key: key.clone(),
-                same: stored.is_some_and(|stored| eq_ignoring_time(stored, wanted.as_bytes())),
+                same: stored.is_some_and(|stored| is_same_value(stored, wanted.as_bytes())),
                 stored: stored.map(|stored| String::from_utf8_lossy(stored).into_owned()),
                 wanted,
             }
@@ -110,7 +125,12 @@ impl Explanation {
         );
         // Writing to a string does not fail.
         let mut line = |indent: usize, words: &str| {
-            let _ = writeln!(text, "{:indent$}{words}", "");
+            let _ = writeln!(
+                text,
+                "{:indent$}{}",
+                "",
+                words.replace(char::is_control, "\u{fffd}")
+            );
         };
         if let Some(reason) = &self.skipped {
             line(2, &format!("not registered: {reason}"));

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::record::eq_ignoring_time;
 use serde_json::json;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
@@ -64,7 +63,9 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
     let mut text = String::new();
     for key in keys {
         let (sign, what) = match (wanted.get(&key), stored.get(&key)) {
-            (Some(new), Some(old)) if eq_ignoring_time(old, new.as_bytes()) => continue,
+            (Some(new), Some(old)) if crate::rules::explain::is_same_value(old, new.as_bytes()) => {
+                continue;
+            }
             (Some(_), Some(_)) => ('~', "change"),
             (Some(_), None) => ('+', "put"),
             (None, Some(_)) => ('-', "delete"),
