@@ -18,6 +18,7 @@ services:
     image: muster-demo-web
     environment: [INSTANCE=shop-page, PORT=8080]
     labels:
+      - traefik.enable=true
       - traefik.http.routers.shop.rule=Host(`shop.localhost`)
       - traefik.http.routers.shop.tls=true
       - traefik.http.services.shop.loadbalancer.server.port=8080

@@ -211,7 +211,13 @@ fn instances_share_the_traffic([near, far]: [&str; 2]) {
     let text = format!("ok hop h2 takes requests at {}", h2.hop);
     prints(&store, &["explain", "last.test"], 0, &[&text]);
     h2.stop();
-    assert_eq!(h1.shares("shop.test"), [("a".to_owned(), 40)].into());
+    // A stopping haproxy answers once more on each idle connection.
+    let shares = h1.shares("shop.test");
+    assert!(
+        shares.keys().all(|one| one == "a" || one == "b"),
+        "{shares:?}"
+    );
+    h1.answers("shop.test", "a");
     let text = format!("FAILED hop h2: connect to {}", h2.hop);
     prints(&store, &["explain", "last.test"], 1, &[&text]);
 }

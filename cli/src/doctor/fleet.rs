@@ -119,7 +119,8 @@ pub(crate) fn quorum(fleet: &Fleet) -> Finding {
         let mut advice = "three members survive the loss of any one: `muster invite`".to_owned();
         if let Some(copy) = fleet.rows.iter().find(|row| row.vote() == Vote::Copy) {
             let name = &copy.host.name;
-            advice = format!("{advice}. Until then, `muster recover` on {name} takes over");
+            advice =
+                format!("{advice}. Until then, run `muster recover` on {name} after such a loss");
         }
         return Finding::warning(CHECK, detail, advice);
     }
