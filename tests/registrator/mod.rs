@@ -485,7 +485,8 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
             .becomes(&[&container, &new_container, &third]);
         has_events(2);
         // A third agent takes over because of its flag; the second then becomes a standby.
-        let mut successor = start(&["--takeover"]);
+        let status = std::net::SocketAddr::from(([127, 0, 0, 1], end_to_end::port::free()));
+        let mut successor = start(&["--takeover", "--listen", &status.to_string()]);
         successor.wait_line("taking over from process", wait::LONG);
         // That line precedes the write. The second agent notices only when one of its keys changes.
         let pid = format!("\"pid\":{},", successor.pid());
@@ -493,6 +494,11 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
             let found = fixture.store.client().value("/muster/agents/here")?;
             let found = found.unwrap_or_default();
             found.contains(&pid).then_some(()).ok_or(found)
+        });
+        // A container that ends during its first inspection has no process, which would change its record.
+        wait::until("the third agent to be in sync", wait::LONG, || {
+            let response = end_to_end::http::get(status, "/readyz")?;
+            (response.status == 200).then_some(()).ok_or(response.body)
         });
         drop(third);
         second.wait_line("has taken over this node", wait::LONG);
