@@ -15,7 +15,7 @@ PHASE := scripts/phase.sh
 CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 
 # The ignored tests below these paths need the programs of `make peers`.
-PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::login_service:: routes::life_cycle::newest routes::options::peer routes::requests:: routes::traffic::peer routes::traefik::
+PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes::login_service:: routes::neighbours::peer routes::life_cycle::newest routes::options::peer routes::requests:: routes::traffic::peer routes::traefik::
 
 ## Everyday
 
