@@ -400,7 +400,7 @@ pub(crate) async fn follow_table(node: Arc<Node>) {
             return;
         };
         let mut changes = running.handle.watch();
-        changes.create(WatchSpec::plain(keys::prefix(HOSTS_PREFIX), Revision(0)));
+        changes.create(WatchSpec::plain(keys::below(HOSTS_PREFIX), Revision(0)));
         let follow = async {
             while changes.next().await.is_some() {
                 // The leader reports a table that cannot be read.

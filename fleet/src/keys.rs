@@ -11,8 +11,8 @@ use serde::Serialize;
 use store_machine::command::Command;
 use store_machine::reply::{KeyValue, Reply};
 use store_machine::request::{
-    Compare, CompareTarget, DeleteRequest, KeyRange, PutRequest, RangeEnd, RangeRequest, Relation,
-    TxnOp, TxnRequest,
+    Compare, CompareTarget, DeleteRequest, KeyRange, PutRequest, RangeRequest, Relation, TxnOp,
+    TxnRequest,
 };
 use store_machine::revision::LeaseId;
 use store_server::replica::handle::{Consistency, Failure, Handle};
@@ -20,6 +20,7 @@ use store_server::replica::handle::{Consistency, Failure, Handle};
 use crate::admission::Invitation;
 use crate::message::Problem;
 use crate::worker::Leases;
+pub(crate) use crate::worker::below;
 
 /// All of the fleet's keys at one revision.
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ impl Stored {
     /// Fails if an entry of the table cannot be read: its host must not look removed.
     pub(crate) async fn read(handle: &Handle, consistency: Consistency) -> Result<Self, Problem> {
         let read = handle
-            .range(RangeRequest::latest(prefix(PREFIX)), consistency)
+            .range(RangeRequest::latest(below(PREFIX)), consistency)
             .await?;
         Self::parse(read.header.revision.0, &read.body.kvs)
     }
@@ -90,7 +91,7 @@ impl Stored {
     /// The condition that no host was added or changed since the read.
     pub(crate) fn no_later_host(&self) -> Compare {
         Compare {
-            keys: prefix(HOSTS_PREFIX),
+            keys: below(HOSTS_PREFIX),
             relation: Relation::Less,
             target: CompareTarget::Mod(self.revision + 1),
         }
@@ -105,14 +106,6 @@ impl Stored {
 
 pub(crate) fn single(key: &str) -> KeyRange {
     KeyRange::single(Bytes::from(key.to_owned()))
-}
-
-/// The keys below a path that ends with a slash.
-pub(crate) fn prefix(path: &str) -> KeyRange {
-    KeyRange {
-        start: Bytes::from(path.to_owned()),
-        end: RangeEnd::Before(format!("{}0", path.trim_end_matches('/')).into()),
-    }
 }
 
 pub(crate) fn status_key(name: &str) -> String {

@@ -193,7 +193,7 @@ fn read(path: &Path) -> Result<Stored, Failure> {
     let read = store_server::replica::store::read(path, None)
         .map_err(|error| Failure::from_error(&error))?;
     let (_, machine) = read.ok_or_else(|| Failure::new("the backup holds no store"))?;
-    let pairs = machine.range(&RangeRequest::latest(keys::prefix(PREFIX)));
+    let pairs = machine.range(&RangeRequest::latest(keys::below(PREFIX)));
     let pairs = pairs.map_err(|refusal| Failure::during("read the backup", &refusal))?;
     Ok(Stored::parse(machine.revision().0, &pairs.kvs)?)
 }

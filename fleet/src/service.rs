@@ -356,12 +356,7 @@ impl Service {
             }))
             .await?;
         // The store may be a backup of another fleet.
-        keys::write(
-            &handle,
-            Vec::new(),
-            vec![keys::delete(keys::prefix(PREFIX))],
-        )
-        .await?;
+        keys::write(&handle, Vec::new(), vec![keys::delete(keys::below(PREFIX))]).await?;
         keys::write(&handle, Vec::new(), vec![keys::put(host.key(), &host)]).await?;
         let stored = Stored::read(&handle, Consistency::Linearizable).await?;
         let state = State {
