@@ -1,5 +1,5 @@
-//! Executes the effects of `decide/child.rs`: runs the service in a new process group and signals it. As PID 1 of a
-//! container, it also reaps orphaned processes.
+//! Executes the effects of `decide/child.rs`: runs the service in a new process group and signals it. Once the
+//! service has ended, it stops the rest of that group. As PID 1 of a container, it also reaps orphaned processes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,8 +7,10 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use agent::process::Stat;
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, waitpid,
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
+    waitpid,
 };
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
@@ -20,6 +22,10 @@ use crate::deliver::drivers::signal_number;
 
 /// Interval between scans for orphaned zombies. They are harmless for 1 s.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between looks at a group that is being stopped. Each reads all of `/proc`.
+const STOP_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between looks at the groups of daemons. An empty group is forgotten long before its id is used again.
+const DAEMON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An external request to the supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +54,10 @@ pub(crate) async fn supervise(
         restarts_on_change: settings.reload_signal.is_none(),
         child: None,
         guard: None,
+        group: None,
+        daemons: Vec::new(),
     };
+    let kill_timeout = settings.kill_timeout;
     let mut machine = Machine::new(settings, seed);
     let mut effects = Vec::new();
     let mut unanswered: Vec<Change> = Vec::new();
@@ -67,7 +76,7 @@ pub(crate) async fn supervise(
             }
         }
         if machine.is_stopped() {
-            return;
+            return stop_groups(&supervisor.daemons, Instant::now() + kill_timeout).await;
         }
         let deadline = machine.next_deadline().map(|deadline| started + deadline);
         input = loop {
@@ -83,11 +92,20 @@ pub(crate) async fn supervise(
                 },
                 // Cancel safe: the exit status stays available.
                 ended = supervisor.wait() => {
-                    match machine.is_stopping() {
-                        true => tracing::info!("the service ended: {ended}"),
-                        false => tracing::warn!("the service ended: {ended}"),
-                    }
+                    let is_success = ended.as_ref().is_ok_and(ExitStatus::success);
+                    let ended = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
+                    let kill_at = if machine.is_stopping() {
+                        tracing::info!("the service ended: {ended}");
+                        Some(deadline.unwrap_or_else(Instant::now))
+                    } else {
+                        tracing::warn!("the service ended: {ended}");
+                        (!is_success).then(|| Instant::now() + kill_timeout)
+                    };
+                    supervisor.end_group(kill_at).await;
                     break Input::Exited;
+                }
+                () = tokio::time::sleep(DAEMON_INTERVAL), if !supervisor.daemons.is_empty() => {
+                    supervisor.daemons.retain(|group| test_kill_process_group(*group).is_ok());
                 }
                 () = sleep_until(deadline) => break Input::Tick,
                 // Cancel safe: an order stays in the channel until received.
@@ -115,6 +133,11 @@ struct Supervisor {
     child: Option<Child>,
     /// See [`guard`].
     guard: Option<Child>,
+    /// The child's process group, which can outlast the child.
+    group: Option<Pid>,
+    /// The groups of earlier children that exited with 0 by themselves, as a program does that goes into the background.
+    /// They run until confd stops.
+    daemons: Vec<Pid>,
 }
 
 impl Supervisor {
@@ -151,6 +174,7 @@ impl Supervisor {
                 tracing::info!(pid = child.id(), "service started");
                 self.guard = child.id().and_then(guard);
                 self.child = Some(child);
+                self.group = self.pid();
                 true
             }
             Err(error) => {
@@ -200,16 +224,45 @@ impl Supervisor {
     }
 
     /// Cancel safe: the child is kept until its exit has been observed.
-    async fn wait(&mut self) -> String {
+    async fn wait(&mut self) -> io::Result<ExitStatus> {
         let Some(child) = &mut self.child else {
             return std::future::pending().await;
         };
         let ended = child.wait().await;
-        (self.child, self.guard) = (None, None);
-        ended.map_or_else(
-            |error| error.to_string(),
-            |status: ExitStatus| status.to_string(),
-        )
+        self.child = None;
+        ended
+    }
+
+    /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
+    async fn end_group(&mut self, kill_at: Option<Instant>) {
+        let group = self.group.take();
+        match kill_at {
+            Some(kill_at) => stop_groups(group.as_slice(), kill_at).await,
+            None => self.daemons.extend(group),
+        }
+        self.guard = None;
+    }
+}
+
+/// Sends SIGTERM to the groups, waits for their processes, and sends SIGKILL at `kill_at`.
+async fn stop_groups(groups: &[Pid], kill_at: Instant) {
+    let mut groups = groups.to_vec();
+    groups.retain(|group| kill_process_group(*group, Signal::TERM).is_ok());
+    // A zombie still counts for `kill`, and its new parent may never reap it.
+    let is_member = |stat: &Stat| {
+        !stat.has_ended && Pid::from_raw(stat.group).is_some_and(|own| groups.contains(&own))
+    };
+    while !groups.is_empty() && processes().any(|(_, stat)| is_member(&stat)) {
+        if Instant::now() >= kill_at {
+            tracing::warn!("processes of the service did not stop in time; killing them");
+            break;
+        }
+        tokio::time::sleep(STOP_INTERVAL).await;
+    }
+    // Also after a scan that found none: it misses a process that starts meanwhile.
+    for group in &groups {
+        // Fails only if the group has exited.
+        let _ = kill_process_group(*group, Signal::KILL);
     }
 }
 
@@ -243,18 +296,17 @@ pub(crate) async fn reap_orphans() {
     }
 }
 
-/// The zombie children of this process. In `stat`, state and parent follow the parenthesized name (proc(5)).
+/// The zombie children of this process.
 fn zombies() -> Vec<i32> {
-    let own = std::process::id().to_string();
+    let is_own = |stat: &Stat| stat.has_ended && Pid::from_raw(stat.parent) == Some(getpid());
+    let own = processes().filter(|(_, stat)| is_own(stat));
+    own.map(|(pid, _)| pid).collect()
+}
+
+fn processes() -> impl Iterator<Item = (i32, Stat)> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    pids.filter(|pid| {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-        let mut words = rest.split_whitespace();
-        words.next() == Some("Z") && words.next() == Some(&own)
-    })
-    .collect()
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter_map(|pid| Some((pid, Stat::of(pid)?)))
 }
 
 #[cfg(test)]
@@ -365,5 +417,72 @@ mod tests {
             .await
             .expect("it ends")
             .unwrap();
+    }
+
+    /// Runs a service that starts `worker` in the background and then runs `end`; later starts only sleep. Waits for the
+    /// log to become `running`, stops the supervisor, and returns whether the worker ran before that and the final log.
+    async fn leave(worker: &str, end: &str, running: &str, kill_seconds: u64) -> (bool, String) {
+        let home = tempfile::tempdir().unwrap();
+        let (log, script) = (home.path().join("log"), home.path().join("service"));
+        let text = format!(
+            "cd {}\n[ -e pid ] && echo again >> log && exec sleep 60\n\
+             ({worker}; echo ready >> log; while :; do sleep 0.02; done) &\n\
+             echo $! > pid\nuntil [ -s log ]; do sleep 0.02; done\necho on >> log\n{end}\n",
+            home.path().display()
+        );
+        std::fs::write(&script, text).unwrap();
+        let settings = Settings {
+            command: format!("/bin/sh {}", script.display()),
+            reload_signal: None,
+            stop_signal: "TERM",
+            kill_timeout: Duration::from_secs(kill_seconds),
+            env_file: None,
+            only: None,
+        };
+        let (changes, changed) = mpsc::channel(1);
+        let (order, orders) = mpsc::channel(1);
+        let supervisor = tokio::spawn(supervise(settings, changed, orders));
+        change(&changes).await;
+        wait_for_log(&log, running).await;
+        let pid = std::fs::read_to_string(home.path().join("pid")).unwrap();
+        let runs = || Stat::of(pid.trim().parse().unwrap()).is_some_and(|stat| !stat.has_ended);
+        let ran = runs();
+        order.send(SupervisorCommand::Stop).await.unwrap();
+        let all_end = async {
+            supervisor.await.unwrap();
+            while runs() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let ended = tokio::time::timeout(Duration::from_secs(20), all_end).await;
+        ended.expect("the worker ends");
+        (ran, std::fs::read_to_string(&log).unwrap())
+    }
+
+    const SLOW_WORKER: &str = "trap 'sleep 0.2; echo done >> log; exit' TERM";
+
+    #[tokio::test]
+    async fn a_stop_lets_the_workers_of_a_child_finish() {
+        let found = leave(SLOW_WORKER, "wait", "ready\non\n", 60).await;
+        assert_eq!(found, (true, "ready\non\ndone\n".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_ignores_the_stop_is_killed() {
+        let found = leave("trap '' TERM", "wait", "ready\non\n", 1).await;
+        assert_eq!(found, (true, "ready\non\n".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn the_workers_of_a_failed_child_end_before_its_restart() {
+        let log = "ready\non\ndone\nagain\n";
+        let found = leave(SLOW_WORKER, "exit 1", log, 60).await;
+        assert_eq!(found, (false, log.to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_child_that_goes_into_the_background_runs_until_the_stop() {
+        let found = leave(SLOW_WORKER, "exit 0", "ready\non\nagain\n", 60).await;
+        assert_eq!(found, (true, "ready\non\nagain\ndone\n".to_owned()));
     }
 }
