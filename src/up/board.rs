@@ -46,7 +46,7 @@ pub(crate) struct Instance {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) service: String,
-    /// Of a route's two URLs, the one that a browser opens without a warning.
+    /// Of a route's two URLs, the one for HTTPS. A terminal shows only that one.
     pub(crate) is_preferred: bool,
 }
 

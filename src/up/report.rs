@@ -97,17 +97,15 @@ pub(crate) fn addresses(
             Tls::Optional => false,
             Tls::Required => true,
         });
-        // Browsers do not trust the local CA until they are told to.
-        let prefers_https = redirects || secure.is_some_and(|(_, is_real)| is_real);
         let link = |is_preferred| Link {
             service: service.clone(),
             is_preferred,
         };
         if let Some((port, _)) = secure {
-            all.insert(url("https", port, 443), link(prefers_https));
+            all.insert(url("https", port, 443), link(true));
         }
         if !redirects {
-            all.insert(url("http", port, 80), link(!prefers_https));
+            all.insert(url("http", port, 80), link(secure.is_none()));
         }
     }
     all
@@ -310,4 +308,39 @@ fn add_fleet(board: &mut StatusBoard, place: &fleet::Status) {
             message: format!("fleet: {}", problem.message),
             hint: problem.hint.clone(),
         }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_is_linked_with_https_if_its_host_has_a_certificate() {
+        let record = r#"{"version":1,"id":"i","instance":"i","name":"web","node":"n1","address":"10.0.0.5",
+            "addresses":[{"address":"10.0.0.5","family":"ipv4"}],"port":80,"proto":"tcp","port_name":"80","weight":100,
+            "priority":10,"state":"up","tags":[],"meta":{},"updated_at":"t","routes":[{"host":"a.localhost","path":"/"},
+            {"host":"bare.example.com","path":"/"},{"host":"real.example.com","path":"/"}]}"#;
+        let status = RegistratorStatus {
+            records: vec![record.as_bytes().into()],
+            ..RegistratorStatus::default()
+        };
+        let https = HttpsRead {
+            hosts: [
+                ("a.localhost".into(), false),
+                ("real.example.com".into(), true),
+            ]
+            .into(),
+            ..HttpsRead::default()
+        };
+        let all = addresses(&status, 80, Some(&(443, Arc::new(https))));
+        assert_eq!(
+            Vec::from_iter(all.iter().map(|(url, link)| (&**url, link.is_preferred))),
+            [
+                ("http://a.localhost/", false),
+                ("http://bare.example.com/", true),
+                ("https://a.localhost/", true),
+                ("https://real.example.com/", true),
+            ]
+        );
+    }
 }
