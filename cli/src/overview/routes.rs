@@ -1,14 +1,15 @@
 //! Pure: renders `muster routes`, the service behind each host name and path, the held routes and the rejected claims.
-//! The front ends that serve the routes come from the status records of confd.
+//! The front ends that serve the routes come from the status records of confd, and the claims that a check withholds
+//! from those of the registrators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Withheld, registrator_key};
 use catalog::record::{Record, State};
 use catalog::route::{Claim, Route, ServedRoute, Table, lock};
 use serde_json::{Value, json};
 
-use super::table::{Cell, Style, Tone, render_table};
+use super::table::{Cell, Style, Tone, printable, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
@@ -26,11 +27,26 @@ pub(crate) enum Row {
     Lock(Box<(Route, String)>),
     /// The front ends of one confd.
     FrontEnds(Vec<FrontEnd>),
+    /// The instances with routes that one registrator keeps out of the registry.
+    Withheld(Vec<Withheld>),
 }
 
 impl Routes {
     fn lock_prefix(&self) -> String {
         lock::registry_prefix(&self.prefixes().concat())
+    }
+
+    fn read_withheld(&self, status: &[u8]) -> Option<Row> {
+        let Agent::Registrator(mut agent) = Agent::from_json(status)? else {
+            return None;
+        };
+        let prefix = agent
+            .settings
+            .get("prefix")
+            .map_or("services", |own| own.trim_matches('/'));
+        agent.withheld.retain(|one| !one.routes.is_empty());
+        let is_shown = prefix == self.prefix.trim_matches('/') && !agent.withheld.is_empty();
+        is_shown.then_some(Row::Withheld(agent.withheld))
     }
 
     fn is_selected(&self, route: &str, service: &str) -> bool {
@@ -42,7 +58,7 @@ impl Routes {
 fn locks(rows: &Rows<Row>) -> Vec<(Route, String)> {
     let locks = rows.values().filter_map(|row| match row {
         Row::Lock(lock) => Some((**lock).clone()),
-        Row::Claim(..) | Row::FrontEnds(_) => None,
+        Row::Claim(..) | Row::FrontEnds(_) | Row::Withheld(_) => None,
     });
     locks.collect()
 }
@@ -53,10 +69,23 @@ fn table<'a>(rows: &'a Rows<Row>, locks: &'a [(Route, String)]) -> Table<'a> {
             since: *since,
             record,
         }),
-        Row::Lock(_) | Row::FrontEnds(_) => None,
+        Row::Lock(_) | Row::FrontEnds(_) | Row::Withheld(_) => None,
     }));
     table.hold(locks);
     table
+}
+
+/// The withheld claims for which the service has no registered instance.
+fn withheld<'a>(rows: &'a Rows<Row>, table: &Table<'_>) -> Vec<(&'a Route, &'a Withheld)> {
+    let served = table.routes.iter().filter(|one| !one.instances.is_empty());
+    let served = BTreeSet::from_iter(served.map(|one| (lock::name(one.route), one.service)));
+    let all = rows.values().flat_map(|row| match row {
+        Row::Withheld(all) => all.as_slice(),
+        Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) => &[],
+    });
+    all.flat_map(|one| one.routes.iter().map(move |route| (route, one)))
+        .filter(|(route, one)| !served.contains(&(lock::name(route), &*one.service)))
+        .collect()
 }
 
 /// The front ends that reject the route, each with the reason.
@@ -105,7 +134,7 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
 fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
     rows.values().flat_map(|row| match row {
         Row::FrontEnds(all) => all.as_slice(),
-        Row::Claim(..) | Row::Lock(_) => &[],
+        Row::Claim(..) | Row::Lock(_) | Row::Withheld(_) => &[],
     })
 }
 
@@ -142,7 +171,11 @@ impl View for Routes {
     }
 
     fn optional_prefixes(&self) -> Vec<String> {
-        vec![CONFD_PREFIX.to_owned(), self.lock_prefix()]
+        vec![
+            CONFD_PREFIX.to_owned(),
+            registrator_key(""),
+            self.lock_prefix(),
+        ]
     }
 
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
@@ -151,6 +184,9 @@ impl View for Routes {
             // Drain state is not displayed, so it must not count as a change.
             all.iter_mut().for_each(|one| one.proxy.drained.clear());
             return (!all.is_empty()).then_some(Row::FrontEnds(all));
+        }
+        if key.starts_with(&registrator_key("")) {
+            return self.read_withheld(value);
         }
         if let Some(name) = key.strip_prefix(&self.lock_prefix()) {
             return lock::held(name, value).map(|lock| Row::Lock(Box::new(lock)));
@@ -177,8 +213,22 @@ impl View for Routes {
                 [state_counts(&[refused.record]).into(), reason],
             )
         });
+        let withheld = withheld(rows, &table).into_iter().map(|(route, one)| {
+            let tone = if one.state == State::Down {
+                Tone::Bad
+            } else {
+                Tone::Warn
+            };
+            let reason = format!("not served: {}: {}", one.container, one.reason);
+            let cells = [
+                Cell::new(&format!("1 {}", one.state), tone),
+                Cell::new(&reason, tone),
+            ];
+            (route.to_string(), one.service.as_str(), cells)
+        });
         let selected = served
             .chain(refused)
+            .chain(withheld)
             .filter(|(route, service, _)| self.is_selected(route, service));
         let cells: Vec<Vec<Cell>> = selected
             .map(|(route, service, [instances, serving])| {
@@ -201,6 +251,12 @@ impl View for Routes {
     fn line(&self, row: &Row, _: i64) -> String {
         let record = match row {
             Row::Claim(record, _) => record,
+            Row::Withheld(all) => {
+                let all = all
+                    .iter()
+                    .map(|one| format!("{} ({})", one.container, one.state));
+                return printable(&format!("withheld {}", Vec::from_iter(all).join(", ")));
+            }
             Row::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
             Row::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
         };
@@ -215,6 +271,7 @@ impl View for Routes {
     fn json(&self, row: &Row, _: i64) -> Value {
         let record = match row {
             Row::Claim(record, _) => record,
+            Row::Withheld(all) => return json!({"withheld": all}),
             Row::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
             Row::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
         };
@@ -249,8 +306,14 @@ impl View for Routes {
                 "instances": [{"instance": refused.record.instance, "state": refused.record.state}]});
             (refused.route.to_string(), refused.record.name.as_str(), value)
         });
+        let withheld = withheld(rows, &table).into_iter().map(|(route, one)| {
+            let value = json!({"host": route.host, "path": route.path, "exact": route.exact, "service": one.service,
+                "counts": false, "why": one.reason, "withheld": true, "container": one.container, "instances": []});
+            (route.to_string(), one.service.as_str(), value)
+        });
         let selected = served
             .chain(refused)
+            .chain(withheld)
             .filter(|(route, service, _)| self.is_selected(route, service));
         selected.map(|(.., value)| value).collect()
     }
@@ -333,6 +396,42 @@ shop.test      thief    1 up              does not count: service web had it bef
         assert_eq!(one.lines().count(), 2, "{one}");
         let none = view(&["nobody"]).page(&rows, 0, Style::default());
         assert!(none.starts_with("no routes below /services/; "), "{none}");
+    }
+
+    #[test]
+    fn a_route_whose_only_container_fails_its_check_is_listed_and_does_not_count() {
+        let withheld = |service: &str, host: &str| {
+            json!({"container": format!("{service}-1"), "service": service, "address": "10.0.0.9:80", "state": "down",
+                "reason": "its health check fails", "routes": [{"host": host, "path": "/"}]})
+        };
+        let status = json!({"agent": "registrator", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
+            "containers": 2, "services": 0, "instances": 0, "pending": 0,
+            "withheld": [withheld("ill", "ill.test"), withheld("web", "shop.test")]});
+        let (key, status, mut rows) = (registrator_key("n1"), status.to_string(), rows());
+        let row = view(&[]).read(&key, status.as_bytes(), 1).unwrap();
+        rows.insert(key.clone().into_bytes(), row);
+        assert_eq!(
+            view(&["ill"])
+                .page(&rows, 0, Style::default())
+                .lines()
+                .nth(1),
+            Some("ill.test  ill      1 down     not served: ill-1: its health check fails")
+        );
+        let list = view(&["ill"]).list(&rows, 0);
+        assert_eq!(
+            (&list[0]["counts"], &list[0]["withheld"]),
+            (&json!(false), &json!(true))
+        );
+        // Other instances serve that route.
+        assert_eq!(
+            view(&["web"]).list(&rows, 0).as_array().map(Vec::len),
+            Some(1)
+        );
+        let other = Routes {
+            prefix: "/other".to_owned(),
+            texts: Vec::new(),
+        };
+        assert_eq!(other.read(&key, status.as_bytes(), 1), None);
     }
 
     #[test]
