@@ -107,5 +107,5 @@ id=$(curl -sf "http://127.0.0.1:$driver/session" -d '{"capabilities": {"alwaysMa
 session=http://127.0.0.1:$driver/session/$id
 
 mkdir -p docs/images
-picture routes routes 1.5 "check fails" "4 ok" "local CA"
+picture routes routes 1.5 "check fails" "4 routed" "local CA"
 picture route route/shop.example.com/api 1 "Options" "shop-api-2"

@@ -96,6 +96,17 @@ pub struct Registrator {
     /// At most [`WITHHELD_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withheld: Vec<Withheld>,
+    /// At most [`WITHHELD_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrouted: Vec<Unrouted>,
+}
+
+/// A running container that asks for a route and does not get it, because of its labels, ports or network.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Unrouted {
+    pub container: String,
+    /// One line.
+    pub reason: String,
 }
 
 /// An instance without a record: its check fails or has not passed yet, or its container keeps crashing.

@@ -89,7 +89,7 @@ export class Overview {
   drawSection(query) {
     const { report, section, name, prefix } = this;
     const { result } = report;
-    if (section === "routes") return result && routes.draw(result.routes, prefix, query);
+    if (section === "routes") return result && routes.draw(result, prefix, query);
     if (section === "route") return result?.asked === name && route.draw(name, result.route, prefix, query);
     if (section === "certificates") return result && [certificates.draw(result.certificates, query), report.drawDenied(certificates.PREFIX)];
     // A pair is replaced when it changes, so each is parsed once.

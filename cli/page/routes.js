@@ -1,8 +1,8 @@
-// The list of routes, in the order of the report: the worst first.
+// The list of routes, in the order of the report: the worst first. Containers without their route lead it.
 
 import { columns, h } from "./dom.js";
 import { holds, plural } from "./format.js";
-import { toEntry, toList } from "./registry.js";
+import { toEntry, toHost, toList } from "./registry.js";
 import { problemRow, tally, verdict } from "./state.js";
 
 // 400 rows render in a few milliseconds; the search finds the rest.
@@ -13,7 +13,31 @@ const SOURCES = { acme: "ACME", local: "local CA" };
 /** Where a certificate comes from, in words. */
 export const sourceText = (source) => SOURCES[source] ?? source;
 
-export const draw = (all, prefix, query) => {
+export const draw = ({ routes, unrouted }, prefix, query) => [
+  drawUnrouted(unrouted.filter((one) => holds(Object.values(one).join("\n"), query))),
+  (routes.length > 0 || unrouted.length === 0) && drawRoutes(routes, prefix, query),
+];
+
+/** The containers that ask for a route and do not get it. */
+const drawUnrouted = (all) =>
+  all.length > 0 && [
+    h("p.summary", h("strong", `${plural(all.length, "container")} with a missing route`)),
+    h("table.list.unrouted", columns("State", "Container", "Host"), all.slice(0, ROWS_MAX).map(unroutedRow)),
+  ];
+
+const unroutedRow = (one) =>
+  h(
+    "tbody",
+    h(
+      "tr",
+      h("td.status", verdict(one)),
+      h("th", { scope: "row" }, one.container),
+      h("td", h("a.quiet", { href: toHost(one.node) }, one.node)),
+    ),
+    problemRow(one, 2),
+  );
+
+const drawRoutes = (all, prefix, query) => {
   const text = ({ text, notes, service, rivals, state, problem }) => [text, notes, service, ...Object.keys(rivals), state, problem];
   const found = query ? all.filter((route) => holds(text(route).join("\n"), query)) : all;
   if (all.length === 0) {
@@ -34,6 +58,7 @@ export const draw = (all, prefix, query) => {
         found.slice(0, ROWS_MAX).map((route) => row(route, prefix)),
       ),
     found.length > ROWS_MAX && h("p.empty", `${plural(found.length - ROWS_MAX, "more route")}: search for them.`),
+    h("p.muted", "This page sends no requests. ", h("code", "muster explain"), " tests whether a route answers."),
   ];
 };
 

@@ -84,3 +84,38 @@ fn explain_does_not_ask_for_a_label_when_the_registrator_is_missing() {
     fixture.prints(&["explain", &host], 1, &texts);
     fixture.stop();
 }
+
+#[test]
+fn explain_names_a_wrong_port_a_missing_network_and_a_mistyped_option() {
+    let fixture = Fixture::start("nginx");
+    let host = |name: &str| format!("{name}-{}.test", fixture.proxy.port());
+    let routed = |name: &str| Spec::web(&host(name)).label("muster.route", &host(name));
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+
+    let _right = start(routed("right"));
+    let texts = ["ok response 200", "note name not looked up"];
+    fixture.prints(&["explain", &host("right")], 0, &texts);
+
+    let _wrong = start(routed("wrong").env("PORT", "3000"));
+    let texts = [
+        "FAILED port",
+        "not listen on port 8080, but on 3000",
+        "muster.port=3000",
+    ];
+    fixture.prints(&["explain", &host("wrong")], 1, &texts);
+
+    let apart = start(routed("apart").option("--network=none"));
+    for name in [&host("apart"), apart.id()] {
+        fixture.prints(
+            &["explain", name],
+            1,
+            &["it has no network", "without --network none"],
+        );
+    }
+
+    let odd = start(routed("odd").label("muster.route.x\u{1b}[2J", "1"));
+    let text = "muster.route.x\u{fffd}[2J: is unknown; expected one of auth, allow";
+    fixture.prints(&["explain", odd.id()], 1, &[text]);
+    fixture.prints(&["registrator", "lint", odd.id()], 1, &[text]);
+    fixture.stop();
+}

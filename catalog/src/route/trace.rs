@@ -106,7 +106,7 @@ impl Trace {
                 "it gets requests once the check passes; if that takes too long, see `docker logs {name}` on {node}"
             ),
             _ => format!(
-                "on {node}, see `docker logs {name}`, and compare its check (HEALTHCHECK or muster.check.*) with what it serves"
+                "on {node}, see `docker logs {name}`, and compare its check (HEALTHCHECK or muster.check.*) with what it serves; `docker inspect {name}` has the output of a HEALTHCHECK"
             ),
         };
         let text = format!("{name} on {node} gets no requests: {}", one.reason);

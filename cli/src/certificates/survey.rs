@@ -11,7 +11,7 @@ use catalog::certificate::{
     IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed, is_within, names_for,
 };
 use catalog::record::Record;
-use catalog::route::{ANY_HOST, Claim, Table, Tls};
+use catalog::route::{ANY_HOST, Claim, Table, Tls, lock};
 use certs::Leaf;
 use futures::StreamExt as _;
 use store_client::dial::reachable;
@@ -72,10 +72,18 @@ impl Survey {
             .iter()
             .filter_map(|pair| Some((pair.create_revision, Record::from_json(&pair.value).ok()?)));
         let records: Vec<_> = records.collect();
-        let table = Table::new(records.iter().map(|(since, record)| Claim {
+        let prefix = lock::registry_prefix(&registry);
+        // Without the permission to read locks, held routes are left out.
+        let locks = list(link, &prefix).await.unwrap_or_default();
+        let locks = Vec::from_iter(locks.iter().filter_map(|pair| {
+            let name = std::str::from_utf8(&pair.key).ok()?.strip_prefix(&prefix)?;
+            lock::held(name, &pair.value)
+        }));
+        let mut table = Table::new(records.iter().map(|(since, record)| Claim {
             since: *since,
             record,
         }));
+        table.hold(&locks);
         Ok(Self::new(front_ends.collect(), &stored, &table))
     }
 
@@ -106,7 +114,11 @@ impl Survey {
                 .hosts
                 .entry(served.route.host.clone())
                 .or_default();
-            if service.is_none() && is_managed(served.route, &private) {
+            // A held route has lost its options, so it may never have wanted a certificate.
+            if service.is_none()
+                && !served.instances.is_empty()
+                && is_managed(served.route, &private)
+            {
                 *service = Some(served.service.to_owned());
             }
         }

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{self, Agent, FrontEnd, Withheld};
+use catalog::agent::{self, Agent, FrontEnd, Unrouted, Withheld};
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
@@ -18,6 +18,7 @@ use super::routes::Routes;
 use crate::certificates::rows::Row;
 use crate::certificates::survey::Survey;
 use crate::overview::hosts;
+use crate::overview::table::Tone;
 
 /// 10,000 claims: two for each of the 5,000 instances that the page loads.
 const CLAIMS_MAX: usize = 10_000;
@@ -70,6 +71,8 @@ pub(super) struct Keys {
     pub(super) hosts: BTreeMap<String, hosts::Row>,
     /// With the name of the host.
     pub(super) withheld: Vec<(String, Withheld)>,
+    /// With the name of the host.
+    unrouted: Vec<(String, Unrouted)>,
     /// The names of the services, in any layout.
     services: BTreeSet<String>,
     /// The domains of the DNS servers.
@@ -126,6 +129,10 @@ impl Keys {
                 let all = agent.withheld.into_iter().take(agent::WITHHELD_MAX);
                 let all = all.filter(|one| are_short([&agent.node, &one.service], &one.routes));
                 self.withheld
+                    .extend(all.map(|one| (agent.node.clone(), one)));
+                let all = agent.unrouted.into_iter().take(agent::WITHHELD_MAX);
+                let all = all.filter(|one| are_short([&agent.node, &one.container], &[]));
+                self.unrouted
                     .extend(all.map(|one| (agent.node.clone(), one)));
             }
             Some(Agent::Dns(agent)) => {
@@ -202,9 +209,9 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
         since: *since,
         record,
     }));
+    table.hold(&keys.locks);
     let mut survey = Survey::new(keys.front_ends.clone(), &keys.certificates, &table);
     let certificates = survey.reported_rows(keys.may_read(certificate::PREFIX), now);
-    table.hold(&keys.locks);
     let routes = Routes::new(&keys, &table, &certificates, now);
     let (hosts, notes) = super::hosts::hosts(question.pairs(), now);
     let mut listed = Vec::from_iter(&certificates);
@@ -213,6 +220,7 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
         "routes": routes.rows(),
         "route": question.route.as_ref().and_then(|name| routes.describe(name)),
         "withheld": Vec::from_iter(keys.withheld.iter().map(withheld)),
+        "unrouted": Vec::from_iter(keys.unrouted.iter().map(unrouted)),
         "dns": keys.dns_names(),
         "hosts": hosts,
         "notes": notes,
@@ -223,6 +231,10 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
 pub(super) fn withheld((node, one): &(String, Withheld)) -> Value {
     json!({"service": one.service, "container": one.container, "node": node, "address": one.address,
         "state": one.state, "reason": one.reason})
+}
+
+fn unrouted((node, one): &(String, Unrouted)) -> Value {
+    json!({"container": one.container, "node": node, "tone": Tone::Bad, "state": "no route", "problem": agent::line(&one.reason)})
 }
 
 /// A row of `muster certs --json`, with the verdict of its table.

@@ -94,7 +94,7 @@ fn routes_are_listed_worst_first_with_their_cause() {
             "warning b.test half 1 2",
             "warning c.test first 1 1",
             "starting n.test new 0 1",
-            "ok a.test fine 1 1",
+            "routed a.test fine 1 1",
         ]
     );
     let causes = [
@@ -138,6 +138,12 @@ fn a_route_is_described_without_its_secrets() {
             .contains(&json!(["Password", "ann"])),
         "{found}"
     );
+    assert_eq!(
+        lines(&found["steps"], &["verdict", "name", "text"])
+            .pop()
+            .unwrap(),
+        "note response not checked: this page sends no request"
+    );
     let text = report.to_string();
     assert!(!text.contains(ANN) && !text.contains("secret"), "{text}");
     assert_eq!(ask(&pairs, "b.test", &[]).unwrap()["route"], Value::Null);
@@ -164,12 +170,38 @@ fn a_route_lacks_a_certificate_only_if_all_sources_are_known() {
         routes(&[]),
         [
             "failing http://example.com/ none",
-            "ok https://a.test/ local"
+            "routed https://a.test/ local"
         ]
     );
     assert_eq!(
         routes(&[certificate::PREFIX]),
-        ["ok https://a.test/ local", "ok http://example.com/ null"]
+        [
+            "routed https://a.test/ local",
+            "routed http://example.com/ null"
+        ]
+    );
+}
+
+#[test]
+fn a_held_route_keeps_its_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = SealingKey::read_or_create(&folder.path().join("key")).unwrap();
+    let authority = certs::authority::certificate(&key, &[]).unwrap();
+    let pairs = [
+        (
+            "/muster/routes/services/h.test/".to_owned(),
+            json!({"service": "gone"}),
+        ),
+        front_end(json!({"http": "0.0.0.0:80", "https": "0.0.0.0:443", "authority": authority})),
+    ];
+    let report = ask(&pairs, "", &[]).unwrap();
+    assert_eq!(
+        lines(&report["routes"], &["state", "url", "https"]),
+        ["failing https://h.test/ local"]
+    );
+    assert_eq!(
+        lines(&report["certificates"], &["names"]),
+        [r#"["h.test"]"#]
     );
 }
 

@@ -120,7 +120,10 @@ impl<'a> Routes<'a> {
         };
         let claims = self.claims.get(name).or_else(printed)?;
         let route = claims.route;
-        let trace = self.trace(claims, &self.table.routes);
+        let mut trace = self.trace(claims, &self.table.routes);
+        if !trace.has_failed {
+            trace.note("response", "not checked: this page sends no request");
+        }
         let (_, mut value) = self.row(claims, &trace);
         let served = claims.instances().iter().map(|one| instance(one, None));
         let rejected = claims.rejected.iter();
@@ -172,7 +175,8 @@ impl<'a> Routes<'a> {
         let (tone, state) = match (failure, warning) {
             (Some(_), _) if is_starting => (Tone::Warn, "starting"),
             (Some(_), _) => (Tone::Bad, "failing"),
-            (None, None) if count(State::Down) == 0 => (Tone::Good, "ok"),
+            // Not "ok": the instances may still refuse the requests.
+            (None, None) if count(State::Down) == 0 => (Tone::Good, "routed"),
             (None, _) => (Tone::Warn, "warning"),
         };
         let rivals = claims.rejected.iter();

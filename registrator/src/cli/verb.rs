@@ -9,6 +9,7 @@ mod front_ends;
 mod hops;
 mod inspector;
 mod lint;
+mod listeners;
 mod migration;
 mod offline;
 mod running_agent;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use catalog::agent::Withheld;
+use catalog::agent::{Unrouted, Withheld};
 use catalog::prometheus::targets;
 use catalog::record::{Record, State};
 pub use catalog::route::{ANY_HOST, Route};
@@ -50,6 +50,8 @@ pub struct Status {
     /// The instances that a check keeps out of the registry.
     #[serde(skip)]
     pub withheld: Vec<Withheld>,
+    #[serde(skip)]
+    pub unrouted: Vec<Unrouted>,
     pub faults: Vec<Fault>,
     /// Settings that work but are probably unintended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -86,6 +88,7 @@ impl Status {
             merged.routes_refused += part.routes_refused;
             merged.skipped.extend(part.skipped);
             merged.withheld.extend(part.withheld);
+            merged.unrouted.extend(part.unrouted);
             merged.notes.extend(part.notes);
             merged.faults.extend(part.faults);
             merged.latency.add(&part.latency);

@@ -87,6 +87,9 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
     let mut withheld = Vec::from_iter(&status.withheld);
     withheld.sort_by_key(|one| (one.state != State::Down, &one.container));
     withheld.truncate(agent::WITHHELD_MAX);
+    let mut unrouted = Vec::from_iter(&status.unrouted);
+    unrouted.sort();
+    unrouted.truncate(agent::WITHHELD_MAX);
     Registrator {
         version: agent::VERSION,
         node: status.node.clone(),
@@ -103,6 +106,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
             .map(|fault| agent::line(&format!("{}: {}", fault.subject, fault.text))),
         addresses: status.addresses.clone(),
         withheld: withheld.into_iter().cloned().collect(),
+        unrouted: unrouted.into_iter().cloned().collect(),
         ..Registrator::default()
     }
 }

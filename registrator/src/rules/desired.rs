@@ -4,7 +4,9 @@
 
 mod draft;
 mod entries;
+mod exclusion;
 mod skip_reason;
+pub(crate) mod unrouted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,7 +23,7 @@ use catalog::route::lock::Owners;
 use crate::rules::address::{Endpoint, endpoints, is_on_network};
 pub use crate::rules::address::{HostAddresses, Preference};
 use crate::rules::check::{Check, CheckResults};
-use crate::rules::container::{Container, NetworkMode, Port, Run};
+use crate::rules::container::{Container, NetworkMode, Port};
 use crate::rules::custom_layout::CustomLayout;
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
@@ -31,6 +33,7 @@ use crate::rules::scheme::{Scheme, Source};
 use crate::rules::template::{Filter, TemplateContext};
 use draft::Draft;
 use entries::{SelectedLayouts, layouts, write};
+use exclusion::{exclusion_reason, not_serving_reason, port_exclusion_reason};
 pub use skip_reason::SkipReason;
 
 /// The line in [`Verdict::reasons`] for a service that no label names.
@@ -131,6 +134,8 @@ pub struct Evaluation {
     pub references: References,
     /// The instances that a check keeps out of the registry.
     pub withheld: Vec<Withheld>,
+    /// Why it lacks a route that it asks for.
+    pub unrouted: Option<String>,
 }
 
 impl Evaluation {
@@ -146,6 +151,7 @@ impl Evaluation {
         Self {
             skipped: Some(reason),
             withheld: self.withheld,
+            unrouted: self.unrouted,
             ..Self::default()
         }
     }
@@ -238,6 +244,17 @@ pub fn evaluate_with_routes(
     conditions: Conditions<'_>,
     kept: Option<BTreeMap<Port, Vec<Route>>>,
 ) -> Evaluation {
+    let mut evaluation = evaluate_ports(container, rules, conditions, kept);
+    evaluation.unrouted = unrouted::reason(container, rules, &evaluation);
+    evaluation
+}
+
+fn evaluate_ports(
+    container: &Container,
+    rules: &Rules,
+    conditions: Conditions<'_>,
+    kept: Option<BTreeMap<Port, Vec<Route>>>,
+) -> Evaluation {
     let mut evaluation = Evaluation::default();
     if let Some(reason) = not_serving_reason(container) {
         evaluation.skipped = Some(reason.into());
@@ -322,7 +339,7 @@ pub fn evaluate_with_routes(
         });
     }
     evaluation.warnings.append(&mut claims.faults);
-    evaluation.unsupported = claims.unsupported;
+    (evaluation.unsupported, evaluation.unrouted) = (claims.unsupported, claims.rejection);
     layouts.hand_over(handover, &registered, rules, &mut evaluation.unsupported);
     // A port that appears only in a route label must not add a suffix to the names of other ports.
     let declared = eligible.iter().filter(|one| !claimed.contains(&one.port));
@@ -411,57 +428,6 @@ fn decide(
         Err(reason) => Outcome::Skipped(reason),
     };
     (verdict, check)
-}
-
-/// Returns the reason if the container is excluded.
-fn exclusion_reason(
-    admission: &Admission,
-    scheme: &Scheme,
-    subject: &TemplateContext,
-) -> Option<SkipReason> {
-    match scheme.enable {
-        Some(false) => return Some("its label muster.enable is false".to_owned().into()),
-        None if admission.opt_in => {
-            let text = "it has no label muster.enable=true, which --opt-in requires";
-            return Some(text.to_owned().into());
-        }
-        Some(true) | None => {}
-    }
-    let filter = admission.filter.as_ref()?;
-    match filter.matches(subject) {
-        Ok(true) => None,
-        Ok(false) => Some(SkipReason::Excluded(format!(
-            "it does not match the filter {}",
-            filter.text()
-        ))),
-        Err(reason) => Some(SkipReason::Invalid(format!(
-            "the filter {} cannot be applied: {reason}",
-            filter.text()
-        ))),
-    }
-}
-
-/// Returns the reason if the port is excluded.
-fn port_exclusion_reason(settings: &PortLabels, admission: &Admission) -> Option<String> {
-    if let Some(label) = &settings.ignore {
-        return Some(format!("{label} is set"));
-    }
-    (admission.explicit && settings.name.is_none())
-        .then(|| "it has no service name, which --explicit requires".to_owned())
-}
-
-/// Why the container cannot serve at all, if so.
-fn not_serving_reason(container: &Container) -> Option<String> {
-    match (container.run, &container.network_mode) {
-        (Run::Stopped, _) => Some("it does not run".to_owned()),
-        (Run::Restarting, _) => Some("it waits to be restarted".to_owned()),
-        (Run::Paused, _) => Some("it is paused".to_owned()),
-        (Run::Running, NetworkMode::None) => Some("it has no network".to_owned()),
-        (Run::Running, NetworkMode::Container(owner)) => Some(format!(
-            "it shares the network of container {owner}, which does not run"
-        )),
-        (Run::Running, NetworkMode::Own | NetworkMode::Host) => None,
-    }
 }
 
 /// Returns the candidate ports with their optional names. If `muster.*` labels name ports, only those; otherwise the

@@ -13,7 +13,7 @@ use catalog::record::Proto;
 use super::draft::default_name;
 use super::entries::VALUE_BYTES_MAX;
 use super::*;
-use crate::rules::container::{Binding, Network};
+use crate::rules::container::{Binding, Network, Run};
 
 fn port(text: &str) -> Port {
     Port::parse(text).unwrap()
@@ -680,4 +680,71 @@ fn a_container_on_another_one_s_network_is_reached_through_it() {
         decide(&attached, &internal),
         "/s/nginx/h1:side:9000 = 172.17.0.2:9000"
     );
+}
+
+#[test]
+fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
+    let mut rules = Rules::new("h1", vec![Layout::new(Kind::Native, "s")]);
+    rules.internal = true;
+    let traefik = "traefik.http.routers.a.rule=Header(`a`,`b`)";
+    for (labels, has_port, has_network, expected) in [
+        ("", true, true, None),
+        ("", false, false, None),
+        ("muster.nmae=a", true, true, None),
+        ("muster.route=none", false, true, None),
+        ("muster.route=a.test", true, true, None),
+        (
+            "muster.route=a.test muster.check.tcp=true",
+            true,
+            true,
+            None,
+        ),
+        ("muster.route=a.test muster.enable=false", false, true, None),
+        (
+            "muster.route=a.test",
+            false,
+            true,
+            Some("no port; set the label muster.port"),
+        ),
+        (
+            "muster.route=a.test",
+            true,
+            false,
+            Some("no network; create it again"),
+        ),
+        (
+            "muster.rout=a.test",
+            true,
+            true,
+            Some("did you mean route?"),
+        ),
+        ("muster.route=https://a.test/", true, true, Some("is a URL")),
+        (
+            "muster.route=a.test,https://b.test/",
+            true,
+            true,
+            Some("is a URL"),
+        ),
+        (traefik, true, true, Some("no route from traefik")),
+    ] {
+        let mut container = base();
+        let pairs = labels.split(' ').filter_map(|label| label.split_once('='));
+        container.labels = pairs
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect();
+        container.exposed.extend(has_port.then(|| port("80")));
+        if !has_network {
+            container.network_mode = NetworkMode::None;
+        }
+        let found = evaluate(&container, &rules, State::Up, "now").unrouted;
+        match (&found, expected) {
+            (Some(found), Some(part)) => assert!(found.contains(part), "{labels}: {found}"),
+            _ => assert_eq!(found.as_deref(), expected, "{labels}"),
+        }
+        container.run = Run::Stopped;
+        assert_eq!(
+            evaluate(&container, &rules, State::Up, "now").unrouted,
+            None
+        );
+    }
 }

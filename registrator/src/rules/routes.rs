@@ -71,6 +71,8 @@ pub struct Claims {
     pub notes: BTreeSet<String>,
     /// Whether a label asks for a route, with or without success.
     pub wants_route: bool,
+    /// The first of the `faults` that costs a route.
+    pub rejection: Option<String>,
 }
 
 /// A route and the port that it is for.
@@ -344,7 +346,9 @@ impl Claims {
     fn reject(&mut self, label: &str, reason: impl std::fmt::Display) {
         self.wants_route = true;
         if label.starts_with(crate::rules::scheme::PREFIX) {
-            self.faults.push(format!("label {label}: {reason}"));
+            let text = format!("label {label}: {reason}");
+            self.rejection.get_or_insert_with(|| text.clone());
+            self.faults.push(text);
         } else {
             self.unsupported
                 .push(format!("no route from {label}: {reason}"));

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use syntax::spelling::nearest;
+
 use crate::rules::container::Port;
 use crate::rules::labels::{PortLabels, boolean, split_tags};
 use crate::rules::routes::{HEADER_LABELS, ROUTE_LABELS};
@@ -22,6 +24,8 @@ pub struct Scheme {
     pub drain_delay_ms: Option<u64>,
     /// One message per invalid label. Invalid labels are ignored.
     pub faults: Vec<String>,
+    /// The first of those about a label that looks like one for a route, such as `muster.rout`.
+    pub route_fault: Option<String>,
     all: PortOptions,
     /// By name of the port.
     ports: BTreeMap<String, PortOptions>,
@@ -91,7 +95,12 @@ impl Scheme {
             if let Some(key) = label.strip_prefix(PREFIX)
                 && let Err(reason) = scheme.set_label(key, value)
             {
-                scheme.faults.push(format!("label {label}: {reason}"));
+                let fault = format!("label {label}: {reason}");
+                let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
+                if key.split('.').any(is_route) {
+                    scheme.route_fault.get_or_insert_with(|| fault.clone());
+                }
+                scheme.faults.push(fault);
             }
         }
         let nameless =
@@ -329,12 +338,22 @@ fn invalid_value(text: &str, expected: &str) -> String {
 
 /// Returns the message for an unknown key, with a suggestion if one is close.
 fn unknown(key: &str) -> String {
+    if let Some(option) = key.strip_prefix("route.") {
+        return match nearest(option, ROUTE_LABELS.into_iter()) {
+            Some(name) => format!("is unknown; did you mean route.{name}?"),
+            None => format!(
+                "is unknown; expected one of {}, {}<name>",
+                ROUTE_LABELS.join(", "),
+                HEADER_LABELS.join("<name>, ")
+            ),
+        };
+    }
     let last = key.rsplit_once("check.").map_or(key, |(_, last)| last);
     let known = CONTAINER_LABELS
         .iter()
         .chain(&PORT_LABELS)
         .chain(&CHECK_LABELS);
-    match syntax::spelling::nearest(last, known.copied()) {
+    match nearest(last, known.copied()) {
         Some(name) => format!("is unknown; did you mean {name}?"),
         None => format!(
             "is unknown; expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",

@@ -113,6 +113,8 @@ fn an_invalid_label_is_reported_and_the_others_apply() {
         ("ports.http", "80", "is unknown"),
         ("ports.http.name", "x", "muster.ports.http.port is missing"),
         ("colour", "red", "expected one of enable, layout"),
+        ("route.timout", "3s", "did you mean route.timeout?"),
+        ("route.colour", "red", "expected one of auth, allow"),
         ("name", " ", "is empty"),
     ] {
         let scheme = Scheme::new(&labels(&[(key, text), ("priority", "7")]));

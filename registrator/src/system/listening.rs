@@ -1,8 +1,8 @@
-//! Reads a container's listening ports from `/proc/<pid>/net/tcp` and its siblings (proc(5)). Used only in host network
-//! mode, where an exposed port does not imply a listener.
+//! Reads a container's listening ports from `/proc/<pid>/net/tcp` and its siblings (proc(5)). In host network
+//! mode, an exposed port does not imply a listener. `muster explain` looks at any container that does not answer.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use catalog::record::Proto;
@@ -32,19 +32,39 @@ pub(crate) fn ports(pid: i64, id: &str) -> Option<BTreeSet<Port>> {
     Some(found)
 }
 
-/// Returns the ports of listening TCP (state 0A) and unconnected UDP (state 07) sockets, except on loopback.
+/// Returns the TCP listeners in the network of the run that `agent::process::run_name` named. `None` if it is not visible.
+pub(crate) fn tcp_listeners(run: &str) -> Option<Vec<SocketAddr>> {
+    agent::process::is_running(run)?.then_some(())?;
+    let pid = run.rsplit('/').nth(1)?;
+    let table = |name| std::fs::read_to_string(format!("/proc/{pid}/net/{name}"));
+    let tables = [table("tcp").ok()?, table("tcp6").unwrap_or_default()];
+    let all = tables.iter().flat_map(|table| sockets(table, Proto::Tcp));
+    Some(all.collect())
+}
+
+/// Returns the ports of the sockets, except on loopback.
 fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
+    let reachable = sockets(table, proto).filter(|at| !at.ip().is_loopback());
+    reachable
+        .map(|at| Port {
+            number: at.port(),
+            proto,
+        })
+        .collect()
+}
+
+/// Returns the addresses of listening TCP (state 0A) or unconnected UDP (state 07) sockets.
+fn sockets(table: &str, proto: Proto) -> impl Iterator<Item = SocketAddr> {
     let state = if proto == Proto::Tcp { "0A" } else { "07" };
-    let port = |line: &str| {
+    table.lines().skip(1).filter_map(move |line| {
         let mut words = line.split_whitespace().skip(1);
         let (address, number) = words.next()?.split_once(':')?;
-        (words.nth(1)? == state && !parse_address(address)?.is_loopback()).then_some(())?;
-        let number = u16::from_str_radix(number, 16)
-            .ok()
-            .filter(|number| *number > 0)?;
-        Some(Port { number, proto })
-    };
-    table.lines().skip(1).filter_map(port).collect()
+        let at = SocketAddr::new(
+            parse_address(address)?,
+            u16::from_str_radix(number, 16).ok()?,
+        );
+        (words.nth(1)? == state && at.port() > 0).then_some(at)
+    })
 }
 
 /// Parses an address written as 32-bit hex words in native byte order.

@@ -96,7 +96,7 @@ fn a_failing_check_leads_the_page_until_it_passes() {
     browser.wait("main tbody:nth-of-type(2)", "starting blog.example.com");
     browser.wait(
         "main tbody:nth-of-type(3)",
-        "ok shop.test shop 1 up local CA",
+        "routed shop.test shop 1 up local CA",
     );
     browser.wait(&format!("main a[href='https://shop.test:{tls}/']"), "open");
 
@@ -131,6 +131,11 @@ fn a_failing_check_leads_the_page_until_it_passes() {
     browser.wait("main tbody:nth-of-type(1)", "silent n2 127.0.0.1 worker");
     browser.wait("main .problem", MARKUP);
     browser.wait("main [data-key=n1]", "member, leader");
+    engine.put(inspection(4, "docs", "https://docs.test/", "healthy"));
+    engine.emit_action("start", &"4".repeat(64));
+    browser.run("location.hash = '#/routes'");
+    browser.wait("main .unrouted", "no route docs-4 n1");
+    browser.wait("main .unrouted", "is a URL; write docs.test");
     all_sizes_fit(&browser, &VIEWS);
 
     engine.put(inspection(3, "blog", "blog.example.com", "healthy"));
@@ -140,7 +145,7 @@ fn a_failing_check_leads_the_page_until_it_passes() {
         "ok blog.example.com file Example CA until",
     );
     browser.run("location.hash = '#/route/blog.example.com'");
-    browser.wait("main .summary", "ok service blog");
+    browser.wait("main .summary", "routed service blog");
     assert_eq!(browser.console_errors(), Vec::<String>::new());
     confd.stop();
     dns.stop();
@@ -189,7 +194,7 @@ fn a_report_needs_a_login_and_shows_only_what_its_user_may_read() {
     browser.open(&format!("{}/ui/", store.endpoint()));
     browser.wait("#login[open]", "Log in");
     browser.press(format!("ann{}secret{}", key::TAB, key::ENTER));
-    browser.wait("main .summary", "1 route 1 ok");
+    browser.wait("main .summary", "1 route 1 routed");
     browser.click("main a.row");
     browser.wait("main .steps", "this user may not read /muster/status/");
     assert_eq!(browser.text("#banner"), "");

@@ -21,11 +21,12 @@ use transport::tls::certificate::Certificate;
 use super::absent::Absent;
 use super::inspector::{Inspector, override_store, store};
 use super::{
-    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, running_agent, show,
+    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, listeners, running_agent,
+    show,
 };
 use crate::observe::probe;
 use crate::rules::container::Container;
-use crate::rules::desired::{Evaluation, Outcome};
+use crate::rules::desired::{Evaluation, Outcome, unrouted};
 use crate::rules::routes::{Claims, Context};
 use crate::settings::config::{Args, Config};
 use crate::system::clock::wall_nanos;
@@ -79,6 +80,9 @@ async fn explain_container(
     let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
     let lacks_route =
         !has_route && Claims::from_container(container, &Context::default()).wants_route;
+    if let Some(remedy) = unrouted::remedy(container).filter(|_| evaluation.unrouted.is_some()) {
+        println!("  hint: {remedy}");
+    }
     let mut status = if evaluation.wanted.is_empty() || lacks_route {
         FAILED
     } else {
@@ -182,10 +186,10 @@ async fn trace_containers(
     let is_served = table.routes.iter().any(|served| {
         !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
     });
-    for fault in labels(trace, config, requested, &mut absent).await {
+    for (fault, hint) in labels(trace, config, requested, &mut absent).await {
         match is_served || !absent.is_empty() {
             true => trace.note("label", fault),
-            false => trace.fail("label", fault, "`muster explain CONTAINER` has the details")?,
+            false => trace.fail("label", fault, hint)?,
         }
     }
     absent.report(trace, table, requested).await
@@ -244,16 +248,32 @@ async fn trace_route(
         statuses.extend(trace.status.map(|status| (front_end, status)));
     }
     trace.failing_hop(hosts, served, &statuses);
+    if statuses
+        .iter()
+        .any(|(_, status)| matches!(status, 502..=504))
+    {
+        listeners::trace(trace, served);
+    }
+    if !trace.has_failed && needs_dns(&requested.host) {
+        let host = &requested.host;
+        trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a front end in DNS or /etc/hosts"));
+    }
     Some(())
 }
 
-/// Looks at the containers of this host. Returns why those that mention the host name have no route for it.
+/// Browsers and curl resolve the names below `localhost` themselves.
+fn needs_dns(host: &str) -> bool {
+    let is_local = host.rsplit('.').next() == Some("localhost");
+    !is_local && host != ANY_HOST && host.parse::<std::net::IpAddr>().is_err()
+}
+
+/// Looks at the containers of this host. Returns why those that mention the host name have no route for it, with hints.
 async fn labels(
     trace: &mut Trace,
     config: &Config,
     requested: &Route,
     absent: &mut Absent,
-) -> Vec<String> {
+) -> Vec<(String, String)> {
     let result = async {
         let inspector = Inspector::new(config).await?;
         Ok::<_, String>((inspector.containers().await?, inspector))
@@ -293,7 +313,14 @@ async fn labels(
                 .map(ToString::to_string)
                 .chain(evaluation.warnings)
                 .chain(evaluation.unsupported);
-            faults.extend(reasons.map(|reason| format!("container {}: {reason}", container.name)));
+            let name = &container.name;
+            let hint = unrouted::remedy(&container).map_or_else(
+                || format!("correct that and create the container again; `muster explain {name}` has the details"),
+                str::to_owned,
+            );
+            faults.extend(
+                reasons.map(|reason| (format!("container {name}: {reason}"), hint.clone())),
+            );
         }
     }
     absent.keep_engine(inspector);

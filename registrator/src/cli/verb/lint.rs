@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::compose::{self, Service};
 use super::inspector::Inspector;
-use super::show::print;
+use super::show::{print, printable};
 use super::{EXIT_SUCCESS, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
@@ -75,7 +75,7 @@ fn report(found: &BTreeMap<String, Vec<String>>, warnings: &Warnings, json: bool
     let mut text = String::new();
     for (service, faults) in found {
         for fault in faults {
-            text.push_str(&format!("{service}: {fault}\n"));
+            text.push_str(&format!("{service}: {}\n", printable(fault)));
         }
     }
     let clean = found.values().all(Vec::is_empty);
@@ -87,7 +87,7 @@ fn report(found: &BTreeMap<String, Vec<String>>, warnings: &Warnings, json: bool
         };
         text.push_str(&format!("nothing is wrong{scope}\n"));
     }
-    for warning in warnings {
+    for warning in warnings.iter().map(|warning| printable(warning)) {
         match json {
             true => eprintln!("warning: {warning}"),
             false => text.push_str(&format!("warning: {warning}\n")),

@@ -48,11 +48,11 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
         for (container, evaluation) in containers.iter().zip(decided) {
             // Warnings go to stderr, because programs parse stdout.
             for fault in evaluation.warnings.iter().chain(&evaluation.unsupported) {
-                eprintln!("{}: {fault}", container.name);
+                eprintln!("{}: {}", container.name, printable(fault));
             }
             for verdict in &evaluation.verdicts {
                 if matches!(&verdict.outcome, Outcome::Skipped(reason) if reason.is_invalid()) {
-                    eprintln!("{}: {verdict}", container.name);
+                    eprintln!("{}: {}", container.name, printable(&verdict.to_string()));
                 }
             }
             wanted.extend(evaluation.wanted);
@@ -306,6 +306,11 @@ async fn check_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> 
         running.map(|all| format!("{} containers in {elapsed} µs", all.len())),
     ));
     Some(inspector.rules.node)
+}
+
+/// Keeps a text from a label from controlling the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
 }
 
 pub(super) fn print(json: bool, value: &impl serde::Serialize, text: &str) {

@@ -32,6 +32,7 @@ pub(super) struct CompactEvaluation {
     /// The policies and middlewares that the labels name; `None` if they name neither.
     pub(super) references: Option<Box<References>>,
     pub(super) withheld: Box<[Withheld]>,
+    pub(super) unrouted: Option<Box<str>>,
 }
 
 /// Compact form of [`Verdict`].
@@ -83,6 +84,7 @@ impl From<Evaluation> for CompactEvaluation {
             references: (!evaluation.references.names.is_empty())
                 .then(|| Box::new(evaluation.references)),
             withheld: evaluation.withheld.into(),
+            unrouted: evaluation.unrouted.map(Box::from),
             wanted,
         }
     }
@@ -208,6 +210,7 @@ impl CompactEvaluation {
             checks: self.checks.to_vec(),
             references: self.references.as_deref().cloned().unwrap_or_default(),
             withheld: self.withheld.to_vec(),
+            unrouted: self.unrouted.as_deref().map(str::to_owned),
         }
     }
 

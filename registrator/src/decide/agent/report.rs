@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use catalog::agent::{Unrouted, line};
+
 use super::compact_evaluation::CompactOutcome;
 use super::damping::Damping;
 use super::tracked::Tracked;
@@ -215,6 +217,12 @@ impl Agent {
         status
             .withheld
             .extend_from_slice(&tracked.evaluation.withheld);
+        if let Some(reason) = &tracked.evaluation.unrouted {
+            status.unrouted.push(Unrouted {
+                container: tracked.name.clone(),
+                reason: line(reason),
+            });
+        }
         let stored = tracked.commit.is_none()
             && !tracked.queued
             && tracked

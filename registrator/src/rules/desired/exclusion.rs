@@ -1,0 +1,62 @@
+//! The reasons to leave out a whole container or a port
+//! before any address is looked for.
+
+use super::{Admission, SkipReason};
+use crate::rules::container::{Container, NetworkMode, Run};
+use crate::rules::labels::PortLabels;
+use crate::rules::scheme::Scheme;
+use crate::rules::template::TemplateContext;
+
+/// Returns the reason if the container is excluded.
+pub(super) fn exclusion_reason(
+    admission: &Admission,
+    scheme: &Scheme,
+    subject: &TemplateContext,
+) -> Option<SkipReason> {
+    match scheme.enable {
+        Some(false) => return Some("its label muster.enable is false".to_owned().into()),
+        None if admission.opt_in => {
+            let text = "it has no label muster.enable=true, which --opt-in requires";
+            return Some(text.to_owned().into());
+        }
+        Some(true) | None => {}
+    }
+    let filter = admission.filter.as_ref()?;
+    match filter.matches(subject) {
+        Ok(true) => None,
+        Ok(false) => Some(SkipReason::Excluded(format!(
+            "it does not match the filter {}",
+            filter.text()
+        ))),
+        Err(reason) => Some(SkipReason::Invalid(format!(
+            "the filter {} cannot be applied: {reason}",
+            filter.text()
+        ))),
+    }
+}
+
+/// Returns the reason if the port is excluded.
+pub(super) fn port_exclusion_reason(
+    settings: &PortLabels,
+    admission: &Admission,
+) -> Option<String> {
+    if let Some(label) = &settings.ignore {
+        return Some(format!("{label} is set"));
+    }
+    (admission.explicit && settings.name.is_none())
+        .then(|| "it has no service name, which --explicit requires".to_owned())
+}
+
+/// Why the container cannot serve at all, if so.
+pub(super) fn not_serving_reason(container: &Container) -> Option<String> {
+    match (container.run, &container.network_mode) {
+        (Run::Stopped, _) => Some("it does not run".to_owned()),
+        (Run::Restarting, _) => Some("it waits to be restarted".to_owned()),
+        (Run::Paused, _) => Some("it is paused".to_owned()),
+        (Run::Running, NetworkMode::None) => Some("it has no network".to_owned()),
+        (Run::Running, NetworkMode::Container(owner)) => Some(format!(
+            "it shares the network of container {owner}, which does not run"
+        )),
+        (Run::Running, NetworkMode::Own | NetworkMode::Host) => None,
+    }
+}

@@ -1,0 +1,62 @@
+//! Says why a running container lacks a route that it asks for.
+//! Such a container has no record with that route, so only its registrator can report it.
+
+use catalog::layout::Kind;
+
+use super::{Evaluation, Outcome, Rules, entries, exclusion_reason, labelled_ports};
+use crate::rules::container::{Container, NetworkMode, Run};
+use crate::rules::routes::Claims;
+use crate::rules::scheme::Scheme;
+use crate::rules::template::TemplateContext;
+
+/// `None` for a container that is left out on purpose, and for an agent whose records no front end reads.
+pub(super) fn reason(
+    container: &Container,
+    rules: &Rules,
+    evaluation: &Evaluation,
+) -> Option<String> {
+    let is_read = rules.layouts.iter().any(|one| one.kind() == Kind::Native);
+    if !is_read || container.run != Run::Running {
+        return None;
+    }
+    if evaluation.unrouted.is_some() || has_route(evaluation) {
+        return evaluation.unrouted.clone();
+    }
+    let scheme = Scheme::new(&container.labels);
+    let wants_route = Claims::from_container(container, &rules.context).wants_route
+        && entries::handover(container, rules).is_none();
+    let reason = match (&evaluation.skipped, remedy(container)) {
+        _ if !wants_route => scheme.route_fault.clone()?,
+        (Some(reason), Some(remedy)) => format!("{reason}; {remedy}"),
+        (Some(reason), None) => reason.to_string(),
+        (None, _) => [&evaluation.warnings[..], &evaluation.unsupported[..]]
+            .concat()
+            .join("; "),
+    };
+    let subject = TemplateContext::new(container, &rules.node);
+    let is_excluded = exclusion_reason(&rules.admission, &scheme, &subject).is_some();
+    (!is_excluded && !container.is_pod_infra() && !reason.is_empty()).then_some(reason)
+}
+
+fn has_route(evaluation: &Evaluation) -> bool {
+    let is_routed = |outcome: &Outcome| matches!(outcome, Outcome::Registered(record) if !record.routes.is_empty());
+    evaluation
+        .verdicts
+        .iter()
+        .any(|one| is_routed(&one.outcome))
+        || evaluation.withheld.iter().any(|one| !one.routes.is_empty())
+}
+
+/// What to do about a running container without a network or a port.
+pub(crate) fn remedy(container: &Container) -> Option<&'static str> {
+    let has_port = !container.exposed.is_empty()
+        || !container.published.is_empty()
+        || !labelled_ports(container).is_empty();
+    match container.network_mode {
+        NetworkMode::None => Some("create it again without --network none"),
+        NetworkMode::Own | NetworkMode::Host if !has_port => {
+            Some("set the label muster.port to the port on which it listens")
+        }
+        _ => None,
+    }
+}
