@@ -146,7 +146,9 @@ fn derive(secret: &str, purpose: &str) -> [u8; KEY_BYTES] {
     derived
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+/// In lower case.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");

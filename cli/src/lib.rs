@@ -22,6 +22,7 @@ use clap::Subcommand;
 use clap::error::ErrorKind;
 
 pub use self::certificates::default_data_dir;
+pub use self::overview::table::printable;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -19,7 +19,7 @@ use crate::address::{self, Given};
 use crate::admission::Application;
 use crate::folder::{FLEET, FORMAT, PENDING_TOKEN, SEALING_KEY, STORE, State};
 use crate::identity::Identity;
-use crate::message::{Hello, PROTOCOL, Problem, Reply, Request};
+use crate::message::{Hello, Problem, Reply, Request};
 use crate::node::{Config, PROGRAM, SLOW_REPLY_TIMEOUT, now_ms};
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
@@ -275,20 +275,12 @@ impl Applicant<'_> {
             program: PROGRAM.to_owned(),
             now_ms: now_ms(),
         };
-        let hello = Hello {
-            protocol: PROTOCOL,
-            fleet: self.token.fleet.clone(),
-            version: Version::default(),
-            socket: self.socket,
-            request: Request::Join {
-                application,
-                commit,
-            },
+        let request = Request::Join {
+            application,
+            commit,
         };
-        let exchange = async {
-            wire::send(&mut stream, &hello).await?;
-            wire::receive(&mut stream, wire::MEMBER_BYTES_MAX).await
-        };
+        let hello = Hello::new(&self.token.fleet, Version::default(), self.socket, request);
+        let exchange = hello.ask(&mut stream, wire::MEMBER_BYTES_MAX);
         match timeout(SLOW_REPLY_TIMEOUT, exchange)
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()))

@@ -39,3 +39,4 @@ pub use self::node::Config;
 pub use self::recovery::restore;
 pub use self::service::{Fleet, Status};
 pub use self::token::{Token, TokenError};
+pub use self::worker::below;

@@ -1,14 +1,17 @@
 //! What hosts say to each other. A connection opens with a [`Hello`] and a [`Reply`]. After that it ends, or carries the
 //! store's own protocol. Within one [`PROTOCOL`], fields are only ever added, so that hosts can be upgraded one by one.
 
+use std::io;
 use std::net::SocketAddr;
 
 use agent::Failure;
 use catalog::fleet::{Limits, Settings};
 use serde::{Deserialize, Serialize};
+use transport::Stream;
 
 use crate::admission::{Application, Invitation};
 use crate::table::{Table, Version};
+use crate::wire;
 
 pub(crate) const PROTOCOL: u32 = 1;
 
@@ -21,6 +24,24 @@ pub(crate) struct Hello {
     /// Where the sender listens now.
     pub(crate) socket: SocketAddr,
     pub(crate) request: Request,
+}
+
+impl Hello {
+    pub(crate) fn new(fleet: &str, version: Version, socket: SocketAddr, request: Request) -> Self {
+        Self {
+            protocol: PROTOCOL,
+            fleet: fleet.to_owned(),
+            version,
+            socket,
+            request,
+        }
+    }
+
+    /// Sends it, and waits for a reply of at most `bytes_max`.
+    pub(crate) async fn ask(&self, stream: &mut Stream, bytes_max: usize) -> io::Result<Reply> {
+        wire::send(stream, self).await?;
+        wire::receive(stream, bytes_max).await
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ use crate::admission::is_reachable;
 use crate::copy::LocalCopy;
 use crate::folder::{Folder, SEALING_KEY, State};
 use crate::identity::Identity;
-use crate::message::{Hello, Order, PROTOCOL, Problem, Reply, Report, Request};
+use crate::message::{Hello, Order, Problem, Reply, Report, Request};
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
 use crate::wire;
@@ -248,23 +248,13 @@ impl Node {
         };
         let hello = {
             let state = self.state();
-            Hello {
-                protocol: PROTOCOL,
-                fleet: state.fleet.clone(),
-                version: state.table.version,
-                socket: state.socket,
-                request,
-            }
+            Hello::new(&state.fleet, state.table.version, state.socket, request)
         };
         let bytes_max = match role {
             Role::Member => wire::MEMBER_BYTES_MAX,
             Role::Worker => wire::OTHER_BYTES_MAX,
         };
-        let exchange = async {
-            wire::send(stream, &hello).await?;
-            wire::receive(stream, bytes_max).await
-        };
-        let mut reply = timeout(limit, exchange).await??;
+        let mut reply = timeout(limit, hello.ask(stream, bytes_max)).await??;
         match &mut reply {
             _ if role == Role::Worker => {}
             Reply::Stranger(version) if *version > self.version() => self.removed.cancel(),

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::folder::{Folder, STORE, State};
 use crate::identity::Identity;
 use crate::keys::{self, Stored};
-use crate::message::{Hello, Outcome, PROTOCOL, Problem, Reply, Report, Request};
+use crate::message::{Hello, Outcome, Problem, Reply, Report, Request};
 use crate::node::{Node, now_ms};
 use crate::table::{Table, Version, peer_url};
 use crate::voters::majority;
@@ -156,22 +156,14 @@ async fn check_stopped(identity: &Identity, state: &State, hosts: &[Host]) -> Re
         let mut stream = wire::connect(identity, &host.id, host.socket())
             .await
             .ok()?;
-        let hello = Hello {
-            protocol: PROTOCOL,
-            fleet: state.fleet.clone(),
-            version: state.table.version,
-            // Its address in the backup's table, so that no host takes it for a new one.
-            socket: hosts.iter().find(|own| own.id == identity.id)?.socket(),
-            request: Request::Ping {
-                table: None,
-                order: None,
-            },
+        // Its address in the backup's table, so that no host takes it for a new one.
+        let socket = hosts.iter().find(|own| own.id == identity.id)?.socket();
+        let request = Request::Ping {
+            table: None,
+            order: None,
         };
-        wire::send(&mut stream, &hello).await.ok()?;
-        match wire::receive(&mut stream, wire::MEMBER_BYTES_MAX)
-            .await
-            .ok()?
-        {
+        let hello = Hello::new(&state.fleet, state.table.version, socket, request);
+        match hello.ask(&mut stream, wire::MEMBER_BYTES_MAX).await.ok()? {
             Reply::Pong { report, .. } if !report.has_leader && host.id != identity.id => None,
             _ => Some(host.name.clone()),
         }

@@ -3,12 +3,12 @@
 //! `muster1_`, then URL-safe base64 of: the fleet's id, the role, the secret, each contact (host id, port, address length,
 //! address), and a checksum, which tells a damaged token from a wrong one.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::fleet::Role;
+pub(crate) use certs::sealing::hex;
 use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "muster1_";
@@ -131,14 +131,6 @@ impl std::fmt::Debug for Token {
 #[must_use]
 pub(crate) fn invitation_id(secret: &str) -> String {
     hex(&digest(&SHA256, secret.as_bytes()).as_ref()[..4])
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 pub(crate) fn unhex(text: &str) -> Vec<u8> {

@@ -21,7 +21,7 @@ use store_server::replica::handle::{Consistency, Failure, Handle};
 use tokio::sync::watch;
 
 use self::keys::Stored;
-pub(crate) use self::keys::below;
+pub use self::keys::below;
 pub(crate) use self::leases::Leases;
 use self::rights::Rights;
 

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
+pub(crate) use cli::printable;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StatusBoard {
     /// The parts that run here, in the order they were started.
@@ -146,19 +148,6 @@ impl Problem {
         let hint = self.hint.as_ref().map(|hint| format!("hint: {hint}"));
         std::iter::once(format!("wrong: {}", self.message)).chain(hint)
     }
-}
-
-/// Makes one line of a text from a label or another program, without characters that control a terminal or reorder text.
-pub(crate) fn printable(text: &str) -> String {
-    let replace = |char: char| match char {
-        '\n' | '\r' | '\t' => ' ',
-        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-            '?'
-        }
-        _ if char.is_control() => '?',
-        _ => char,
-    };
-    text.chars().map(replace).collect()
 }
 
 impl fmt::Display for Instance {

@@ -64,7 +64,7 @@ fn silent_and_joining_hosts_are_marked_and_their_texts_are_made_printable() {
         "\
 HOST  ADDRESS   ROLE    VOTE    VERSION  PARTS              LAST CONTACT  PROBLEM
 h1    10.0.0.1  member  leader  0.2.0    registrator,proxy  now
-h2    10.0.0.2  worker  none    0.2.0                       5m ago        timed?[2J?out
+h2    10.0.0.2  worker  none    0.2.0                       5m ago        timed?[2J out
 h3    10.0.0.3  worker  none                                joining"
     );
     assert!(!fleet.short_page(NOW, Style::default()).contains("h3"));
@@ -76,7 +76,7 @@ h3    10.0.0.3  worker  none                                joining"
     );
     assert_eq!(
         fleet.facts()["host h2"],
-        "10.0.0.2 worker none 0.2.0, silent: timed?[2J?out"
+        "10.0.0.2 worker none 0.2.0, silent: timed?[2J out"
     );
 }
 

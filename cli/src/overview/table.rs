@@ -57,9 +57,18 @@ impl From<String> for Cell {
     }
 }
 
-/// Replaces control characters with `?`, so that stored data cannot inject terminal escapes.
-pub(crate) fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
+/// Makes one line of a text from a label or another program, without characters that control a terminal or reorder text.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let replace = |char: char| match char {
+        '\n' | '\r' | '\t' => ' ',
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+            '?'
+        }
+        _ if char.is_control() => '?',
+        _ => char,
+    };
+    text.chars().map(replace).collect()
 }
 
 /// Renders a table. Returns an empty string if there are no rows.
@@ -153,7 +162,7 @@ mod tests {
             "NAME      STATE  MORE\nweb       \x1b[32mup\x1b[0m     x\ndatabase  \x1b[31mdown\x1b[0m\n"
         );
         assert_eq!(render_table(&head, &[], Style::default()), "");
-        assert_eq!(Cell::from("a\x1b[2Jb\n").text, "a?[2Jb?");
+        assert_eq!(Cell::from("a\x1b[2J\nb\u{202e}").text, "a?[2J b?");
     }
 
     #[test]

@@ -55,7 +55,8 @@ pub(super) fn check_read(keys: &mut KeyRange) -> Result<(), String> {
 }
 
 /// The keys that begin with `prefix`, which ends with a slash or a hash sign.
-pub(crate) fn below(prefix: &str) -> KeyRange {
+#[must_use]
+pub fn below(prefix: &str) -> KeyRange {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use catalog::fleet::{HOSTS_PREFIX, Host, PREFIX, SETTINGS_KEY, Settings};
+use fleet::below;
 use store_machine::command::Command;
 use store_machine::reply::KeyValue;
 use store_machine::request::{
-    Compare, CompareTarget, DeleteRequest, KeyRange, PutRequest, RangeEnd, RangeRequest, Relation,
-    TxnOp, TxnRequest,
+    Compare, CompareTarget, DeleteRequest, KeyRange, PutRequest, RangeRequest, Relation, TxnOp,
+    TxnRequest,
 };
 use store_machine::revision::LeaseId;
 use store_member::response::Consistency;
@@ -106,13 +107,6 @@ pub(super) fn delete(key: &str) -> TxnOp {
         keys: single(key),
         prev_kv: false,
     })
-}
-
-fn below(prefix: &'static str) -> KeyRange {
-    KeyRange {
-        start: Bytes::from_static(prefix.as_bytes()),
-        end: RangeEnd::Before(Bytes::from(format!("{prefix}~"))),
-    }
 }
 
 fn single(key: &str) -> KeyRange {
