@@ -109,7 +109,8 @@ pub struct Unrouted {
     pub reason: String,
 }
 
-/// An instance without a record: its check fails or has not passed yet, or its container keeps crashing.
+/// An instance without a record: its check fails or has not passed yet, its container keeps crashing, or the store
+/// refuses it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Withheld {
     /// Name of the container, or the id of a static service.
@@ -120,6 +121,9 @@ pub struct Withheld {
     pub state: State,
     /// One line, such as "its health check fails".
     pub reason: String,
+    /// The registrator could not write its record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
     /// The routes that it would claim, without their options.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
@@ -143,6 +147,7 @@ impl Withheld {
             address: SocketAddr::new(record.address, record.port),
             state,
             reason: line(reason),
+            refused: false,
             routes: record.routes.iter().filter_map(bare).collect(),
         }
     }

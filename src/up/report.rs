@@ -158,7 +158,10 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
         let instances = board.withheld.entry(one.service.clone()).or_default();
         instances.push(Instance {
             address: one.address.to_string(),
-            state: one.state.to_string(),
+            state: match one.refused {
+                true => "refused".to_owned(),
+                false => one.state.to_string(),
+            },
         });
     }
     board.notes.extend_from_slice(&status.notes);

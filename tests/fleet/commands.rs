@@ -7,7 +7,7 @@ use super::{Host, fleet_of};
 
 /// Waits until a command ends with one of these statuses and prints all these texts. Runs of spaces count as one.
 #[track_caller]
-fn prints(host: &Host, words: &[&str], statuses: &[i32], texts: &[&str]) -> String {
+pub(super) fn prints(host: &Host, words: &[&str], statuses: &[i32], texts: &[&str]) -> String {
     wait::until(&format!("{words:?} to print {texts:?}"), wait::LONG, || {
         let output = host.command(words).output().expect("muster runs");
         let printed =

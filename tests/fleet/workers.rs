@@ -13,6 +13,7 @@ use end_to_end::{http, port, wait, web};
 use serde_json::{Value, json};
 
 use super::Host;
+use super::commands::prints;
 
 const SECRET: &str = "/muster/certificates/served/imported/a";
 
@@ -250,6 +251,34 @@ fn a_refused_record_is_reported_and_stops_no_other() {
     member.await_keys(
         "/muster/routes/services/",
         &["api.team.test/", "api.team.test/#w"],
+    );
+
+    worker.await_line("registrator: 2 instance(s) registered");
+    prints(
+        &member.host,
+        &["agents"],
+        &[0],
+        &["2 services, 2 instances"],
+    );
+    let engine = format!("--docker-host={}", member.engine.address());
+    let texts = [
+        "ca on w gets no requests",
+        "only for *.team.test",
+        "a new invitation",
+    ];
+    prints(
+        &member.host,
+        &["explain", "bank.test", &engine],
+        &[1],
+        &texts,
+    );
+    let engine = format!("--docker-host={}", worker.engine.address());
+    let words = ["explain", &"b".repeat(64), "--node=w", &engine];
+    prints(
+        &worker.host,
+        &words,
+        &[1],
+        &["allows only the services web, api"],
     );
 }
 

@@ -102,6 +102,9 @@ impl Trace {
     pub fn withheld(&mut self, node: &str, one: &Withheld, is_served: bool) {
         let name = &one.container;
         let hint = match one.state {
+            _ if one.refused => format!(
+                "mend that, and {node} writes the record by itself; a worker gets wider limits with a new invitation"
+            ),
             State::Starting => format!(
                 "it gets requests once the check passes; if that takes too long, see `docker logs {name}` on {node}"
             ),

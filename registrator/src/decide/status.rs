@@ -47,7 +47,7 @@ pub struct Status {
     pub routes_refused: usize,
     /// Containers and ports that run but are not registered, with the reason.
     pub skipped: Vec<Skipped>,
-    /// The instances that a check keeps out of the registry.
+    /// The instances that a check or a failed write keeps out of the registry.
     #[serde(skip)]
     pub withheld: Vec<Withheld>,
     #[serde(skip)]

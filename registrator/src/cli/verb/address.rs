@@ -83,7 +83,8 @@ async fn explain_container(
     if let Some(remedy) = unrouted::remedy(container).filter(|_| evaluation.unrouted.is_some()) {
         println!("  hint: {remedy}");
     }
-    let mut status = if evaluation.wanted.is_empty() || lacks_route {
+    let refusal = running_agent::refusal(config, &inspector.rules.node, &container.name).await;
+    let mut status = if evaluation.wanted.is_empty() || lacks_route || refusal.is_some() {
         FAILED
     } else {
         EXIT_SUCCESS

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use catalog::agent::{self, Agent};
+use catalog::agent::{self, Agent, Registrator};
 use tokio::time::timeout;
 
 use super::inspector::{Inspector, store, values};
@@ -25,16 +25,37 @@ pub(super) async fn with_agent_settings(args: &Args, config: Config) -> Config {
     }
 }
 
+/// Why the running agent could not write a record of this container.
+pub(super) async fn refusal(config: &Config, node: &str, container: &str) -> Option<String> {
+    if config.registry != Registry::Etcd {
+        return None;
+    }
+    let status = Box::pin(published(config, config.node_id.as_deref().unwrap_or(node)));
+    let mut withheld = timeout(LOOKUP_TIMEOUT, status)
+        .await
+        .ok()??
+        .withheld
+        .into_iter();
+    withheld
+        .find(|one| one.refused && one.container == container)
+        .map(|one| one.reason)
+}
+
+async fn published(config: &Config, node: &str) -> Option<Registrator> {
+    let key = agent::registrator_key(node);
+    let stored = values(&store(config).await.ok()?, [&key]).await.ok()?;
+    match Agent::from_json(stored.get(&key)?)? {
+        Agent::Registrator(status) => Some(status),
+        Agent::Confd(_) | Agent::Dns(_) => None,
+    }
+}
+
 async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     let node = match &config.node_id {
         Some(id) => id.clone(),
         None => Inspector::new(config).await.ok()?.rules.node,
     };
-    let key = agent::registrator_key(&node);
-    let stored = values(&store(config).await.ok()?, [&key]).await.ok()?;
-    let Agent::Registrator(stored) = Agent::from_json(stored.get(&key)?)? else {
-        return None;
-    };
+    let stored = published(config, &node).await?;
     let mut args = args.clone();
     let applied = apply(&mut args, &stored.settings);
     // Keep the endpoints just used, even if the agent's registry URI names others.

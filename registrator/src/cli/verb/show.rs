@@ -8,7 +8,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
 use super::inspector::{Inspector, override_store, store, stored_keys, values};
-use super::{EXIT_SUCCESS, EXIT_WOULD_CHANGE, FAILED, VerbResult};
+use super::{EXIT_SUCCESS, EXIT_WOULD_CHANGE, FAILED, VerbResult, running_agent};
 use crate::decide::agent::Input;
 use crate::observe::docker::Engine;
 use crate::rules::desired::Outcome;
@@ -27,7 +27,10 @@ pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResu
     let stored = ready.and(stored);
     let current = stored.as_ref().cloned().unwrap_or_default();
     let mut explanation = Explanation::new(&container.name, &container.id, &evaluation, &current);
-    explanation.last_error = stored.err();
+    explanation.last_error = match stored {
+        Ok(_) => running_agent::refusal(config, &inspector.rules.node, &container.name).await,
+        Err(error) => Some(error),
+    };
     print(json, &explanation, &explanation.to_text());
     Ok(EXIT_SUCCESS)
 }

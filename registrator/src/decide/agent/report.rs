@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use catalog::agent::{Unrouted, line};
+use catalog::agent::{Unrouted, Withheld, line};
+use catalog::record::{Record, State};
 
 use super::compact_evaluation::CompactOutcome;
 use super::damping::Damping;
@@ -169,6 +170,16 @@ impl Agent {
         Some(explanation)
     }
 
+    /// Whether the store has a key that ends with the instance's name; `None` if no layout has such a key.
+    fn has_key(&self, tracked: &Tracked, instance: &str) -> Option<bool> {
+        let key = tracked
+            .evaluation
+            .wanted
+            .keys()
+            .find(|key| key.ends_with(instance))?;
+        Some(self.stored.contains_key(key))
+    }
+
     fn report(&self, tracked: &Tracked, status: &mut Status) {
         let fault = |text: String, hint: Option<&str>| Fault {
             subject: tracked.name.clone(),
@@ -230,6 +241,11 @@ impl Agent {
                 .wanted
                 .keys()
                 .all(|key| self.stored.contains_key(key));
+        let has_any_key = tracked
+            .evaluation
+            .wanted
+            .keys()
+            .any(|key| self.stored.contains_key(key));
         for verdict in &tracked.evaluation.verdicts {
             match &verdict.outcome {
                 CompactOutcome::Skipped(reason) => {
@@ -240,13 +256,24 @@ impl Agent {
                 }
                 CompactOutcome::Registered(registered) => {
                     status.records.push(Arc::clone(&registered.record));
+                    let own_key = self.has_key(tracked, &registered.instance);
+                    if !own_key.unwrap_or(has_any_key)
+                        && let Some(reason) = &tracked.fault
+                        && let Ok(record) = Record::from_json(&registered.record)
+                    {
+                        status.withheld.push(Withheld {
+                            refused: true,
+                            ..Withheld::new(&record, State::Down, reason)
+                        });
+                        continue;
+                    }
                     let instance = Instance {
                         container: tracked.name.clone(),
                         instance: registered.instance.to_string(),
                         address: registered.address,
                         port: registered.port,
                         state: registered.state,
-                        stored,
+                        stored: stored || (tracked.fault.is_some() && own_key == Some(true)),
                     };
                     status
                         .services
