@@ -206,6 +206,16 @@ fn a_workers_agents_and_commands_work_without_warnings() {
     ]);
     assert!(drained.is_ok(), "{drained:?}");
     member.await_keys("/muster/overrides/", &["container/w/cc"]);
+    for verb in ["drain", "undrain"] {
+        let words = [verb, "service/shop", &engine[0], &engine[1]];
+        let shown = prints(
+            &worker.host,
+            &words,
+            &[1],
+            &["worker w may not write", "hint: run this on a member"],
+        );
+        assert!(!shown.contains("grpc"), "{shown}");
+    }
     let lines = worker.host.process.as_ref().unwrap().lines().join("\n");
     assert!(
         !lines.contains("denied") && !lines.contains("WARN"),

@@ -8,6 +8,7 @@ use catalog::overrides::{self, Override};
 use etcd_client::{Client, Error, GetOptions, PutOptions};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use store_client::failure::{describe, is_restriction};
 use store_client::retry::FailureKind;
 
 use crate::registry::RegistryError;
@@ -18,6 +19,16 @@ pub(super) fn is_permission_denied(error: &Error) -> bool {
     match error {
         Error::GRpcStatus(status) => FailureKind::from_status(status) == FailureKind::Forbidden,
         _ => false,
+    }
+}
+
+fn write_error(verb: &str, key: &str, error: &Error) -> RegistryError {
+    let reason = describe(error);
+    match is_restriction(error) {
+        true => RegistryError::Rejected(format!(
+            "{reason}\nhint: run this on a member; for the worker's own containers, pass its name with --node"
+        )),
+        false => RegistryError::Failed(format!("{verb} {key}: {reason}")),
     }
 }
 
@@ -33,7 +44,7 @@ impl EtcdOverrides {
             .get(prefix, Some(options))
             .await;
         let response = response.map_err(|error| {
-            let reason = format!("read {prefix}: {error}");
+            let reason = format!("read {prefix}: {}", describe(&error));
             match is_permission_denied(&error) {
                 true => RegistryError::Denied(reason),
                 false => RegistryError::Failed(reason),
@@ -54,8 +65,9 @@ impl EtcdOverrides {
         if let Some(ttl) = ttl {
             let seconds = i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX);
             let lease = self.0.lease_client().grant(seconds, None).await;
-            let lease =
-                lease.map_err(|error| RegistryError::Failed(format!("grant lease: {error}")))?;
+            let lease = lease.map_err(|error| {
+                RegistryError::Failed(format!("grant lease: {}", describe(&error)))
+            })?;
             options = options.with_lease(lease.id());
         }
         let override_value = Override {
@@ -65,7 +77,7 @@ impl EtcdOverrides {
         let mut kv = self.0.kv_client();
         let put = kv.put(key, override_value.to_json(), Some(options)).await;
         put.map(drop)
-            .map_err(|error| RegistryError::Failed(format!("write {key}: {error}")))
+            .map_err(|error| write_error("write", key, &error))
     }
 }
 
@@ -88,7 +100,7 @@ impl OverrideStore for EtcdOverrides {
             let deleted = self.0.kv_client().delete(key, None).await;
             deleted
                 .map(drop)
-                .map_err(|error| RegistryError::Failed(format!("delete {key}: {error}")))
+                .map_err(|error| write_error("delete", key, &error))
         }
         .boxed()
     }
