@@ -506,6 +506,15 @@ fn a_members_front_end_serves_a_workers_container_through_its_proxy() {
         "/muster/status/",
         &["confd/m/", "confd/w/", "registrator/m", "registrator/w"],
     );
+    let status = ["ctl", "get", "--prefix", "/muster/status/confd/w/"];
+    prints(&member.host, &status, &[0], &[r#""registry":"/services/""#]);
+    for words in [&["routes"][..], &["routes", "--json"]] {
+        let shown = prints(&member.host, words, &[0], &["m/proxy"]);
+        assert!(
+            !shown.contains("w/proxy") && !shown.contains("skipped"),
+            "{shown}"
+        );
+    }
     worker.stop();
     member.host.stop();
 }

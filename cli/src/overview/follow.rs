@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use catalog::fleet::HOSTS_PREFIX;
 use store_client::link::{Link, Retry};
 use store_client::mirror::{Follow, KeyRange};
 use store_client::ops;
@@ -33,7 +34,10 @@ pub(super) async fn once<V: View>(
     let mut rows = Rows::new();
     replace(view, &mut rows, &listed);
     for (key, (value, _)) in listed.iter().filter(|(key, _)| !rows.contains_key(*key)) {
-        warn_if_invalid(key, value);
+        // A host has an address too, and is no record.
+        if !key.starts_with(HOSTS_PREFIX.as_bytes()) {
+            warn_if_invalid(key, value);
+        }
     }
     screen.print_all(view, &rows)
 }
@@ -130,6 +134,8 @@ async fn readable_ranges<V: View>(view: &V, link: &Link) -> Vec<KeyRange> {
             .map_err(Failure::from)
         {
             Ok(_) => ranges.push(range(&prefix)),
+            // A store with users is no fleet's, so nothing is missing.
+            Err(_) if prefix == HOSTS_PREFIX => {}
             Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
         }
     }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Withheld, registrator_key};
+use catalog::fleet::{HOSTS_PREFIX, Host, Role};
 use catalog::record::{Record, State};
 use catalog::route::{Claim, Route, ServedRoute, Table, lock};
 use serde_json::{Value, json};
@@ -29,6 +30,8 @@ pub(crate) enum Row {
     FrontEnds(Vec<FrontEnd>),
     /// The instances with routes that one registrator keeps out of the registry.
     Withheld(Vec<Withheld>),
+    /// The name of a worker, whose built-in proxy is no front end.
+    Worker(String),
 }
 
 impl Routes {
@@ -58,7 +61,7 @@ impl Routes {
 fn locks(rows: &Rows<Row>) -> Vec<(Route, String)> {
     let locks = rows.values().filter_map(|row| match row {
         Row::Lock(lock) => Some((**lock).clone()),
-        Row::Claim(..) | Row::FrontEnds(_) | Row::Withheld(_) => None,
+        Row::Claim(..) | Row::FrontEnds(_) | Row::Withheld(_) | Row::Worker(_) => None,
     });
     locks.collect()
 }
@@ -69,7 +72,7 @@ fn table<'a>(rows: &'a Rows<Row>, locks: &'a [(Route, String)]) -> Table<'a> {
             since: *since,
             record,
         }),
-        Row::Lock(_) | Row::FrontEnds(_) | Row::Withheld(_) => None,
+        Row::Lock(_) | Row::FrontEnds(_) | Row::Withheld(_) | Row::Worker(_) => None,
     }));
     table.hold(locks);
     table
@@ -81,7 +84,7 @@ fn withheld<'a>(rows: &'a Rows<Row>, table: &Table<'_>) -> Vec<(&'a Route, &'a W
     let served = BTreeSet::from_iter(served.map(|one| (lock::name(one.route), one.service)));
     let all = rows.values().flat_map(|row| match row {
         Row::Withheld(all) => all.as_slice(),
-        Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) => &[],
+        Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) | Row::Worker(_) => &[],
     });
     all.flat_map(|one| one.routes.iter().map(move |route| (route, one)))
         .filter(|(route, one)| !served.contains(&(lock::name(route), &*one.service)))
@@ -132,10 +135,12 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
 }
 
 fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
-    rows.values().flat_map(|row| match row {
+    let all = rows.values().flat_map(|row| match row {
         Row::FrontEnds(all) => all.as_slice(),
-        Row::Claim(..) | Row::Lock(_) | Row::Withheld(_) => &[],
-    })
+        Row::Claim(..) | Row::Lock(_) | Row::Withheld(_) | Row::Worker(_) => &[],
+    });
+    let is_worker = |node: &str| rows.contains_key(format!("{HOSTS_PREFIX}{node}").as_bytes());
+    all.filter(move |one| !one.name.strip_suffix("/proxy").is_some_and(is_worker))
 }
 
 /// `n1/proxy, n2/proxy (stale: check fails)`.
@@ -175,10 +180,15 @@ impl View for Routes {
             CONFD_PREFIX.to_owned(),
             registrator_key(""),
             self.lock_prefix(),
+            HOSTS_PREFIX.to_owned(),
         ]
     }
 
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
+        if key.starts_with(HOSTS_PREFIX) {
+            let host = Host::from_json(value)?;
+            return (host.role == Role::Worker).then_some(Row::Worker(host.name));
+        }
         if key.starts_with(CONFD_PREFIX) {
             let mut all = FrontEnd::from_status(value, &self.prefixes().concat());
             // Drain state is not displayed, so it must not count as a change.
@@ -258,6 +268,7 @@ impl View for Routes {
                 return printable(&format!("withheld {}", Vec::from_iter(all).join(", ")));
             }
             Row::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
+            Row::Worker(name) => return format!("worker {name}, which is no front end"),
             Row::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
         };
         let routes = record.routes.iter().map(ToString::to_string);
@@ -273,6 +284,7 @@ impl View for Routes {
             Row::Claim(record, _) => record,
             Row::Withheld(all) => return json!({"withheld": all}),
             Row::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
+            Row::Worker(name) => return json!({"worker": name}),
             Row::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
         };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
