@@ -163,6 +163,8 @@ pub struct HostStatus {
     /// Those of `registrator`, `confd`, `proxy`, `dns` and `acme` that it runs.
     pub parts: Vec<String>,
     pub vote: Vote,
+    /// By how much its clock is ahead of the leader's; negative if it is behind.
+    pub clock_ahead_seconds: i64,
     /// The last contact, RFC 3339; `None` while it answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<String>,

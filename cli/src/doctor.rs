@@ -177,6 +177,7 @@ async fn check(args: &Args) -> Vec<Finding> {
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {
     let mut found = fleet::host_findings(hosts, now());
     found.extend([fleet::quorum(hosts), fleet::versions(hosts)]);
+    found.extend(fleet::clocks(hosts));
     found.extend(exposure::client_ports(hosts, listed, globals).await);
     if let Some(probe) = members::probe_contacted(hosts, listed, globals).await {
         found.extend(members::evaluate_alone(&probe, hosts.is_current));

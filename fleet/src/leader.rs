@@ -346,6 +346,14 @@ impl Leader {
             Ok((report, _)) => HostStatus {
                 program: line(&report.program),
                 parts: report.parts.iter().map(line).collect(),
+                // One second is rounding, and not worth a write.
+                clock_ahead_seconds: match report
+                    .clock_ahead_seconds
+                    .abs_diff(before.clock_ahead_seconds)
+                {
+                    0 | 1 => before.clock_ahead_seconds,
+                    _ => report.clock_ahead_seconds,
+                },
                 silent_since: None,
                 problem: report.problem.as_ref().map(line),
                 ..before

@@ -134,6 +134,11 @@ pub(crate) struct Report {
     /// It votes and knows a leader.
     pub(crate) has_leader: bool,
     pub(crate) problem: Option<String>,
+    /// Its wall clock.
+    pub(crate) now_ms: Option<u64>,
+    /// Set by the receiver: how far `now_ms` lies outside the time of its call.
+    #[serde(skip)]
+    pub(crate) clock_ahead_seconds: i64,
 }
 
 /// What an operator asks of the fleet.

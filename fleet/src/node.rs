@@ -209,6 +209,8 @@ impl Node {
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
             problem: copy.fault(),
+            now_ms: Some(now_ms()),
+            clock_ahead_seconds: 0,
         }
     }
 
@@ -279,6 +281,7 @@ impl Node {
                 table,
                 order: order.clone(),
             };
+            let sent_ms = now_ms();
             let (reply, _, socket) = self
                 .call(host, request)
                 .await
@@ -289,7 +292,14 @@ impl Node {
                 {
                     table = Some(self.state().table.clone());
                 }
-                Reply::Pong { report, .. } => return Ok((report, socket)),
+                Reply::Pong { mut report, .. } => {
+                    if let Some(there_ms) = report.now_ms {
+                        let here_ms = there_ms.max(sent_ms).min(now_ms());
+                        report.clock_ahead_seconds =
+                            there_ms.checked_signed_diff(here_ms).unwrap_or(i64::MAX) / 1000;
+                    }
+                    return Ok((report, socket));
+                }
                 Reply::Refused(problem) => return Err(problem.message),
                 _ => return Err("it does not know this host yet".to_owned()),
             }

@@ -1,5 +1,6 @@
 //! `hosts`, `status`, `doctor` and `upgrade --check` on the hosts of a fleet, also without a majority.
 
+use end_to_end::process::Process;
 use end_to_end::wait;
 use serde_json::Value;
 
@@ -134,4 +135,33 @@ fn a_single_host_is_told_how_to_add_another() {
     alone.start();
     prints(&alone, &["hosts"], &[0], &["no fleet", "`muster invite`"]);
     assert_eq!(alone.try_run(&["hosts", "--json"]).as_deref(), Ok("[]"));
+}
+
+#[test]
+fn doctor_names_another_host_whose_clock_is_wrong_until_it_is_set() {
+    let [h1, mut h2] = fleet_of();
+    h2.stop();
+    let clock = tempfile::NamedTempFile::new().expect("a temporary file");
+    let set = |offset: &str| std::fs::write(clock.path(), offset).expect("set the clock");
+    set("-1h");
+    let mut up = h2.up(&[]);
+    up.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
+        .env("FAKETIME_TIMESTAMP_FILE", clock.path())
+        .env("FAKETIME_NO_CACHE", "1")
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        .env("DONT_FAKE_MONOTONIC", "1");
+    h2.process = Some(Process::spawn("h2", &mut up));
+    prints(
+        &h1,
+        &["doctor"],
+        &[3],
+        &["compared with h1, h2 is 3", " s behind"],
+    );
+    set("+0");
+    wait::until("no finding on the clock of h2", wait::LONG, || {
+        let shown = h1.try_run(&["doctor"]).unwrap_or_else(|shown| shown);
+        (!shown.contains("compared with"))
+            .then_some(())
+            .ok_or(shown)
+    });
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use catalog::fleet::{Role, Vote};
 use store_client::majority::Port;
 
-use super::finding::Finding;
+use super::clock::evaluate_skew;
+use super::finding::{Finding, Severity};
 use super::members::release;
 use crate::overview::hosts::{Fleet, Row};
 use crate::overview::table::{age, format_seconds};
@@ -59,6 +60,21 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
         advice = format!("{advice}; if it is gone for good, run `muster hosts remove {name}`");
     }
     Some(Finding::error("host", detail, advice))
+}
+
+/// One finding for each host whose clock differs from the leader's.
+pub(super) fn clocks(fleet: &Fleet) -> impl Iterator<Item = Finding> {
+    let answering = fleet.rows.iter().filter(|row| fleet.answers(row));
+    let found = answering.filter_map(|row| {
+        let ahead = row.status.as_ref()?.clock_ahead_seconds;
+        let leader = names(fleet, |row| row.vote() == Vote::Leader);
+        let subject = format!("compared with {leader}, {}", row.host.name);
+        Some(evaluate_skew(
+            &subject,
+            Some(f64::from(i32::try_from(ahead).unwrap_or(i32::MAX))),
+        ))
+    });
+    found.filter(|finding| finding.state != Severity::Ok)
 }
 
 /// Such as `h1, h2 and h3`.
@@ -160,7 +176,6 @@ pub(crate) fn versions(fleet: &Fleet) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::Severity;
     use crate::overview::hosts::tests::{NOW, fleet, status, three};
 
     #[test]
