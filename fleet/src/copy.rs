@@ -176,7 +176,9 @@ impl LocalCopy {
             Err(StartError::Store(store::StartError::Bootstrap(
                 store::BootstrapError::Joining(_),
             ))) => Ok(()),
-            started => Ok(started.map(drop)?),
+            started => started
+                .map(drop)
+                .map_err(|error| start_problem(node, error)),
         }
     }
 
@@ -279,10 +281,12 @@ impl LocalCopy {
             .any(|one| one.started && state.id == Some(one.id));
         if is_listed && (state.running.is_none() || self.check_health().await) {
             self.halt(&mut slot).await;
-            return Ok(self
+            let started = self
                 .launch(&mut slot, store_config(node, &order.members))
-                .await
-                .map(drop)?);
+                .await;
+            return started
+                .map(drop)
+                .map_err(|error| start_problem(node, error));
         }
         let is_due = |own: &&Listed| {
             !own.started
@@ -321,7 +325,7 @@ impl LocalCopy {
             return if is_outdated {
                 Ok(())
             } else {
-                Err(error.into())
+                Err(start_problem(node, error))
             };
         }
         Ok(())
@@ -333,6 +337,21 @@ impl From<StartError> for Problem {
         agent::Failure::from_error(&error)
             .maybe_hint(error.hint())
             .into()
+    }
+}
+
+fn start_problem(node: &Node, error: StartError) -> Problem {
+    let folder = &node.config.folder;
+    let hint = match &error {
+        StartError::Store(store::StartError::Open(error)) => folder.hint(error),
+        StartError::Store(
+            store::StartError::Snapshot { .. } | store::StartError::SnapshotMark { .. },
+        ) => Some(folder.damage_hint()),
+        _ => error.hint(),
+    };
+    Problem {
+        hint,
+        ..error.into()
     }
 }
 

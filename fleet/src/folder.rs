@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use agent::Failure;
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE, Role};
 use serde::{Deserialize, Serialize};
-use store_wal::{RealDisk, Wal};
+use store_wal::{OpenError, RealDisk, Wal};
 
 use crate::identity::Identity;
 use crate::table::Table;
@@ -125,8 +125,29 @@ impl Folder {
     /// The member id in the store's folder.
     pub(crate) fn copy(&self) -> Result<Option<u64>, Failure> {
         let found = Wal::identity(&RealDisk, &self.path(STORE));
-        let found = found.map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
+        let found =
+            found.map_err(|error| Failure::from_error(&error).maybe_hint(self.hint(&error)))?;
         Ok(found.map(|identity| identity.member))
+    }
+
+    /// The store's own advice for a damaged folder does not fit a fleet, where the leader changes the members.
+    pub(crate) fn hint(&self, error: &OpenError) -> Option<String> {
+        match error {
+            OpenError::Missing { .. } | OpenError::NoLog { .. } | OpenError::Damaged { .. }
+                if matches!(self.state(), Ok(Some(_))) =>
+            {
+                Some(self.damage_hint())
+            }
+            _ => error.hint(),
+        }
+    }
+
+    pub(crate) fn damage_hint(&self) -> String {
+        format!(
+            "move {} away and start again: this host then gets a new copy. If the other hosts have no majority, \
+             run `muster recover` on one that has the data, or `muster recover --from SNAPSHOT` here",
+            self.path(STORE).display()
+        )
     }
 
     pub(crate) fn read(&self, name: &str) -> Result<Option<String>, Failure> {

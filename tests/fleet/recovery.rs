@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Read as _;
 use std::process::Command;
 
+use end_to_end::process::Process;
 use end_to_end::wait;
 
 use super::{Host, fleet_of};
@@ -144,4 +145,39 @@ fn data_folders_of_the_first_format_open_whole() {
     await_copy(&h2, "written");
     h1.await_votes("h1=voter h2=copy");
     assert!(!h2.data().join("set-aside").exists());
+}
+
+#[test]
+fn a_host_with_a_damaged_store_is_told_to_move_it_away_and_gets_a_new_copy() {
+    let [h1, mut h2] = fleet_of();
+    h1.put("/kept", "before the damage");
+    await_copy(&h2, "before the damage");
+    h2.stop();
+    let store = h2.data().join("store");
+    let files = || {
+        fs::read_dir(&store)
+            .unwrap()
+            .map(|file| file.unwrap().path())
+    };
+    let is_told = || {
+        let mut process = Process::spawn("h2", &mut h2.up(&[]));
+        assert!(!process.wait_exit(wait::LONG).success());
+        let shown = process.lines().join("\n");
+        assert!(
+            shown.contains(&format!("move {} away", store.display())),
+            "{shown}"
+        );
+    };
+    files()
+        .filter(|file| file.extension().is_some_and(|end| end == "wal"))
+        .for_each(|file| fs::remove_file(file).unwrap());
+    is_told();
+    files()
+        .filter(|file| file.is_file())
+        .for_each(|file| fs::write(file, [7; 100]).unwrap());
+    is_told();
+
+    fs::rename(&store, h2.data().join("damaged")).unwrap();
+    h2.spawn(&[]).wait_line("serving, data in", wait::LONG);
+    assert_eq!(h2.get("/kept"), "before the damage");
 }
