@@ -293,6 +293,30 @@ fn a_refused_record_is_reported_and_stops_no_other() {
 }
 
 #[test]
+fn a_members_stopped_container_binds_a_workers_options_until_it_is_removed() {
+    let member = Machine::member();
+    let mut worker = member.worker("w", &[], &["--without=confd"]);
+    member.run('a', shop());
+    member.await_keys("/muster/routes/services/", &["shop.test/", "shop.test/#m"]);
+    let id = "a".repeat(64);
+    let mut stopped = fake_engine::container(&id, "ca", "172.17.0.2", None);
+    stopped["State"]["Running"] = json!(false);
+    stopped["State"]["Status"] = json!("exited");
+    member.engine.put(stopped);
+    member.engine.emit_action("die", &id);
+    member.await_keys("/services/", &[]);
+
+    let mut labels = shop();
+    labels["muster.route.allow"] = json!("10.1.0.0/16");
+    worker.run('b', labels);
+    worker.await_line("same options as on host m, until its container there is removed");
+    worker.run('c', shop());
+    member.await_keys("/services/", &["shop/w-c"]);
+    member.engine.emit_action("destroy", &id);
+    member.await_keys("/services/", &["shop/w-b", "shop/w-c"]);
+}
+
+#[test]
 fn forbidden_calls_are_refused_and_change_nothing() {
     let member = Machine::member();
     let [worker, other] = ["w", "x"].map(|name| member.worker(name, &[], &["--without=confd"]));

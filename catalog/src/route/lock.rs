@@ -13,8 +13,7 @@ use crate::layout::{Kind, Layout};
 /// Locks are stored as `<PREFIX><registry>/<host><path>`.
 pub const PREFIX: &str = "/muster/routes/";
 
-/// `<lock><HOST_SEPARATOR><node id>` marks a host that has a container of the owner. Its value is the service as a JSON
-/// string, which no reader takes for a lock.
+/// `<lock><HOST_SEPARATOR><node id>` marks a host that has a container of the owner. Its value is a [`Mark`].
 pub const HOST_SEPARATOR: char = '#';
 
 /// The owning service of each route, by [`name`].
@@ -28,6 +27,31 @@ pub struct Lock {
     /// Whether the route strips its path, and so matches only whole segments.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub strip: bool,
+}
+
+/// The value of a host's mark. No reader takes it for a lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The service.
+    pub owner: String,
+    /// The [`digest`] of the route on the host's newest container, running or not.
+    pub options: u64,
+}
+
+/// Identifies a route with all its options, without revealing its password hashes.
+#[must_use]
+pub fn digest(route: &Route) -> u64 {
+    let route = Route {
+        owned_by: None,
+        ..route.clone()
+    };
+    // Serializing a route cannot fail.
+    let json = serde_json::to_vec(&route).unwrap_or_default();
+    let hash = ring::digest::digest(&ring::digest::SHA256, &json);
+    hash.as_ref()
+        .first_chunk()
+        .copied()
+        .map_or(0, u64::from_be_bytes)
 }
 
 /// The route that a lock holds, with its owner; `None` if the name or the value is invalid.

@@ -372,7 +372,7 @@ mod tests {
             ),
             (
                 "/muster/routes/services/shop.test/#n1",
-                br#""web""#.to_vec(),
+                br#"{"owner":"web","options":1}"#.to_vec(),
                 9,
             ),
             (

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use catalog::record::Record;
-use catalog::route::lock::{self, Lock};
+use catalog::route::lock::{self, Lock, Mark};
 use catalog::{agent, fleet, overrides};
 use store_machine::reply::KeyValue;
 use store_machine::request::{KeyRange, RangeEnd};
@@ -161,6 +161,15 @@ impl Stored {
             .filter(|_| key.starts_with(LOCKS.as_bytes()))?;
         let lock: Lock = serde_json::from_slice(&pair.value).ok()?;
         Some(lock.service)
+    }
+
+    /// The marks next to the named lock, each with its host.
+    pub(super) fn marks(&self, name: &str) -> impl Iterator<Item = (&str, Mark)> {
+        let prefix = format!("{LOCKS}{name}{}", lock::HOST_SEPARATOR);
+        self.range(below(&prefix)).filter_map(move |pair| {
+            let node = str::from_utf8(&pair.key[prefix.len()..]).ok()?;
+            Some((node, serde_json::from_slice(&pair.value).ok()?))
+        })
     }
 
     pub(super) fn records_of_owner(&self, key: &[u8]) -> Option<KeyRange> {

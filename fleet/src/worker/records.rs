@@ -75,10 +75,49 @@ impl Rights<'_> {
                 if !is_unchanged {
                     check_options(route, &record.name, &others)?;
                 }
+                // A policy may change the options of a route that the record has.
+                let is_same = |one: &Route| one.match_key() == route.match_key();
+                if !old
+                    .as_ref()
+                    .is_some_and(|old| old.routes.iter().any(is_same))
+                {
+                    self.check_marks(route, &record.name, stored)?;
+                }
                 locks.push(lock);
             }
         }
         Ok(locks)
+    }
+
+    /// A member's container sets the options of its route also while it is stopped, or its host is briefly away. A copy of
+    /// a route that is being served changes nothing.
+    fn check_marks(&self, route: &Route, service: &str, stored: &Stored) -> Result<(), String> {
+        let is_member = |node: &str| {
+            self.hosts
+                .iter()
+                .any(|host| host.name == node && host.role == Role::Member)
+        };
+        let name = lock::name(route);
+        let marks = stored
+            .marks(&name)
+            .filter(|(node, mark)| mark.owner == service && is_member(node));
+        let (marks, digest) = (Vec::from_iter(marks), lock::digest(route));
+        let is_served = || {
+            let records = stored.records(&[&route.host]);
+            records
+                .iter()
+                .any(|(_, one)| one.name == service && one.routes.contains(route))
+        };
+        match marks.first() {
+            Some((node, _))
+                if marks.iter().all(|(_, mark)| mark.options != digest) && !is_served() =>
+            {
+                Err(format!(
+                    "route {route} must have the same options as on host {node}, until its container there is removed"
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn check_node(&self, node: &str) -> Result<(), String> {

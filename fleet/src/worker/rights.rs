@@ -6,7 +6,7 @@ use catalog::agent::{Agent, Proxy};
 use catalog::fleet::{Host, Role};
 use catalog::overrides::Override;
 use catalog::record::Record;
-use catalog::route::lock;
+use catalog::route::lock::{self, Mark};
 use store_machine::reply::KeyValue;
 use store_machine::request::{
     Compare, CompareTarget, KeyRange, PutRequest, RangeEnd, Relation, TxnOp,
@@ -196,9 +196,9 @@ impl<'a> Rights<'a> {
             Kind::Record => return self.check_record(put, stored),
             Kind::Lock(name) => self.check_lock(name, &put.value, stored)?,
             Kind::Mark(name) => {
-                let service: String = serde_json::from_slice(&put.value).map_err(|_| invalid())?;
+                let mark: Mark = serde_json::from_slice(&put.value).map_err(|_| invalid())?;
                 let (route, _) = lock::held(name, br#"{"service":""}"#).ok_or_else(invalid)?;
-                self.check_limits(&service, &[route])?;
+                self.check_limits(&mark.owner, &[route])?;
             }
             Kind::Status => self.check_status(Agent::from_json(&put.value).ok_or_else(invalid)?)?,
             Kind::Override => {
@@ -226,9 +226,10 @@ impl<'a> Rights<'a> {
         if own.iter().any(|record| record.name == service) {
             return Ok(());
         }
-        let marks = stored.range(below(&format!("{LOCKS}{name}{}", lock::HOST_SEPARATOR)));
-        let marks = marks.filter(|mark| !self.leases.contains(mark.lease));
-        let marked = marks.filter_map(|mark| serde_json::from_slice::<String>(&mark.value).ok());
+        let marks = stored
+            .marks(name)
+            .filter(|(node, _)| *node != self.host.name);
+        let marked = marks.map(|(_, mark)| mark.owner);
         let mut owners = others
             .iter()
             .map(|record| record.name.clone())

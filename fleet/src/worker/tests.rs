@@ -148,6 +148,11 @@ fn lock(service: &str) -> String {
     json!({"service": service}).to_string()
 }
 
+fn mark(record: &Record) -> String {
+    let options = catalog::route::lock::digest(&record.routes[0]);
+    json!({"owner": record.name, "options": options}).to_string()
+}
+
 /// A container at its own address.
 fn record(node: &str, service: &str, routes: &[&str]) -> Record {
     let routes = Vec::from_iter(routes.iter().map(|text| Route::parse(text).unwrap()));
@@ -225,7 +230,10 @@ fn keys_that_name_a_host_are_written_only_by_that_host() {
         ("/muster/status/dns/NODE/53", &dns("w")),
         ("/muster/overrides/node/NODE", "{}"),
         ("/muster/overrides/container/NODE/web", "{}"),
-        ("/muster/routes/services/a.test/#NODE", "\"web\""),
+        (
+            "/muster/routes/services/a.test/#NODE",
+            &mark(&record("w", "web", &["a.test"])),
+        ),
     ] {
         for (node, expected) in [
             ("w", ALLOWED),
@@ -469,7 +477,11 @@ fn a_lock_is_taken_only_if_no_other_host_has_the_route() {
             "service shop",
         ),
         (
-            Fleet::new().with_key("m", &format!("{name}#m"), "\"shop\""),
+            Fleet::new().with_key(
+                "m",
+                &format!("{name}#m"),
+                &mark(&record("m", "shop", &["a.test"])),
+            ),
             "service shop",
         ),
         (Fleet::limited(&["b.test"], &[]), "only for b.test"),
@@ -513,6 +525,34 @@ fn a_shared_route_keeps_the_options_of_a_member_or_an_older_worker() {
     ] {
         fleet.register(&closed("w"), expected);
     }
+}
+
+#[test]
+fn a_members_stopped_container_still_sets_the_options() {
+    let open = |node| record(node, "web", &["a.test"]);
+    let closed = |node| {
+        changed(open(node), |one| {
+            one.routes[0].options.auth = Some(Auth::closed("no"));
+        })
+    };
+    let stopped = |one: Record| {
+        Fleet::new().with_key(
+            &one.node,
+            &format!("{LOCKS}a.test/#{}", one.node),
+            &mark(&one),
+        )
+    };
+    stopped(open("m")).register(&closed("w"), "same options as on host m");
+    stopped(closed("m")).register(&open("w"), "same options as on host m");
+    stopped(closed("m")).register(&closed("w"), ALLOWED);
+    stopped(open("w-2")).register(&closed("w"), ALLOWED);
+    // A policy has changed since the stop.
+    stopped(open("m"))
+        .with(&open("w"))
+        .register(&closed("w"), ALLOWED);
+    stopped(open("m"))
+        .with(&closed("w-2"))
+        .register(&closed("w"), ALLOWED);
 }
 
 #[test]

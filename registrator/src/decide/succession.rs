@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::record::Record;
-use catalog::route::lock::{self, Owners};
+use catalog::route::lock::{self, Mark, Owners};
 
 /// 10,000 containers with routes, far more than an engine runs. The limit is reached only if removals go unnoticed; the
 /// oldest container is then forgotten.
@@ -32,6 +32,8 @@ struct Claim {
     service: Box<str>,
     /// A hash of the container's Compose project and service.
     compose: Option<u64>,
+    /// See [`Mark::options`].
+    options: u64,
     serial: u64,
     at_ms: u64,
 }
@@ -50,7 +52,7 @@ struct Vacancy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tenure {
     /// The locks whose owner has a container on this engine, running or not.
-    pub present: Owners,
+    pub present: BTreeMap<String, Mark>,
     /// Oldest first.
     pub successors: Vec<Successor>,
 }
@@ -72,7 +74,8 @@ impl Ledger {
     /// Takes in the routes of one of a container's records.
     pub(crate) fn claimed(&mut self, now_ms: u64, id: &Arc<str>, record: &Record) {
         let service = record.name.as_str();
-        for lock in record.routes.iter().map(lock::name) {
+        for route in &record.routes {
+            let (lock, options) = (lock::name(route), lock::digest(route));
             if self
                 .vacancies
                 .get(&lock)
@@ -81,10 +84,11 @@ impl Ledger {
                 self.vacancies.remove(&lock);
             }
             let known = self.claims.entry(Arc::clone(id)).or_default();
-            if known
-                .iter()
-                .any(|one| *one.lock == *lock && *one.service == *service)
+            if let Some(claim) = known
+                .iter_mut()
+                .find(|one| *one.lock == *lock && *one.service == *service)
             {
+                claim.options = options;
                 continue;
             }
             self.serial += 1;
@@ -93,6 +97,7 @@ impl Ledger {
                 lock: lock.into(),
                 service: service.into(),
                 compose: compose_service(record),
+                options,
                 serial: self.serial,
                 at_ms: now_ms,
             });
@@ -127,11 +132,15 @@ impl Ledger {
 
     pub(crate) fn tenure(&self, owners: &Owners) -> Tenure {
         let mut tenure = Tenure::default();
-        for claim in self.claims.values().flatten() {
+        let mut claims = Vec::from_iter(self.claims.values().flatten());
+        claims.sort_unstable_by_key(|claim| claim.serial);
+        for claim in claims {
             if claim.owns(owners) {
-                tenure
-                    .present
-                    .insert(claim.lock.to_string(), claim.service.to_string());
+                let mark = Mark {
+                    owner: claim.service.to_string(),
+                    options: claim.options,
+                };
+                tenure.present.insert(claim.lock.to_string(), mark);
             } else if let Some(vacancy) = self.vacancies.get(&*claim.lock)
                 && (self.is_new(claim, vacancy)
                     || (claim.compose.is_some() && claim.compose == vacancy.compose))

@@ -1,9 +1,10 @@
 //! Marks this host next to the lock of each route whose owner has a container here. The marks outlive the host's records
 //! by the hold time, so a rename on another host takes no route from an instance that restarts or is cut off.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use catalog::route::lock::{HOST_SEPARATOR, Owners};
+use catalog::route::lock::{HOST_SEPARATOR, Mark};
 use etcd_client::{Client, PutOptions, Txn, TxnOp};
 
 use super::call::{attempt, call};
@@ -16,7 +17,7 @@ pub(super) struct HostMarks {
     node_id: String,
     hold: Duration,
     lease: Option<i64>,
-    written: Owners,
+    written: BTreeMap<String, Mark>,
 }
 
 impl HostMarks {
@@ -26,7 +27,7 @@ impl HostMarks {
             node_id: node_id.to_owned(),
             hold,
             lease: None,
-            written: Owners::new(),
+            written: BTreeMap::new(),
         }
     }
 
@@ -34,7 +35,7 @@ impl HostMarks {
     pub(super) async fn set(
         &mut self,
         client: &Client,
-        wanted: &Owners,
+        wanted: &BTreeMap<String, Mark>,
     ) -> Result<(), RegistryError> {
         if *wanted == self.written {
             return Ok(());
@@ -55,10 +56,10 @@ impl HostMarks {
         {
             writes.push(TxnOp::delete(key(name), None));
         }
-        for (name, service) in wanted {
-            if self.written.get(name) != Some(service) {
-                // Serializing a string cannot fail.
-                let value = serde_json::to_vec(service).unwrap_or_default();
+        for (name, mark) in wanted {
+            if self.written.get(name) != Some(mark) {
+                // Serializing a mark cannot fail.
+                let value = serde_json::to_vec(mark).unwrap_or_default();
                 let options = PutOptions::new().with_lease(lease);
                 writes.push(TxnOp::put(key(name), value, Some(options)));
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
-use catalog::route::lock::{self, Lock, Owners};
+use catalog::route::lock::{self, Lock, Mark, Owners};
 use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp};
 use store_client::mirror::{Event, Follow};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -79,7 +79,7 @@ impl LockTable {
                 let mark = (name.to_owned(), node.to_owned());
                 let value = change.after.as_ref();
                 match value.and_then(|state| serde_json::from_slice(&state.value).ok()) {
-                    Some(service) => self.marks.insert(mark, service),
+                    Some(Mark { owner, .. }) => self.marks.insert(mark, owner),
                     None => self.marks.remove(&mark),
                 };
                 continue;
