@@ -1,19 +1,22 @@
 //! Keeps a host in contact with its fleet. While the leader's pings arrive, there is nothing to do. Otherwise the host
 //! calls members itself, which tells them its address and brings it their table.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use catalog::fleet::Host;
 use futures::future::join_all;
+use tokio::time::timeout;
 
 use crate::address;
 use crate::folder::State;
 use crate::identity::Identity;
 use crate::keys::no_majority;
 use crate::leader::ROUND_PAUSE;
-use crate::message::{Problem, Report};
+use crate::message::{Hello, Problem, Reply, Report, Request};
 use crate::node::{Node, lock};
+use crate::table::Version;
 use crate::wire;
 
 /// Two of the leader's rounds, each with a host that does not answer.
@@ -140,6 +143,33 @@ pub(crate) async fn check_no_original(
     }
     Err(Problem::new(format!("this data folder is a copy of that of {name}, which is running at {}", socket.ip()))
         .hint("stop one of the two; to make this a host of its own, delete its data folder and join with --join"))
+}
+
+/// This host's address in the members' latest table. A copy of its folder may be older than its last move.
+pub(crate) async fn listed_address(identity: &Identity, state: &State) -> Option<SocketAddr> {
+    let request = Request::Ping {
+        table: None,
+        order: None,
+    };
+    // It announces no address yet, and asks for the table whatever its version.
+    let nowhere = (Ipv4Addr::UNSPECIFIED, 0).into();
+    let hello = Hello::new(&state.fleet, Version::default(), nowhere, request);
+    let table = async |host: &Host| {
+        let mut stream = wire::connect(identity, &host.id, host.socket())
+            .await
+            .ok()?;
+        match hello.ask(&mut stream, wire::MEMBER_BYTES_MAX).await {
+            Ok(Reply::Pong { table, .. }) => table,
+            _ => None,
+        }
+    };
+    let members = state.table.members().filter(|host| host.id != identity.id);
+    let calls = members
+        .take(CALLS_MAX)
+        .map(|host| timeout(wire::CONNECT_TIMEOUT, table(host)));
+    let tables = join_all(calls).await.into_iter().flatten().flatten();
+    let latest = tables.max_by_key(|table| table.version)?;
+    latest.by_id(&identity.id).map(Host::socket)
 }
 
 /// Replaces an address that the host has lost, and returns to its first one when that is back. Returns whether it did.

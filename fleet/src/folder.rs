@@ -24,6 +24,8 @@ pub(crate) const SEALING_KEY: &str = "sealing.key";
 const STATE: &str = "fleet/state.json";
 /// The token of a join whose outcome is unknown.
 pub(crate) const PENDING_TOKEN: &str = "fleet/token";
+/// Says that this folder is a copy of a running host's. It keeps the host from starting.
+pub(crate) const REFUSED: &str = "fleet/is-a-copy";
 const SET_ASIDE: &str = "set-aside";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +115,14 @@ impl Folder {
             self.write(CERTIFICATE_FILE, &certificate)?;
         }
         self.identity()
+    }
+
+    pub(crate) fn clone_hint(&self) -> String {
+        format!(
+            "to make this a host of its own, delete its data folder and join with --join; to let it replace the other, \
+             stop that one and delete {}",
+            self.path(REFUSED).display()
+        )
     }
 
     fn repair_hint(&self) -> String {

@@ -17,7 +17,7 @@ use transport::Listener;
 
 use crate::address::{self, Given};
 use crate::admission::Application;
-use crate::folder::{FLEET, FORMAT, PENDING_TOKEN, SEALING_KEY, STORE, State};
+use crate::folder::{FLEET, FORMAT, PENDING_TOKEN, REFUSED, SEALING_KEY, STORE, State};
 use crate::identity::Identity;
 use crate::message::{Hello, Problem, Reply, Request};
 use crate::node::{Config, PROGRAM, SLOW_REPLY_TIMEOUT, now_ms};
@@ -33,6 +33,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub async fn enter(config: &Config) -> Result<Option<State>, Failure> {
     let folder = &config.folder;
     if let Some(state) = folder.state()? {
+        if let Some(refusal) = folder.read(REFUSED)? {
+            return Err(
+                Failure::usage(format!("an earlier start found that {refusal}"))
+                    .hint(folder.clone_hint()),
+            );
+        }
         if config
             .token
             .as_ref()

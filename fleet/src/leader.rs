@@ -2,7 +2,7 @@
 //! and make the one change of members that `voters.rs` asks for.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,8 @@ const BUSY_TIME: Duration = Duration::from_secs(3);
 const ROLE_PAUSE: Duration = Duration::from_millis(500);
 /// Two missed rounds. A restart of muster is shorter.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// A clone calls again within ten seconds.
+const CLONE_SHOWN: Duration = Duration::from_secs(20);
 /// One line.
 const PROBLEM_CHARS_MAX: usize = 300;
 
@@ -42,6 +44,8 @@ struct Seen {
     /// When it last had no copy or a current one.
     current: Instant,
     copy: Option<u64>,
+    /// Where and when a second host with its key last answered.
+    second: Option<(IpAddr, Instant)>,
 }
 
 /// One term of leadership.
@@ -85,6 +89,20 @@ pub(crate) async fn run(node: Arc<Node>) {
                 let _ = timeout(ROUND_PAUSE, node.wake_leader.notified()).await;
             }
         }
+    }
+}
+
+/// A host keeps its address while it answers there. Also returns the address of a clone that asked for its place.
+async fn ping_listed(node: &Node, host: &Host, order: Order) -> (Answer, Option<IpAddr>) {
+    match node.ping(host, Some(order.clone())).await {
+        Ok((_, socket)) if socket != host.socket() && node.is_still_listed(host).await => {
+            let answer = node.ping(host, Some(order)).await;
+            (
+                answer.map(|(report, _)| (report, host.socket())),
+                Some(socket.ip()),
+            )
+        }
+        answer => (answer, None),
     }
 }
 
@@ -183,16 +201,16 @@ impl Leader {
             };
             async move {
                 if host.id != node.identity.id {
-                    return node.ping(host, Some(order)).await;
+                    return ping_listed(node, host, order).await;
                 }
                 node.receive_order(order);
                 let report = node.report();
-                Ok((report, node.state().socket))
+                (Ok((report, node.state().socket)), None)
             }
         });
-        let answers = join_all(pings).await;
+        let (answers, clones): (Vec<Answer>, Vec<_>) = join_all(pings).await.into_iter().unzip();
         let now = Instant::now();
-        for (host, answer) in hosts.iter().zip(&answers) {
+        for ((host, answer), clone) in hosts.iter().zip(&answers).zip(clones) {
             let is_current = answer
                 .as_ref()
                 .is_ok_and(|(report, _)| report.copy.is_none() || self.has_caught_up(report));
@@ -200,12 +218,14 @@ impl Leader {
                 answered: now,
                 current: now,
                 copy: None,
+                second: None,
             };
             let seen = self.seen.entry(host.id.clone()).or_insert(first);
             let report = answer.as_ref().ok().map(|(report, _)| report);
             seen.copy = report
                 .and_then(|report| report.copy)
                 .filter(|_| host.role == Role::Member);
+            seen.second = clone.map(|ip| (ip, now)).or(seen.second);
             if report.is_some() {
                 seen.answered = now;
             }
@@ -337,6 +357,10 @@ impl Leader {
             .get(&host.id)
             .map(|seen| seen.answered.elapsed())
             .unwrap_or_default();
+        let clone = self.seen.get(&host.id).and_then(|seen| seen.second);
+        let clone = clone.filter(|(_, at)| at.elapsed() < CLONE_SHOWN);
+        let clone = clone
+            .map(|(ip, _)| format!("a second host with its key runs at {ip}; stop one of the two"));
         let before = HostStatus {
             version: VERSION,
             vote,
@@ -355,7 +379,7 @@ impl Leader {
                     _ => report.clock_ahead_seconds,
                 },
                 silent_since: None,
-                problem: report.problem.as_ref().map(line),
+                problem: clone.or_else(|| report.problem.as_ref().map(line)),
                 ..before
             },
             Err(_) if silence < SILENT_AFTER || before.silent_since.is_some() => before,

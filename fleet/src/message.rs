@@ -134,6 +134,8 @@ pub(crate) struct Report {
     /// It votes and knows a leader.
     pub(crate) has_leader: bool,
     pub(crate) problem: Option<String>,
+    /// The address that it announces.
+    pub(crate) socket: Option<SocketAddr>,
     /// Its wall clock.
     pub(crate) now_ms: Option<u64>,
     /// Set by the receiver: how far `now_ms` lies outside the time of its call.

@@ -209,6 +209,7 @@ impl Node {
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
             problem: copy.fault(),
+            socket: Some(socket),
             now_ms: Some(now_ms()),
             clock_ahead_seconds: 0,
         }
@@ -304,6 +305,25 @@ impl Node {
                 _ => return Err("it does not know this host yet".to_owned()),
             }
         }
+    }
+
+    /// Whether a process with the host's key still announces the address in the table. Another address is then a clone's,
+    /// and is forgotten.
+    pub(crate) async fn is_still_listed(&self, host: &Host) -> bool {
+        let Ok(mut stream) = wire::connect(&self.identity, &host.id, host.socket()).await else {
+            return false;
+        };
+        let request = Request::Ping {
+            table: None,
+            order: None,
+        };
+        let reply = self.exchange(&mut stream, host.role, request).await;
+        let is_listed =
+            matches!(reply, Ok(Reply::Pong { report, .. }) if report.socket == Some(host.socket()));
+        if is_listed {
+            lock(&self.moved).remove(&host.id);
+        }
+        is_listed
     }
 
     /// Gets the table from a member that a token names, when all members in this host's table are gone or have moved.

@@ -23,7 +23,7 @@ use crate::address::{self, Given};
 use crate::admission::{Refusal, is_name};
 use crate::control::{self, Control};
 use crate::copy::LocalCopy;
-use crate::folder::{FORMAT, State};
+use crate::folder::{FORMAT, REFUSED, State};
 use crate::identity::Identity;
 use crate::keys::{self, Stored};
 use crate::message::{Command, Outcome, Problem};
@@ -200,8 +200,21 @@ impl Service {
             .config
             .address
             .filter(|given| given.socket() != state.socket);
-        if given.is_some() || address::is_own(state.socket.ip()) == Some(false) {
-            contact::check_no_original(&identity, &state.name, state.socket).await?;
+        let is_elsewhere = address::is_own(state.socket.ip()) == Some(false);
+        let listed = match given.is_some() || (is_elsewhere && state.is_own_address) {
+            true => contact::listed_address(&identity, &state).await,
+            false => None,
+        };
+        let saved = (given.is_some() || is_elsewhere).then_some(state.socket);
+        for socket in saved
+            .into_iter()
+            .chain(listed.filter(|one| *one != state.socket))
+        {
+            if let Err(problem) = contact::check_no_original(&identity, &state.name, socket).await {
+                // A service manager would start it again until the original restarts, and it would then take its place.
+                folder.write(REFUSED, &problem.message)?;
+                return Err(problem.hint(folder.clone_hint()));
+            }
         }
         if let Some(socket) = self
             .config

@@ -219,31 +219,81 @@ fn members_that_all_moved_at_once_meet_again_with_the_token_that_invite_offers()
     );
 }
 
+fn clone_of(original: &Host) -> Host {
+    let clone = Host::new(&original.name);
+    fs::create_dir(clone.data()).expect("a new folder");
+    let mut copy = std::process::Command::new("cp");
+    copy.arg("-a")
+        .arg(original.data().join("fleet"))
+        .arg(clone.data());
+    assert!(copy.status().expect("cp runs").success());
+    clone
+}
+
+fn await_address(member: &Host, host: &Host) {
+    wait::until("the host's address", wait::LONG, || {
+        let address = member.entries("hosts")?[&host.name]["address"].clone();
+        (address == host.address.to_string())
+            .then_some(())
+            .ok_or(address.to_string())
+    });
+}
+
 #[test]
 fn a_copy_of_a_running_hosts_data_folder_does_not_start() {
-    let [h1, h2] = fleet_of();
-    let mut clone = Host::new("h2");
-    fs::create_dir(clone.data()).unwrap();
-    let mut copy = std::process::Command::new("cp");
-    assert!(
-        copy.arg("-a")
-            .arg(h2.data().join("fleet"))
-            .arg(clone.data())
-            .status()
-            .unwrap()
-            .success()
-    );
-    let process = clone.spawn(&[]);
-    assert!(!process.wait_exit(wait::LONG).success());
-    assert!(
-        process.tail().contains("a copy of that of h2"),
-        "{}",
-        process.tail()
-    );
+    let [h1, mut h2] = fleet_of();
+    let is_refused = |clone: &mut Host, status| {
+        let process = clone.spawn(&[]);
+        assert_eq!(process.wait_exit(wait::LONG).code(), Some(status));
+        assert!(
+            process.tail().contains("a copy of that of h2"),
+            "{}",
+            process.tail()
+        );
+    };
+    let (mut clone, mut older) = (clone_of(&h2), clone_of(&h2));
+    is_refused(&mut clone, 1);
+    h2.stop();
+    is_refused(&mut clone, 2);
     assert_eq!(
         h1.entries("hosts").unwrap()["h2"]["address"],
         h2.address.to_string()
     );
+
+    h2.address = free_address();
+    h2.start();
+    await_address(&h1, &h2);
+    is_refused(&mut older, 1);
+}
+
+#[test]
+fn of_two_running_hosts_with_one_key_the_listed_one_stays_and_the_other_is_named() {
+    let mut h1 = Host::new("h1");
+    h1.start();
+    let mut h2 = Host::new("h2");
+    h2.join(&h1.invite(&["--worker"]));
+    let mut clone = clone_of(&h2);
+    h2.stop();
+    clone.start();
+    await_address(&h1, &clone);
+    let entry = || {
+        h1.try_run(&["ctl", "get", "/muster/fleet/hosts/h2", "-w", "fields"])
+            .unwrap()
+    };
+    let version = |shown: String| {
+        shown
+            .lines()
+            .find(|line| line.contains("ModRevision"))
+            .unwrap()
+            .to_owned()
+    };
+    let before = version(entry());
+    h2.start();
+    let text = format!("a second host with its key runs at {}", h2.address);
+    super::commands::prints(&h1, &["hosts"], &[0], &[&text]);
+    assert_eq!(version(entry()), before);
+    clone.stop();
+    await_address(&h1, &h2);
 }
 
 /// The first host is the hardest case: its store has the client port since before the fleet.
