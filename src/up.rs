@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
+use store_server::process::fatal::Exit;
 
 use crate::up::display::Display;
 use crate::up::parts::Parts;
@@ -55,12 +56,14 @@ async fn run_parts(args: &Args, signals: &mut Shutdown) -> Result<Option<ExitCod
         () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
     };
     let outdated = parts.outdated(&settings);
-    let restarts = tokio::select! {
+    let outdated = tokio::select! {
         // All arms are safe to cancel: they only wait and print.
-        restarts = outdated => restarts,
-        () = show(&mut parts, started_at) => false,
-        () = signals.requested() => false,
+        restarts = outdated => Some(restarts),
+        () = show(&mut parts, started_at) => None,
+        () = signals.requested() => None,
     };
+    let restarts = outdated == Some(true);
+    let rejoins = outdated.is_some() && parts.has_new_token();
     print_line(if restarts {
         "starting again with the new address"
     } else {
@@ -73,6 +76,10 @@ async fn run_parts(args: &Args, signals: &mut Shutdown) -> Result<Option<ExitCod
                 // The settings hold the lock of its folder.
                 drop(settings);
                 crate::confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
+            }
+            if rejoins && stopped.as_ref().is_err_and(|failure| failure.status == Exit::Removed as u8) {
+                print_line("this host was removed from its fleet; its data is set aside, and it joins with the new token");
+                return Ok(None);
             }
             print_line("stopped");
             stopped.map(|()| (!restarts).then_some(ExitCode::SUCCESS))

@@ -161,6 +161,21 @@ impl Fleet {
         self.service.removed.clone().cancelled_owned()
     }
 
+    /// Whether it has a token that it has not used, and no leader has counted it as a host since its start. If it has
+    /// been removed, the token is meant to bring it back.
+    #[must_use]
+    pub fn has_new_token(&self) -> bool {
+        let both = self
+            .service
+            .node
+            .get()
+            .zip(self.service.config.token.as_ref());
+        both.is_some_and(|(node, token)| {
+            let has_order = node.order.borrow().is_some();
+            !has_order && node.state().invitation != Some(token.id())
+        })
+    }
+
     /// Completes when a host that was in a fleet at its start has replaced its address.
     pub fn moved(&self) -> impl Future<Output = ()> + use<> {
         let token = self.service.node.get().map(|node| node.has_moved.clone());

@@ -147,6 +147,12 @@ impl Parts {
         }
     }
 
+    pub(crate) fn has_new_token(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|(fleet, _)| fleet.has_new_token())
+    }
+
     /// Stops everything in [`STOP_ORDER`]. Fails if the host has been removed from its fleet.
     pub(crate) async fn stop(&mut self) -> Result<(), Failure> {
         // No component depends on the DNS server, and it needs none to shut down.

@@ -332,3 +332,15 @@ fn a_voter_with_a_full_disk_uses_the_others_and_is_named() {
             .ok_or(status.to_string())
     });
 }
+
+#[test]
+fn a_host_that_was_removed_while_it_was_off_joins_with_a_new_token() {
+    let [h1, mut h2] = fleet_of();
+    let key = h1.entries("hosts").unwrap()["h2"]["id"].clone();
+    h2.stop();
+    h1.ask(&["hosts", "remove", "h2"]);
+    h2.spawn(&["--join", &h1.invite(&[])])
+        .wait_line("joins with the new token", wait::LONG);
+    h1.await_votes("h1=voter h2=copy");
+    assert_ne!(h1.entries("hosts").unwrap()["h2"]["id"], key);
+}
