@@ -196,14 +196,10 @@ fn a_workers_agents_and_commands_work_without_warnings() {
         format!("--docker-host={}", worker.engine.address()),
         format!("--endpoints={}", worker.host.endpoint),
     ];
-    let drained = worker.host.try_run(&[
-        "drain",
-        &"c".repeat(64),
-        "--for=1h",
-        "--node=w",
-        &engine[0],
-        &engine[1],
-    ]);
+    let drained =
+        worker
+            .host
+            .try_run(&["drain", &"c".repeat(64), "--for=1h", &engine[0], &engine[1]]);
     assert!(drained.is_ok(), "{drained:?}");
     member.await_keys("/muster/overrides/", &["container/w/cc"]);
     for verb in ["drain", "undrain"] {

@@ -1,12 +1,15 @@
 //! Reads the settings that this node's running agent has published. They fill in unset flags, so that verbs report what
 //! the agent really does.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use catalog::agent::{self, Agent, Registrator};
+use catalog::record::Record;
 use tokio::time::timeout;
 
-use super::inspector::{Inspector, store, values};
+use super::front_ends;
+use super::inspector::{Inspector, override_store, store, values};
 use crate::settings::config::{Args, Config, Registry, apply};
 
 /// 5 s, then the verb continues and reports an unreachable engine or store itself.
@@ -50,14 +53,52 @@ async fn published(config: &Config, node: &str) -> Option<Registrator> {
     }
 }
 
+/// The one node under which this engine's containers are registered, unless a flag names it. A host of a fleet keeps its
+/// name when the machine gets another.
+async fn registered_node(config: &Config) -> Option<String> {
+    if config.node.is_some() || config.node_id.is_some() || config.per_engine().len() > 1 {
+        return None;
+    }
+    let running = Inspector::new(config)
+        .await
+        .ok()?
+        .engine
+        .list_now()
+        .await
+        .ok()?;
+    let ids: BTreeSet<String> = running.into_iter().map(|one| one.id).collect();
+    let (store, registry) = (
+        override_store(config).await.ok()?,
+        front_ends::registry(config)?,
+    );
+    let values = store.read_prefix(&registry).await.ok()?;
+    let records = values.values().flat_map(|json| Record::from_json(json));
+    let own = records.filter(|record| {
+        record
+            .container
+            .as_ref()
+            .is_some_and(|one| ids.contains(&one.id))
+    });
+    let mut nodes: BTreeSet<String> = own.map(|record| record.node).collect();
+    nodes.pop_first().filter(|_| nodes.is_empty())
+}
+
 async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     let node = match &config.node_id {
         Some(id) => id.clone(),
         None => Inspector::new(config).await.ok()?.rules.node,
     };
-    let stored = published(config, &node).await?;
     let mut args = args.clone();
-    let applied = apply(&mut args, &stored.settings);
+    let mut applied = Vec::new();
+    let stored = match published(config, &node).await {
+        Some(stored) => stored,
+        None => {
+            let node = registered_node(config).await?;
+            applied.push(format!("--node={node}"));
+            published(config, args.node.insert(node)).await?
+        }
+    };
+    applied.extend(apply(&mut args, &stored.settings));
     // Keep the endpoints just used, even if the agent's registry URI names others.
     let endpoints = config.store.endpoints.iter().map(ToString::to_string);
     args.connection.endpoints = endpoints.collect();
