@@ -309,7 +309,8 @@ pub(crate) async fn recover(args: &RecoverArgs) -> Result<(), Failure> {
             |folder| unpack(snapshot, folder),
             |hosts| {
                 println!(
-                    "The whole fleet goes back to this backup, and every later write is lost."
+                    "No host that this one reaches has a majority. The whole fleet goes back to this backup, and every \
+                     later write is lost."
                 );
                 println!(
                     "Its hosts are {}. Any other host must join again.",

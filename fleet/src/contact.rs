@@ -20,7 +20,7 @@ use crate::table::Version;
 use crate::wire;
 
 /// Two of the leader's rounds, each with a host that does not answer.
-const ORDER_AGE_MAX: Duration = Duration::from_secs(8);
+pub(crate) const ORDER_AGE_MAX: Duration = Duration::from_secs(8);
 
 /// Members that are called at once: up to five voters, and some others at random.
 const CALLS_MAX: usize = 8;

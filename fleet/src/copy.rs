@@ -190,6 +190,7 @@ impl LocalCopy {
             state.table.version = Version {
                 generation,
                 revision: 0,
+                is_restored: false,
             };
         })?;
         self.halt(&mut slot).await;
@@ -263,7 +264,13 @@ impl LocalCopy {
             })
             .or_else(|| (order?.gone == state.id).then(|| "the leader has removed it".to_owned()));
         if let (Some(id), Some(reason)) = (state.id, reason) {
-            tracing::info!("setting this host's copy of the store aside: {reason}");
+            if state.generation < generation {
+                tracing::warn!(
+                    "the fleet was recovered on another host; this host's store moves to set-aside/{STORE}"
+                );
+            } else {
+                tracing::info!("setting this host's copy of the store aside: {reason}");
+            }
             self.halt(&mut slot).await;
             node.config.folder.set_aside(STORE)?;
             self.tunnel.dismissed.send_replace(None);
@@ -443,6 +450,7 @@ pub(crate) fn adopt_stored(node: &Node, generation: u64, stored: &Stored) {
         let version = Version {
             generation,
             revision: stored.revision,
+            ..node.version()
         };
         node.adopt(Table {
             version,

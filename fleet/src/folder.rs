@@ -43,6 +43,9 @@ pub struct State {
     pub(crate) home: Option<std::net::IpAddr>,
     /// The id of the last token that was given to this host.
     pub(crate) invitation: Option<String>,
+    /// The last restore that this voter has refused, because the fleet was working.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) refused_generation: Option<u64>,
     /// The generation to which the store's folder belongs.
     pub(crate) store_generation: u64,
     pub(crate) table: Table,

@@ -322,6 +322,7 @@ impl Applicant<'_> {
                 && address::is_own(self.socket.ip()) == Some(true),
             home: None,
             invitation: Some(self.token.id()),
+            refused_generation: None,
             store_generation: table.version.generation,
             table,
         };

@@ -106,6 +106,10 @@ impl Service {
                 answer.await.unwrap_or_else(Reply::Refused)
             }
             (_, None) => Reply::Stranger(node.version()),
+            (_, Some(host)) if host.role == Role::Member && node.refuses(hello.version) => refusal(
+                "it refuses this restore, because the fleet was running; to go back to the backup, stop muster on all \
+                 members and restore again".to_owned(),
+            ),
             (_, Some(host)) => {
                 drop(slot);
                 let _slot = self

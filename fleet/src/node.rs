@@ -17,6 +17,7 @@ use transport::Stream;
 
 use crate::address::Given;
 use crate::admission::is_reachable;
+use crate::contact::ORDER_AGE_MAX;
 use crate::copy::LocalCopy;
 use crate::folder::{Folder, SEALING_KEY, State};
 use crate::identity::Identity;
@@ -77,6 +78,8 @@ pub(crate) struct Node {
     moved: Mutex<BTreeMap<String, SocketAddr>>,
     /// The last order, and when it came.
     pub(crate) order: watch::Sender<Option<(Order, Instant)>>,
+    /// The wall time since which orders have arrived without a gap.
+    ordered_since_ms: Mutex<u64>,
     /// Starts the leader's next round early.
     pub(crate) wake_leader: Notify,
     /// Why this host has no contact with a leader, or why it cannot lead.
@@ -103,6 +106,7 @@ impl Node {
             state: Mutex::new(state),
             moved: Mutex::default(),
             order: watch::Sender::default(),
+            ordered_since_ms: Mutex::default(),
             wake_leader: Notify::new(),
             problem: Mutex::default(),
             removed,
@@ -138,6 +142,9 @@ impl Node {
 
     /// Takes a table from a member or from this host's store, if it is later than the known one.
     pub(crate) fn adopt(&self, table: Table) {
+        if self.refuses(table.version) {
+            return;
+        }
         let mut state = self.state();
         if table.version <= state.table.version {
             return;
@@ -171,8 +178,39 @@ impl Node {
 
     pub(crate) fn receive_order(&self, order: Order) {
         if order.generation == self.version().generation {
+            if !self.has_recent_order() {
+                *lock(&self.ordered_since_ms) = now_ms();
+            }
             self.order.send_replace(Some((order, Instant::now())));
         }
+    }
+
+    fn has_recent_order(&self) -> bool {
+        let order = self.order.borrow();
+        order
+            .as_ref()
+            .is_some_and(|(_, at)| at.elapsed() < ORDER_AGE_MAX)
+    }
+
+    /// Whether the version is from a backup that was restored while this fleet worked, as in a rehearsal on a machine
+    /// that could not reach it. A voter remembers that, so that a later restart or election does not let it in.
+    pub(crate) fn refuses(&self, version: Version) -> bool {
+        let generation = version.generation;
+        if !version.is_restored || generation <= self.version().generation {
+            return false;
+        }
+        if self.state().refused_generation == Some(generation) {
+            return true;
+        }
+        let has_worked = self.has_recent_order() && *lock(&self.ordered_since_ms) < generation;
+        if has_worked && self.report().has_leader {
+            tracing::warn!(
+                "refusing a host that was restored from a backup while this fleet was running; stop it"
+            );
+            // If this fails, the next call is judged again.
+            let _ = self.update(|state| state.refused_generation = Some(generation));
+        }
+        has_worked
     }
 
     /// The other members: the voters of the last order first, and otherwise in random order, which spreads the load.
@@ -260,7 +298,9 @@ impl Node {
         let mut reply = timeout(limit, hello.ask(stream, bytes_max)).await??;
         match &mut reply {
             _ if role == Role::Worker => {}
-            Reply::Stranger(version) if *version > self.version() => self.removed.cancel(),
+            Reply::Stranger(version) if *version > self.version() && !self.refuses(*version) => {
+                self.removed.cancel();
+            }
             Reply::Pong { table, .. } => {
                 table.take().into_iter().for_each(|table| self.adopt(table));
             }

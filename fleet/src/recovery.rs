@@ -142,6 +142,7 @@ pub async fn restore(
         version: Version {
             generation,
             revision: stored.revision,
+            is_restored: true,
         },
         hosts: stored.hosts,
     };

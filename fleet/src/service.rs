@@ -396,11 +396,13 @@ impl Service {
             is_own_address: given.or(self.config.address).is_none(),
             home: None,
             invitation: None,
+            refused_generation: None,
             store_generation: 0,
             table: Table {
                 version: Version {
                     generation: 0,
                     revision: stored.revision,
+                    is_restored: false,
                 },
                 hosts: stored.hosts,
             },

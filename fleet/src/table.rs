@@ -9,6 +9,9 @@ pub(crate) struct Version {
     /// Rises with each `muster recover`. Copies of the store from an earlier generation are discarded.
     pub(crate) generation: u64,
     pub(crate) revision: i64,
+    /// The generation began with a backup, and is the time of that restore.
+    #[serde(default)]
+    pub(crate) is_restored: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -181,3 +181,54 @@ fn a_host_with_a_damaged_store_is_told_to_move_it_away_and_gets_a_new_copy() {
     h2.spawn(&[]).wait_line("serving, data in", wait::LONG);
     assert_eq!(h2.get("/kept"), "before the damage");
 }
+
+#[test]
+fn a_restore_that_could_not_see_the_running_fleet_is_refused_by_it() {
+    let [mut h1, mut h2, mut h3] = fleet_of();
+    let mut spare = Host::new("h1");
+    fs::create_dir(spare.data()).unwrap();
+    let snapshot = spare.data().join("store.db");
+    let snapshot = snapshot.to_str().unwrap();
+    h1.try_run(&["ctl", "snapshot", "save", snapshot]).unwrap();
+    let files = ["fleet", "sealing.key"].map(|name| h1.data().join(name));
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args(files)
+        .arg(spare.data())
+        .status();
+    assert!(copied.unwrap().success());
+    h1.put("key", "after the backup");
+    // The fleet is out of reach, and by the clocks it is back before the restore.
+    [&mut h1, &mut h2, &mut h3].into_iter().for_each(Host::kill);
+    let mut restore = spare.command(&["recover", "--yes", "--from", snapshot, "--data-dir"]);
+    restore
+        .arg(spare.data())
+        .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
+        .env("FAKETIME", "+1h")
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        .env("DONT_FAKE_MONOTONIC", "1");
+    assert!(restore.output().unwrap().status.success());
+    [&mut h1, &mut h2, &mut h3]
+        .into_iter()
+        .for_each(Host::start);
+    h1.put("other", "key");
+    let mut worker = Host::new("w");
+    worker.join(&h1.invite(&["--worker"]));
+    h1.await_votes("h1=voter h2=voter h3=voter w=none");
+
+    h1.stop();
+    spare.start();
+    super::commands::prints(&spare, &["hosts"], &[0], &["refuses this restore"]);
+    for host in [&mut h2, &mut h3] {
+        let process = host.process.as_mut().unwrap();
+        process.wait_line("restored from a backup", wait::LONG);
+    }
+    h2.stop();
+    h2.start();
+    h1.start();
+    assert_eq!(h2.get("key"), "after the backup");
+    assert_eq!(
+        h1.entries("hosts").unwrap()["h1"]["address"],
+        h1.address.to_string()
+    );
+}
