@@ -221,6 +221,7 @@ impl Script {
                 let head = rest[1];
                 let result = |head: &str| match head {
                     "ok" => Ok(()),
+                    "unheard" => Err(fault("away").unheard()),
                     _ => Err(fault("boom")),
                 };
                 let done = match step {

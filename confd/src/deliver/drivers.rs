@@ -94,7 +94,13 @@ pub(crate) async fn verify(
                         "the service still uses an older file, or the URL does not return config_hash()",
                     );
                 }
-                Err(fault) => last = fault,
+                // The new file may be why the service does not listen.
+                Err(fault) => {
+                    last = Fault {
+                        is_unheard: false,
+                        ..fault
+                    }
+                }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

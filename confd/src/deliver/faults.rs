@@ -30,6 +30,7 @@ impl From<TemplateError> for Fault {
             hint: error.hint(),
             location: Some(Box::new(error.location)),
             is_inconclusive: false,
+            is_unheard: false,
             is_over_limit: false,
         }
     }

@@ -13,6 +13,8 @@ pub struct Fault {
     pub location: Option<Box<Location>>,
     /// The step timed out or could not run, so the failure says nothing about the content.
     pub is_inconclusive: bool,
+    /// The service was not reached, so it has not seen the content.
+    pub is_unheard: bool,
     /// A render exceeded a limit or was cancelled.
     pub is_over_limit: bool,
 }
@@ -24,7 +26,16 @@ impl Fault {
             hint: None,
             location: None,
             is_inconclusive: false,
+            is_unheard: false,
             is_over_limit: false,
+        }
+    }
+
+    #[must_use]
+    pub fn unheard(self) -> Self {
+        Self {
+            is_unheard: true,
+            ..self
         }
     }
 

@@ -16,7 +16,9 @@ use crate::decide::reload::haproxy::{
     ServerChange, ServerState, check_additions, concatenate, mismatches, parse_server_states,
     server_changes, without_user_timeout,
 };
-use crate::decide::reload::master::{Verdict, infer_verdict, parse_processes, parse_verdict};
+use crate::decide::reload::master::{
+    Processes, Verdict, infer_verdict, parse_processes, parse_verdict,
+};
 use crate::decide::resource::Resource;
 
 /// Maximum response size. 16 MiB holds the states of 100,000 servers.
@@ -80,10 +82,23 @@ async fn send_within(socket: &Path, command: &str, limit: Duration) -> Result<St
     }
 }
 
+/// Returns the master's processes. A master that is starting or reloading drops connections, and would drop a `reload`.
+async fn await_master(socket: &Path) -> Result<Processes, Fault> {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    loop {
+        let response = send_command(socket, "show proc").await;
+        if response.as_ref().is_ok_and(|text| !text.is_empty()) || Instant::now() >= deadline {
+            return Ok(parse_processes(&response?));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
 pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
-    let before = parse_processes(&send_command(socket, "show proc").await?);
-    let mut found = parse_verdict(&send_within(socket, "reload", Duration::MAX).await?);
+    let before = await_master(socket).await.map_err(Fault::unheard)?;
+    let response = send_within(socket, "reload", Duration::MAX).await;
+    let mut found = parse_verdict(&response.map_err(Fault::unheard)?);
     loop {
         match found {
             Verdict::Accepted => return Ok(()),
@@ -236,13 +251,16 @@ mod tests {
         for (name, answers, expected) in [
             (
                 "taken",
-                vec![("show proc", ""), ("reload", "Success=1\n--\n")],
+                vec![
+                    ("show proc", "# workers\n1 worker 0\n"),
+                    ("reload", "Success=1\n--\n"),
+                ],
                 None,
             ),
             (
                 "refused",
                 vec![
-                    ("show proc", ""),
+                    ("show proc", "# workers\n1 worker 0\n"),
                     ("reload", "Success=0\n--\n[ALERT] bad word\n"),
                 ],
                 Some(
@@ -250,8 +268,9 @@ mod tests {
                 ),
             ),
             (
-                "silent",
+                "starting, then silent",
                 vec![
+                    ("show proc", ""),
                     ("show proc", "# workers\n1 worker 0\n"),
                     ("reload", ""),
                     ("show proc", "# workers\n1 worker 0\n"),
@@ -271,6 +290,7 @@ mod tests {
             );
         }
         let missing = reload_master(&home.path().join("none")).await.unwrap_err();
+        assert!(missing.is_unheard);
         assert!(missing.hint.unwrap().contains("haproxy is running"));
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use http_client::{Client, Response, TlsFiles};
+use http_client::{Client, RequestError, Response, TlsFiles};
 use hyper::body::Bytes;
 use hyper::header::HeaderMap;
 use hyper::{Method, Uri};
@@ -28,7 +28,7 @@ pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
     };
     let (target, path) = parse(url).map_err(fault)?;
     let client = Client::new(target, &TlsFiles::default(), HeaderMap::new()).map_err(failed)?;
-    let response = send(&client, method, &path).await.map_err(failed)?;
+    let response = send(&client, method, &path, failed).await?;
     if response.is_success() {
         return Ok(String::from_utf8_lossy(&response.body).into_owned());
     }
@@ -86,9 +86,8 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
         HeaderMap::new(),
     )
     .map_err(failed)?;
-    let call = async |method: &'static str, path: String| {
-        send(&client, method, &path).await.map_err(failed)
-    };
+    let call =
+        async |method: &'static str, path: String| send(&client, method, &path, failed).await;
     let filters = serde_json::json!({"label": [label], "status": ["running"]}).to_string();
     let list = call(
         "GET",
@@ -119,13 +118,22 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
     Ok(())
 }
 
-async fn send(client: &Client, method: &str, path: &str) -> Result<Response, String> {
-    let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
+async fn send(
+    client: &Client,
+    method: &str,
+    path: &str,
+    failed: impl Fn(String) -> Fault,
+) -> Result<Response, Fault> {
+    let method =
+        Method::from_bytes(method.as_bytes()).map_err(|error| failed(error.to_string()))?;
     let headers = HeaderMap::new();
     client
         .send_timeout(method, path, &headers, Bytes::new(), RESPONSE_TIMEOUT)
         .await
-        .map_err(|error| error.to_string())
+        .map_err(|error| Fault {
+            is_unheard: matches!(error, RequestError::Connect(_)),
+            ..failed(error.to_string())
+        })
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub(crate) fn signal_number(name: &str) -> Option<Signal> {
 
 /// Sends a signal to the process named in the PID file.
 pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
-    let pid = read_pid(pid_file)?;
+    let pid = read_pid(pid_file).map_err(Fault::unheard)?;
     let signal = signal_number(signal).ok_or_else(|| fault(format!("unknown signal {signal}")))?;
     kill_process(pid, signal).map_err(|error| {
         fault_with_hint(
@@ -55,6 +55,7 @@ pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
             ),
             "check that the service is running and that confd may signal it",
         )
+        .unheard()
     })?;
     Ok(pid)
 }
@@ -177,7 +178,7 @@ async fn running_master(settings: &NginxSettings) -> Result<Pid, Fault> {
             Err(_) if settings.is_fast && Instant::now() < end => {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            found => return found,
+            found => return found.map_err(Fault::unheard),
         }
     }
 }

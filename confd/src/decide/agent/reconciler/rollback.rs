@@ -1,7 +1,7 @@
 //! Rolls back content that the service rejected.
 //!
 //! If the old content reloads and verifies, the new content is marked bad and is not applied again. If the service
-//! rejects both, the service itself is failing, and the new content is retried.
+//! rejects both, the service itself is failing, and the new content is retried. So is content that did not reach it.
 
 use std::mem;
 use std::sync::Arc;
@@ -189,15 +189,19 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         match cause {
-            // Any file of the group may have caused the failure, so this one is not marked bad yet.
+            // The service was away, or any file of the group may have caused the failure. So this one is not marked bad.
             Cause::Rejected { step, fault, peers }
-                if peers != Peers::Uninvolved && !self.isolated =>
+                if fault.is_unheard || (peers != Peers::Uninvolved && !self.isolated) =>
             {
                 let dest = &self.resource().dest;
                 manifest.roll_back(dest, bad, good, true);
                 manifest.clear_bad(dest);
-                self.status.mark_stale(now, step, fault);
-                self.retry_isolated(now);
+                if fault.is_unheard {
+                    self.fail(now, step, fault);
+                } else {
+                    self.status.mark_stale(now, step, fault);
+                    self.retry_isolated(now);
+                }
                 return Next::Save;
             }
             Cause::Rejected { step, fault, .. } => {
