@@ -45,6 +45,8 @@ pub(super) struct Saved {
     registered: Option<watch::Receiver<Option<String>>>,
     /// The last result of [`Self::keys`].
     served: Option<Snapshot>,
+    /// The store's keys that `stand_in` has seen under this node's name.
+    tracked: Snapshot,
     writer: Writer,
 }
 
@@ -94,6 +96,7 @@ impl Saved {
             checks_at: Instant::now(),
             registered,
             served: None,
+            tracked: Snapshot::default(),
             writer: Writer::start(path)?,
         })
     }
@@ -146,7 +149,12 @@ impl Saved {
             self.phase = Phase::Listed(end.or(wait.map(|wait| now + wait)));
         }
         self.stand_in.follow(live, registered.is_some());
-        self.stand_in.local.track(live.values());
+        let before = std::mem::replace(&mut self.tracked, live.clone());
+        let changed = live
+            .iter()
+            .filter(|(key, state)| before.get(key) != Some(state));
+        let changed = changed.map(|(key, state)| (&key[..], &state.value[..]));
+        self.stand_in.local.track(changed);
     }
 
     /// False while the registrator of this process cannot confirm records.
@@ -182,6 +190,7 @@ impl Saved {
                 Some(node) = registered => {
                     if let Some(node) = node {
                         self.stand_in.local.node = node;
+                        self.tracked = Snapshot::default();
                     }
                     return;
                 }
