@@ -11,10 +11,11 @@ use std::sync::Arc;
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
-use store_client::mirror::ChangeKind;
+use store_client::mirror::{Change, ChangeKind};
 
 use crate::render::glob::Glob;
 use crate::render::hash::ContentHash;
+use crate::render::interest::Interest;
 use crate::render::left_out::Fingerprints;
 
 /// Reads of one render, as paths of the resource's view.
@@ -104,6 +105,8 @@ pub struct RoutesRead {
     /// The routes that were left out because of a narrower one, each with that route.
     pub(crate) wider: BTreeMap<String, String>,
     pub side_files: SideFiles,
+    /// Present for a worker's proxy, which depends on only some of the records that it reads.
+    pub(crate) interest: Option<Interest>,
 }
 
 /// What a proxy serves over HTTPS.
@@ -213,6 +216,9 @@ impl ReadSet {
         self.time |= other.time;
         self.host |= other.host;
         self.has_fleet |= other.has_fleet;
+        if let Some(routes) = &mut self.routes {
+            routes.interest = None;
+        }
     }
 
     /// Whether a key below `folder` could change what was read.
@@ -230,6 +236,13 @@ impl ReadSet {
     /// Whether the output depends on the certificates that a proxy can get.
     pub(crate) fn has_certificates(&self) -> bool {
         self.routes.as_ref().is_some_and(|one| one.has_certificates)
+    }
+
+    /// Whether the values of a key rule out an effect on the output.
+    pub(crate) fn ignores(&self, change: &Change) -> bool {
+        let mut states = change.before.iter().chain(&change.after);
+        let interest = self.routes.as_ref().and_then(|one| one.interest.as_ref());
+        interest.is_some_and(|interest| !states.any(|state| interest.covers(&state.value)))
     }
 
     /// True if a change of `path` can change what was read.

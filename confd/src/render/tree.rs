@@ -16,6 +16,7 @@ pub(crate) use self::optional::optional_path;
 pub use self::registration::Registration;
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
+use crate::render::interest::Interest;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
@@ -312,6 +313,10 @@ impl Reader {
         routes.registry = format!("{}{}/", self.scope.prefix, clean(root));
         (routes.drained, routes.drained_elsewhere) = self.reach.drained();
         routes.unreachable.clone_from(&self.reach.unreachable);
+    }
+
+    pub(crate) fn record_interest(&mut self, interest: Interest) {
+        self.reads.routes.get_or_insert_default().interest = Some(interest);
     }
 
     /// Records a certificate as a suspect for a rejected file. Returns false if it is left out.

@@ -174,7 +174,7 @@ impl Reconciler {
             let Some(path) = path.or_else(|| optional_path(&change.key)) else {
                 continue;
             };
-            if !reads.matches(path, kind) {
+            if !reads.matches(path, kind) || reads.ignores(change) {
                 let PassState::Rendering { buffered, .. } = &mut self.state else {
                     continue;
                 };

@@ -135,7 +135,8 @@ pub(super) fn routes(
         since: one.created,
         record: &one.record,
     });
-    let locks = if held {
+    let is_worker = hop.as_ref().is_some_and(Hop::is_worker);
+    let locks = if held && !is_worker {
         reader.held_routes(root)
     } else {
         Vec::new()
@@ -189,7 +190,6 @@ pub(super) fn routes(
     } else {
         Vec::new()
     };
-    let is_worker = hop.as_ref().is_some_and(Hop::is_worker);
     let claimed = own.chain(inherited).filter(|_| !is_worker);
     let claimed = claimed.filter_map(|(host, served)| {
         let route = served.route;

@@ -20,6 +20,7 @@ use super::protection::Login;
 use super::{ID_CHARS, add_side_file};
 use crate::render::fleet::Fleet;
 use crate::render::hash::ContentHash;
+use crate::render::interest::Interest;
 use crate::render::reads::SideFileKind;
 use crate::render::tree::Reader;
 
@@ -170,6 +171,9 @@ impl<'a> Hop<'a> {
         records: &[&'r Record],
     ) -> Option<Value> {
         let (fleet, own) = (&self.fleet, self.fleet.own()?);
+        if self.is_worker() {
+            reader.record_interest(Interest::new(&own.name, records));
+        }
         let mut file = |text| add_side_file(reader, FOLDER, SideFileKind::Certificate, text);
         let mut relays = Vec::new();
         for ((node, http2), pools) in &self.relays {
