@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
 use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
@@ -230,6 +231,87 @@ fn nginx_balances_and_retries_across_hosts() {
 #[test]
 fn haproxy_balances_and_retries_across_hosts() {
     instances_share_the_traffic(["haproxy", "nginx"]);
+}
+
+/// The front end loads a new instance before the proxy of its host does.
+fn a_request_waits_for_a_host_that_is_behind([near, far]: [&str; 2]) {
+    let (_store, store) = start_store();
+    let service = Service::start("a");
+    let [h1, mut h2] = [(near, "h1", 2), (far, "h2", 3)]
+        .map(|(proxy, name, number)| Host::start(proxy, &store, name, number));
+    h1.join("member");
+    h2.join("worker");
+    put(&store, ("first", "h2"), service.port, &json!({}));
+    h1.answers("first.test", "a");
+    // The store is a gRPC server. Five zeros are an empty message.
+    let grpc = store.rsplit(':').next().unwrap().parse().unwrap();
+    for (name, port, path, size, expected) in [
+        (
+            "plain",
+            service.port,
+            "/",
+            300_000,
+            "content-length: 300000",
+        ),
+        (
+            "grpc",
+            grpc,
+            "/etcdserverpb.Cluster/MemberList",
+            5,
+            "default",
+        ),
+    ] {
+        h2.process.signal(Signal::STOP);
+        let options = json!({"options": {"http2": name == "grpc"}});
+        put(&store, (name, "h2"), port, &options);
+        let host = format!("{name}.test");
+        wait::until("the front end", wait::LONG, || {
+            let found = h1.get(&host, &[]);
+            found.starts_with('5').then_some(()).ok_or(found)
+        });
+        let mut stream = TcpStream::connect(h1.plain).unwrap();
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Type: application/grpc\r\nContent-Length: {size}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).unwrap();
+        h2.process.signal(Signal::CONT);
+        stream.write_all(&vec![0; size]).unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        let response = String::from_utf8_lossy(&response).to_lowercase();
+        assert!(response.starts_with("http/1.1 200"), "{response}");
+        assert!(response.contains(expected), "{response}");
+        assert!(!response.contains("musterhop"), "{response}");
+    }
+}
+
+#[test]
+fn nginx_holds_a_post_until_it_has_loaded_the_instance() {
+    a_request_waits_for_a_host_that_is_behind(["haproxy", "nginx"]);
+}
+
+#[test]
+fn haproxy_holds_a_post_until_it_has_loaded_the_instance() {
+    a_request_waits_for_a_host_that_is_behind(["nginx", "haproxy"]);
+}
+
+#[test]
+fn a_worker_follows_the_records_of_other_hosts_that_change_its_pools() {
+    let (_store, store) = start_store();
+    let [a, b] = ["a", "b"].map(|name| Service::start(name).port);
+    let [h1, h2] =
+        [("h1", 2), ("h2", 3)].map(|(name, number)| Host::start("nginx", &store, name, number));
+    h1.join("member");
+    h2.join("worker");
+    put(&store, ("shop", "h2"), b, &json!({}));
+    h1.answers("shop.test", "b");
+    // The newest instance sets the route's options, and a sticky route has other pools.
+    let sticky = json!({"options": {"sticky": {"cookie": "seat"}}});
+    put(&store, ("shop", "h1"), a, &sticky);
+    h1.answers("shop.test", "a b");
+    let login = json!({"options": {"forward_auth": {"host": "shop", "port": b, "uri": "/"}}});
+    put(&store, ("wiki", "h1"), a, &login);
+    h1.answers("wiki.test", "a");
 }
 
 fn only_listed_certificates_pass(proxy: &str) {

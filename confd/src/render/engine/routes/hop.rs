@@ -6,6 +6,9 @@
 //!   └─────────────────── front end ─────────┘                                         └─── the instance's host ───┘
 //! ```
 //! The socket carries the id, because a header that a route sets would also reach its local instances.
+//!
+//! A front end may learn of a pool before its host does. The hop listener then pauses and hands the request to itself over
+//! the socket `again`, where the workers of the next configuration accept it. Each round adds a dash to the id.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -203,6 +206,7 @@ impl<'a> Hop<'a> {
         }
         Some(
             json!({"certificate": file(fleet.secret_pem.clone()?), "relays": relays, "pools": pools,
+            "again": format!("{}/again", self.sockets),
             "listen": port.map(|port| SocketAddr::new(listen_address(own.address), port)),
             "front_ends": port.map(|_| file(front_ends))}),
         )
