@@ -1,4 +1,4 @@
-//! The address that a host announces. It stays as long as the host has it; after that the routing table chooses.
+//! The address that a host announces. The first one stays as long as the host has it; without it, the routing table chooses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
@@ -56,12 +56,14 @@ pub(crate) fn next(
     if home != current && is_own(home) == Some(true) {
         return Some(home);
     }
-    if is_own(current) != Some(false) {
+    // A replacement may have been chosen while the right interface had no address, so it follows the route.
+    if home == current && is_own(current) != Some(false) {
         return None;
     }
     // The port is bound for one address family. While a private network is down, the route is the public one.
     routed().filter(|ip| {
-        ip.is_ipv4() == current.is_ipv4()
+        *ip != current
+            && ip.is_ipv4() == current.is_ipv4()
             && !ip.is_loopback()
             && (is_private(*ip) || !is_private(home))
     })
@@ -127,6 +129,13 @@ mod tests {
                 &["10.9.0.1", "10.0.0.1"],
                 Some("10.0.0.1"),
             ),
+            (
+                "192.168.5.2",
+                "10.0.0.1",
+                &["10.0.0.22", "192.168.5.2"],
+                Some("10.0.0.22"),
+            ),
+            ("10.9.0.1", "10.0.0.1", &["203.0.113.1", "10.9.0.1"], None),
             ("100.64.0.1", "100.64.0.1", &["203.0.113.1"], None),
             (
                 "203.0.113.1",

@@ -180,9 +180,11 @@ fn follow_address(node: &Node) -> bool {
     };
     let routed = || {
         let members = node.members();
-        let found = members
+        let routes = members
             .iter()
-            .find_map(|host| address::towards(host.address));
+            .filter_map(|host| address::towards(host.address));
+        // Members may be on several networks; the current address stays while it leads to one of them.
+        let found = routes.min_by_key(|ip| (*ip != socket.ip(), *ip));
         found.or_else(address::of_this_host)
     };
     let Some(ip) = address::next(socket.ip(), home, address::is_own, routed) else {
