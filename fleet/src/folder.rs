@@ -12,6 +12,7 @@ use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE, Role};
 use serde::{Deserialize, Serialize};
 use store_wal::{OpenError, RealDisk, Wal};
 
+use crate::address::Given;
 use crate::identity::Identity;
 use crate::table::Table;
 
@@ -52,10 +53,11 @@ pub struct State {
 }
 
 impl State {
-    /// The host's address in the fleet, if its default route has another.
+    /// The host's address in the fleet, if its default route has another. `given` replaces the saved one at this start.
     #[must_use]
-    pub fn address_unless_default(&self) -> Option<std::net::IpAddr> {
-        Some(self.socket.ip()).filter(|ip| crate::address::of_this_host() != Some(*ip))
+    pub fn address_unless_default(&self, given: Option<Given>) -> Option<std::net::IpAddr> {
+        Some(given.map_or(self.socket.ip(), |given| given.ip))
+            .filter(|ip| crate::address::of_this_host() != Some(*ip))
     }
 }
 

@@ -130,7 +130,9 @@ impl Membership {
         if args.ip.is_none() && (self.is_worker() || (args.proxy.is_none() && !args.internal)) {
             self.gives_address = true;
             args.internal |= args.proxy.is_some();
-            args.ip = state.address_unless_default().map(|ip| ip.to_string());
+            args.ip = state
+                .address_unless_default(self.config.address)
+                .map(|ip| ip.to_string());
         }
     }
 }

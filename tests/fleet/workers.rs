@@ -313,6 +313,23 @@ fn a_members_stopped_container_binds_a_workers_options_until_it_is_removed() {
 }
 
 #[test]
+fn a_worker_with_a_new_fleet_address_registers_its_ports_there_at_the_first_start() {
+    let member = Machine::member();
+    let mut worker = member.worker("w", &[], &["--without=confd"]);
+    worker.run('a', shop());
+    member.await_keys("/services/", &["shop/w-"]);
+    worker.host.stop();
+    worker.host.address = super::host::free_address();
+    worker.host.start();
+    prints(
+        &member.host,
+        &["services"],
+        &[0],
+        &[&format!("{}:8080", worker.host.address)],
+    );
+}
+
+#[test]
 fn forbidden_calls_are_refused_and_change_nothing() {
     let member = Machine::member();
     let [worker, other] = ["w", "x"].map(|name| member.worker(name, &[], &["--without=confd"]));
