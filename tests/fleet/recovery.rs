@@ -232,3 +232,20 @@ fn a_restore_that_could_not_see_the_running_fleet_is_refused_by_it() {
         h1.address.to_string()
     );
 }
+
+#[test]
+fn a_single_host_with_a_fleets_backup_reports_no_fleet() {
+    let [h1, _h2] = fleet_of();
+    let mut spare = Host::new("spare");
+    let (snapshot, store) = (h1.data().join("store.db"), spare.data().join("store"));
+    let (snapshot, store) = (snapshot.to_str().unwrap(), store.to_str().unwrap());
+    h1.try_run(&["ctl", "snapshot", "save", snapshot]).unwrap();
+    spare
+        .try_run(&["utl", "snapshot", "restore", snapshot, "--data-dir", store])
+        .unwrap();
+    spare.start();
+    for command in ["hosts", "status"] {
+        let shown = spare.try_run(&[command]).unwrap();
+        assert!(!shown.contains("h2"), "{shown}");
+    }
+}

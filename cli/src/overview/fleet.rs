@@ -32,11 +32,7 @@ pub(crate) enum Store {
 }
 
 pub(crate) async fn identify(connection: &Connection, globals: &Globals) -> Result<Store, Failure> {
-    let mut client = ClusterClient::new(connection.clone());
-    let local = MemberListRequest {
-        linearizable: false,
-    };
-    let list = match with_timeout(globals, client.member_list(local)).await {
+    let list = match members(connection, globals).await {
         // A host that reaches no voter answers from its copy, which has the table.
         Err(failure) if !failure.is(EtcdError::NotSupportedForLearner) => return Err(failure),
         list => list,
@@ -53,6 +49,17 @@ pub(crate) async fn identify(connection: &Connection, globals: &Globals) -> Resu
     }
 }
 
+async fn members(
+    connection: &Connection,
+    globals: &Globals,
+) -> Result<MemberListResponse, Failure> {
+    let mut client = ClusterClient::new(connection.clone());
+    let local = MemberListRequest {
+        linearizable: false,
+    };
+    with_timeout(globals, client.member_list(local)).await
+}
+
 /// The table of hosts; it is empty outside a fleet.
 pub(crate) async fn read(connection: &Connection, globals: &Globals) -> Result<Fleet, Failure> {
     let mut hosts = range(HOSTS_PREFIX, true, connection, globals).await?;
@@ -61,7 +68,10 @@ pub(crate) async fn read(connection: &Connection, globals: &Globals) -> Result<F
         revision: 0,
         is_current: true,
     };
-    if hosts.kvs.is_empty() {
+    // A single host that was restored from a fleet's backup has the table too.
+    let is_single =
+        |list: MemberListResponse| !list.members.iter().any(|member| runs_on(member, ""));
+    if hosts.kvs.is_empty() || members(connection, globals).await.is_ok_and(is_single) {
         return Ok(fleet);
     }
     let confirmed = range(HOSTS_PREFIX, false, connection, globals);
