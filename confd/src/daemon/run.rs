@@ -434,6 +434,9 @@ impl Runner {
         match event {
             Some(event) => {
                 self.publish_now = false;
+                if let Some(saved) = &mut self.saved {
+                    saved.note(event.changes());
+                }
                 self.update_stand_in(Some(event.snapshot()));
                 self.step_and_expand(Input::Store(event), effects);
             }

@@ -8,8 +8,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use agent::process::{boot_id, is_running};
+use bytes::Bytes;
 use catalog::unconfirmed::{CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
-use store_client::mirror::Snapshot;
+use store_client::mirror::{Change, Snapshot};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -45,8 +46,8 @@ pub(super) struct Saved {
     registered: Option<watch::Receiver<Option<String>>>,
     /// The last result of [`Self::keys`].
     served: Option<Snapshot>,
-    /// The store's keys that `stand_in` has seen under this node's name.
-    tracked: Snapshot,
+    /// The keys that `stand_in` has yet to track; `None` stands for all.
+    untracked: Option<Vec<Bytes>>,
     writer: Writer,
 }
 
@@ -96,13 +97,22 @@ impl Saved {
             checks_at: Instant::now(),
             registered,
             served: None,
-            tracked: Snapshot::default(),
+            untracked: None,
             writer: Writer::start(path)?,
         })
     }
 
+    pub(super) fn note(&mut self, changes: &[Change]) {
+        if let Some(keys) = &mut self.untracked {
+            keys.extend(changes.iter().map(|change| change.key.clone()));
+        }
+    }
+
     /// The keys to render instead of `live`, if any.
     fn keys(&mut self, live: Option<&Snapshot>, is_connected: bool) -> Option<Snapshot> {
+        if live.is_none() {
+            self.untracked = None;
+        }
         match (live, self.phase) {
             (Some(live), _) => self.follow(live, is_connected),
             (None, Phase::Alone) => {}
@@ -149,12 +159,14 @@ impl Saved {
             self.phase = Phase::Listed(end.or(wait.map(|wait| now + wait)));
         }
         self.stand_in.follow(live, registered.is_some());
-        let before = std::mem::replace(&mut self.tracked, live.clone());
-        let changed = live
-            .iter()
-            .filter(|(key, state)| before.get(key) != Some(state));
-        let changed = changed.map(|(key, state)| (&key[..], &state.value[..]));
-        self.stand_in.local.track(changed);
+        let local = &mut self.stand_in.local;
+        match self.untracked.replace(Vec::new()) {
+            Some(keys) => {
+                let keys = keys.iter();
+                local.track(keys.filter_map(|key| Some((&key[..], &live.get(key)?.value[..]))));
+            }
+            None => local.track(live.values()),
+        }
     }
 
     /// False while the registrator of this process cannot confirm records.
@@ -190,7 +202,7 @@ impl Saved {
                 Some(node) = registered => {
                     if let Some(node) = node {
                         self.stand_in.local.node = node;
-                        self.tracked = Snapshot::default();
+                        self.untracked = None;
                     }
                     return;
                 }
