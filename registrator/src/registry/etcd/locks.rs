@@ -68,8 +68,10 @@ impl LockTable {
             .collect()
     }
 
-    fn apply(&mut self, event: &Event) {
+    /// Returns whether a lock has changed.
+    fn apply(&mut self, event: &Event) -> bool {
         self.revision = event.snapshot().revision();
+        let mut has_changed = false;
         for change in event.changes() {
             let key = str::from_utf8(&change.key).ok();
             let Some(name) = key.and_then(|key| key.strip_prefix(&self.prefix)) else {
@@ -84,6 +86,7 @@ impl LockTable {
                 };
                 continue;
             }
+            has_changed = true;
             let Some(state) = &change.after else {
                 self.locks.remove(name);
                 continue;
@@ -97,6 +100,7 @@ impl LockTable {
                 self.locks.insert(name.to_owned(), stored);
             }
         }
+        has_changed
     }
 
     /// The lease of a lock; `None` if the service does not own it, or if it is permanent.
@@ -212,7 +216,7 @@ impl LockKeeper {
         let mut claimants: Vec<Claimant> = Vec::new();
         let mut tenure = Tenure::default();
         let mut marks = HostMarks::new(&table.prefix, &self.0.node_id, self.0.hold);
-        let mut written = 0;
+        let (mut written, mut has_news) = (0, false);
         // Locks that this agent did not get. It tries again when one changes hands, or at the next renewal.
         let mut missed = BTreeSet::new();
         let mut status = self.0.status.clone();
@@ -228,9 +232,9 @@ impl LockKeeper {
             tokio::select! {
                 // Safe to cancel: each loses no item.
                 event = changes.next() => {
-                    table.apply(&event?);
+                    has_news |= table.apply(&event?);
                     missed.retain(|name| !table.locks.contains_key(name));
-                    if table.revision >= written {
+                    if table.revision >= written && std::mem::take(&mut has_news) {
                         self.0.set_locked(table.owners());
                     }
                 }
@@ -252,7 +256,8 @@ impl LockKeeper {
             }
             // The table is behind until the watch has brought this agent's own writes.
             if table.revision >= written {
-                for claimant in acquisitions(&claimants, &table.owners(), &self.0.observed()) {
+                let is_locked = |name: &str| table.locks.contains_key(name);
+                for claimant in acquisitions(&claimants, is_locked, &self.0.observed()) {
                     if !missed.contains(&claimant.lock) {
                         match self.acquire(client, &table, claimant, 0).await? {
                             Some(revision) => written = revision,

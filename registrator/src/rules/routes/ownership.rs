@@ -86,12 +86,12 @@ impl Observed {
 /// taken over.
 pub(crate) fn acquisitions<'a>(
     claimants: &'a [Claimant],
-    locked: &Owners,
+    is_locked: impl Fn(&str) -> bool,
     observed: &Owners,
 ) -> Vec<&'a Claimant> {
     let mut taken = BTreeSet::new();
     let acquires = |one: &&'a Claimant| {
-        !locked.contains_key(&one.lock)
+        !is_locked(&one.lock)
             && observed
                 .get(&one.lock)
                 .is_none_or(|owner| *owner == one.service)
@@ -133,9 +133,12 @@ mod tests {
         });
         let of = |service: &str| Owners::from([("x.test/".into(), service.into())]);
         let none = Owners::new();
-        assert_eq!(acquisitions(&claimants, &none, &none), [&claimants[0]]);
-        assert_eq!(acquisitions(&claimants, &none, &of("a")), [&claimants[1]]);
-        assert!(acquisitions(&claimants, &of("absent"), &none).is_empty());
+        assert_eq!(acquisitions(&claimants, |_| false, &none), [&claimants[0]]);
+        assert_eq!(
+            acquisitions(&claimants, |_| false, &of("a")),
+            [&claimants[1]]
+        );
+        assert!(acquisitions(&claimants, |lock| of("absent").contains_key(lock), &none).is_empty());
     }
 
     /// `b>a` is a record of b that names a as the owner.
