@@ -38,6 +38,10 @@ pub(crate) struct OutputArgs {
 }
 
 impl OutputArgs {
+    pub(crate) fn is_json(&self) -> bool {
+        self.json || self.globals.write_out == "json"
+    }
+
     pub(crate) async fn ready(self) -> Result<(Globals, Screen, bool), Failure> {
         let globals = self.globals.ready().await?;
         let json = self.json || globals.write_out == "json";

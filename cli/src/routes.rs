@@ -31,6 +31,7 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
     let view = Routes {
         prefix: args.prefix,
         texts: args.texts,
+        lists_unrouted: !args.output.is_json(),
     };
     show(&view, args.output).await
 }

@@ -190,6 +190,18 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
             message: format!("{}: {}", fault.subject, fault.text),
             hint: fault.hint.clone(),
         }));
+    for one in &status.unrouted {
+        if status
+            .faults
+            .iter()
+            .all(|fault| fault.subject != one.container)
+        {
+            board.problems.push(Problem {
+                message: format!("{}: {}", one.container, one.reason),
+                hint: None,
+            });
+        }
+    }
 }
 
 pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
@@ -316,6 +328,27 @@ fn add_fleet(board: &mut StatusBoard, place: &fleet::Status) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_container_with_a_missing_route_is_one_problem() {
+        let mut status = RegistratorStatus::default();
+        status.engine.up = true;
+        status
+            .unrouted
+            .extend(["typo", "apart"].map(|name| catalog::agent::Unrouted {
+                container: name.into(),
+                reason: "a reason".into(),
+            }));
+        status.faults.push(registrator::decide::status::Fault {
+            subject: "typo".into(),
+            text: "a fault".into(),
+            hint: None,
+        });
+        let mut board = StatusBoard::default();
+        add_registrator(&mut board, &status);
+        let messages = Vec::from_iter(board.problems.iter().map(|one| &*one.message));
+        assert_eq!(messages, ["typo: a fault", "apart: a reason"]);
+    }
 
     #[test]
     fn a_route_is_linked_with_https_if_its_host_has_a_certificate() {

@@ -1,10 +1,10 @@
 //! Pure: renders `muster routes`, the service behind each host name and path, the held routes and the rejected claims.
 //! The front ends that serve the routes come from the status records of confd, and the claims that a check withholds
-//! from those of the registrators.
+//! and the containers with a missing route from those of the registrators.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Withheld, registrator_key};
+use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Unrouted, Withheld, registrator_key};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
 use catalog::record::{Record, State};
 use catalog::route::{Claim, Route, ServedRoute, Table, lock};
@@ -18,6 +18,8 @@ pub(crate) struct Routes {
     pub(crate) prefix: String,
     /// Keeps routes whose host, path or service contains one of these; empty means all routes.
     pub(crate) texts: Vec<String>,
+    /// Off for JSON, whose entries are routes.
+    pub(crate) lists_unrouted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -28,8 +30,9 @@ pub(crate) enum Row {
     Lock(Box<(Route, String)>),
     /// The front ends of one confd.
     FrontEnds(Vec<FrontEnd>),
-    /// The instances with routes that one registrator keeps out of the registry.
-    Withheld(Vec<Withheld>),
+    /// The instances with routes that one registrator keeps out of the registry, and its containers with a missing
+    /// route, each with the host's name.
+    Withheld(Vec<Withheld>, Vec<(String, Unrouted)>),
     /// The name of a worker, whose built-in proxy is no front end.
     Worker(String),
 }
@@ -48,8 +51,31 @@ impl Routes {
             .get("prefix")
             .map_or("services", |own| own.trim_matches('/'));
         agent.withheld.retain(|one| !one.routes.is_empty());
-        let is_shown = prefix == self.prefix.trim_matches('/') && !agent.withheld.is_empty();
-        is_shown.then_some(Row::Withheld(agent.withheld))
+        let unrouted = agent.unrouted.into_iter().filter(|_| self.lists_unrouted);
+        let unrouted = Vec::from_iter(unrouted.map(|one| (agent.node.clone(), one)));
+        let is_empty = agent.withheld.is_empty() && unrouted.is_empty();
+        let is_shown = prefix == self.prefix.trim_matches('/') && !is_empty;
+        is_shown.then_some(Row::Withheld(agent.withheld, unrouted))
+    }
+
+    /// The table below the routes; empty if no selected container lacks a route.
+    fn unrouted_table(&self, rows: &Rows<Row>, style: Style) -> String {
+        let all = rows.values().flat_map(|row| match row {
+            Row::Withheld(_, all) => all.as_slice(),
+            Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) | Row::Worker(_) => &[],
+        });
+        let cells: Vec<Vec<Cell>> = all
+            .filter(|(_, one)| self.is_selected(&one.reason, &one.container))
+            .map(|(node, one)| {
+                let reason = Cell::new(&one.reason, Tone::Bad);
+                vec![one.container.as_str().into(), node.as_str().into(), reason]
+            })
+            .collect();
+        if cells.is_empty() {
+            return String::new();
+        }
+        let table = render_table(&["CONTAINER", "HOST", "REASON"], &cells, style);
+        format!("\ncontainers with a missing route:\n{table}")
     }
 
     fn is_selected(&self, route: &str, service: &str) -> bool {
@@ -61,7 +87,7 @@ impl Routes {
 fn locks(rows: &Rows<Row>) -> Vec<(Route, String)> {
     let locks = rows.values().filter_map(|row| match row {
         Row::Lock(lock) => Some((**lock).clone()),
-        Row::Claim(..) | Row::FrontEnds(_) | Row::Withheld(_) | Row::Worker(_) => None,
+        Row::Claim(..) | Row::FrontEnds(_) | Row::Withheld(..) | Row::Worker(_) => None,
     });
     locks.collect()
 }
@@ -72,7 +98,7 @@ fn table<'a>(rows: &'a Rows<Row>, locks: &'a [(Route, String)]) -> Table<'a> {
             since: *since,
             record,
         }),
-        Row::Lock(_) | Row::FrontEnds(_) | Row::Withheld(_) | Row::Worker(_) => None,
+        Row::Lock(_) | Row::FrontEnds(_) | Row::Withheld(..) | Row::Worker(_) => None,
     }));
     table.hold(locks);
     table
@@ -83,7 +109,7 @@ fn withheld<'a>(rows: &'a Rows<Row>, table: &Table<'_>) -> Vec<(&'a Route, &'a W
     let served = table.routes.iter().filter(|one| !one.instances.is_empty());
     let served = BTreeSet::from_iter(served.map(|one| (lock::name(one.route), one.service)));
     let all = rows.values().flat_map(|row| match row {
-        Row::Withheld(all) => all.as_slice(),
+        Row::Withheld(all, _) => all.as_slice(),
         Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) | Row::Worker(_) => &[],
     });
     all.flat_map(|one| one.routes.iter().map(move |route| (route, one)))
@@ -137,7 +163,7 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
 fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
     let all = rows.values().flat_map(|row| match row {
         Row::FrontEnds(all) => all.as_slice(),
-        Row::Claim(..) | Row::Lock(_) | Row::Withheld(_) | Row::Worker(_) => &[],
+        Row::Claim(..) | Row::Lock(_) | Row::Withheld(..) | Row::Worker(_) => &[],
     });
     let is_worker = |node: &str| rows.contains_key(format!("{HOSTS_PREFIX}{node}").as_bytes());
     all.filter(move |one| !one.name.strip_suffix("/proxy").is_some_and(is_worker))
@@ -236,16 +262,20 @@ impl View for Routes {
             ];
             (route.to_string(), one.service.as_str(), cells)
         });
-        let selected = served
-            .chain(refused)
-            .chain(withheld)
-            .filter(|(route, service, _)| self.is_selected(route, service));
-        let cells: Vec<Vec<Cell>> = selected
+        let listed = Vec::from_iter(served.chain(refused).chain(withheld));
+        let count = listed.len();
+        let cells: Vec<Vec<Cell>> = listed
+            .into_iter()
+            .filter(|(route, service, _)| self.is_selected(route, service))
             .map(|(route, service, [instances, serving])| {
                 vec![route.into(), service.into(), instances, serving]
             })
             .collect();
-        match cells.is_empty() {
+        let routes = match cells.is_empty() {
+            true if count > 0 => format!(
+                "no route matches {}; `muster routes` lists all {count}\n",
+                printable(&self.texts.join(" or "))
+            ),
             true => format!(
                 "no routes below {}; add one with the container label muster.route=NAME\n",
                 self.prefixes().join(", ")
@@ -255,16 +285,20 @@ impl View for Routes {
                 &cells,
                 style,
             ),
-        }
+        };
+        routes + self.unrouted_table(rows, style).as_str()
     }
 
     fn line(&self, row: &Row, _: i64) -> String {
         let record = match row {
             Row::Claim(record, _) => record,
-            Row::Withheld(all) => {
+            Row::Withheld(all, unrouted) => {
                 let all = all
                     .iter()
                     .map(|one| format!("{} ({})", one.container, one.state));
+                let unrouted = unrouted.iter();
+                let all =
+                    all.chain(unrouted.map(|(_, one)| format!("{} (no route)", one.container)));
                 return printable(&format!("withheld {}", Vec::from_iter(all).join(", ")));
             }
             Row::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
@@ -282,7 +316,7 @@ impl View for Routes {
     fn json(&self, row: &Row, _: i64) -> Value {
         let record = match row {
             Row::Claim(record, _) => record,
-            Row::Withheld(all) => return json!({"withheld": all}),
+            Row::Withheld(all, _) => return json!({"withheld": all}),
             Row::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
             Row::Worker(name) => return json!({"worker": name}),
             Row::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
@@ -346,6 +380,7 @@ mod tests {
         Routes {
             prefix: "/services".to_owned(),
             texts: texts.iter().map(|text| (*text).to_owned()).collect(),
+            lists_unrouted: true,
         }
     }
 
@@ -407,7 +442,32 @@ shop.test      thief    1 up              does not count: service web had it bef
         let one = view(&["thief"]).page(&rows, 0, Style::default());
         assert_eq!(one.lines().count(), 2, "{one}");
         let none = view(&["nobody"]).page(&rows, 0, Style::default());
+        assert_eq!(
+            none,
+            "no route matches nobody; `muster routes` lists all 4\n"
+        );
+        let none = view(&["nobody"]).page(&Rows::new(), 0, Style::default());
         assert!(none.starts_with("no routes below /services/; "), "{none}");
+    }
+
+    #[test]
+    fn a_container_with_a_missing_route_is_listed_below_the_table_and_not_in_json() {
+        let status = json!({"agent": "registrator", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
+            "containers": 1, "services": 0, "instances": 0, "pending": 0,
+            "unrouted": [{"container": "apart", "reason": "it has no network"}]});
+        let (key, status, mut rows) = (registrator_key("n1"), status.to_string(), rows());
+        let row = view(&[]).read(&key, status.as_bytes(), 1).unwrap();
+        rows.insert(key.clone().into_bytes(), row);
+        let page = |texts: &[&str]| view(texts).page(&rows, 0, Style::default());
+        let end = "CONTAINER  HOST  REASON\napart      n1    it has no network\n";
+        assert!(page(&[]).ends_with(end), "{}", page(&[]));
+        assert!(page(&["apart"]).ends_with(end));
+        assert!(!page(&["wiki"]).contains("apart"));
+        let json = Routes {
+            lists_unrouted: false,
+            ..view(&[])
+        };
+        assert_eq!(json.read(&key, status.as_bytes(), 1), None);
     }
 
     #[test]
@@ -441,7 +501,7 @@ shop.test      thief    1 up              does not count: service web had it bef
         );
         let other = Routes {
             prefix: "/other".to_owned(),
-            texts: Vec::new(),
+            ..view(&[])
         };
         assert_eq!(other.read(&key, status.as_bytes(), 1), None);
     }

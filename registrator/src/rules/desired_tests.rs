@@ -748,3 +748,25 @@ fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
         );
     }
 }
+
+#[test]
+fn a_container_without_the_required_traefik_enable_lacks_no_route() {
+    let mut rules = Rules::new("h1", vec![Layout::new(Kind::Native, "s")]);
+    rules.internal = true;
+    rules.context.needs_traefik_enable = true;
+    let mut container = base();
+    container.labels = [(
+        "traefik.http.routers.a.rule".into(),
+        "Host(`a.test`)".into(),
+    )]
+    .into();
+    container.exposed.extend([port("80")]);
+    let evaluation = evaluate(&container, &rules, State::Up, "now");
+    assert_eq!(evaluation.unrouted, None);
+    assert!(
+        evaluation
+            .unsupported
+            .concat()
+            .contains("traefik.enable: it is missing")
+    );
+}

@@ -1,7 +1,8 @@
 //! For `muster explain`: finds the containers that claim an address and have no record, and the reason for each.
-//! The registrators' statuses name those that a check withholds. Others are known only to this host's engine.
+//! The registrators' statuses name those that a check withholds or that lack a route. Others are known only to this
+//! host's engine.
 
-use catalog::agent::{Agent, Withheld, registrator_key};
+use catalog::agent::{Agent, Unrouted, Withheld, registrator_key};
 use catalog::route::trace::Trace;
 use catalog::route::{Route, Table};
 use etcd_client::{GetOptions, KvClient};
@@ -14,10 +15,15 @@ use crate::system::clock::wall_nanos;
 /// Each costs a request to the engine, and a host may keep thousands.
 const STOPPED_MAX: usize = 50;
 
+/// Most of them concern other addresses. `muster routes` lists all.
+const UNROUTED_MAX: usize = 5;
+
 #[derive(Default)]
 pub(super) struct Absent {
     /// With the name of the host.
     withheld: Vec<(String, Withheld)>,
+    /// With the name of the host. A status does not say which address they ask for.
+    unrouted: Vec<(String, Unrouted)>,
     /// Containers of this host that the engine shows as unable to serve: name, reason and hint.
     unable: Vec<(String, String, String)>,
     /// Containers of this host that should have a record.
@@ -41,7 +47,14 @@ impl Absent {
             absent
                 .withheld
                 .extend(withheld.map(|one| (agent.node.clone(), one)));
+            let unrouted = agent.unrouted.into_iter();
+            absent
+                .unrouted
+                .extend(unrouted.map(|one| (agent.node.clone(), one)));
         }
+        absent
+            .unrouted
+            .sort_by_key(|(_, one)| !one.reason.contains(&requested.host));
         absent
     }
 
@@ -113,6 +126,9 @@ impl Absent {
         if !has_records && !is_running {
             self.add_newest_stopped(requested).await;
         }
+        if route.is_none() && !has_records && !is_running {
+            self.note_unrouted(trace);
+        }
         for (node, one) in &self.withheld {
             trace.withheld(node, one, has_records);
         }
@@ -136,6 +152,16 @@ impl Absent {
         // The holder of a route without instances is worth naming only if nothing runs.
         let is_complete = is_running || (route.is_none() && !self.is_empty());
         (has_records || !is_complete).then_some(())
+    }
+
+    fn note_unrouted(&self, trace: &mut Trace) {
+        for (node, Unrouted { container, reason }) in self.unrouted.iter().take(UNROUTED_MAX) {
+            let text = format!("{container} on {node} lacks a route, perhaps this one: {reason}");
+            trace.note("container", text);
+        }
+        if self.unrouted.len() > UNROUTED_MAX {
+            trace.note("container", "`muster routes` lists more that lack a route");
+        }
     }
 
     async fn add_newest_stopped(&mut self, requested: &Route) -> Option<Route> {

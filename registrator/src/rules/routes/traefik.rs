@@ -94,8 +94,10 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
             );
         }
         None if context.needs_traefik_enable && !settings.below("").is_empty() => {
-            let reason = "it is missing, and --require-traefik-enable is set";
-            return found.reject("traefik.enable", reason);
+            // That is how a container is left out on purpose, so it does not count as asking for a route.
+            let text =
+                "no route from traefik.enable: it is missing, and --require-traefik-enable is set";
+            return found.unsupported.push(text.to_owned());
         }
         _ => {}
     }
