@@ -148,6 +148,9 @@ pub(crate) async fn invite(args: InviteArgs) -> Result<(), Failure> {
             );
             println!("  muster up{proxy}{node} --join {token}\n");
             println!(
+                "If muster runs there as a service, set MUSTER_JOIN to the token in /etc/default/muster or .env, and restart it."
+            );
+            println!(
                 "Open TCP ports {port} and {} between the hosts. They reach {name} at {}.",
                 port.saturating_add(1),
                 socket.ip()

@@ -42,7 +42,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
 const BEGINNING: &str = "  \
   muster up --proxy    run everything, with nginx or haproxy in front
   docker run --detach --label muster.route=hello.localhost nginx
-                       in a second terminal: http://hello.localhost/ answers
+                       in a second terminal: https://hello.localhost/ answers
+  muster certs trust   once, so that this machine trusts the local CA
   muster routes        shows it
 ";
 

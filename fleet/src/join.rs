@@ -305,6 +305,11 @@ impl Applicant<'_> {
         let own = table
             .by_id(&self.identity.id)
             .ok_or_else(|| Failure::new("the fleet's table lacks this host"))?;
+        if own.role == Role::Member && folder.path(STORE).exists() {
+            tracing::warn!(
+                "this host now uses the fleet's local CA; run `muster certs trust` again"
+            );
+        }
         folder.set_aside(STORE)?;
         if folder.read(SEALING_KEY)?.as_deref() != sealing_key {
             folder.set_aside(SEALING_KEY)?;

@@ -37,7 +37,7 @@ impl FolderError {
         match self {
             Self::Create { .. } => "choose a writable folder with --state-dir",
             Self::Locked(_) => {
-                "stop it first, or choose another folder with --data-dir (up) or --state-dir (confd)"
+                "stop it first, or choose another folder with --data-dir (up) or --state-dir (confd); if it is a service that should join a fleet, set MUSTER_JOIN in /etc/default/muster or .env and restart it"
             }
         }
     }

@@ -28,6 +28,7 @@ fn a_running_host_opens_no_port_until_it_invites_and_then_shares_its_keys() {
     assert!(std::net::TcpStream::connect((h1.address, 4380)).is_err());
     let printed = h1.ask(&["invite"]);
     assert!(printed.contains("ports 4380 and 4381"), "{printed}");
+    assert!(printed.contains("MUSTER_JOIN"), "{printed}");
     let token = printed
         .split_whitespace()
         .find(|word| word.starts_with("muster1_"))
@@ -46,6 +47,15 @@ fn a_running_host_opens_no_port_until_it_invites_and_then_shares_its_keys() {
     h2.put("new", "value");
     assert_eq!(h1.get("new"), "value");
     assert_eq!(h1.names(), ["h1", "h2"]);
+}
+
+#[test]
+fn a_host_that_ran_alone_is_told_to_trust_the_new_authority() {
+    let ([h1], mut h2) = (fleet_of(), Host::new("h2"));
+    h2.start();
+    h2.stop();
+    h2.spawn(&["--join", &h1.invite(&[])])
+        .wait_line("`muster certs trust` again", wait::LONG);
 }
 
 #[test]

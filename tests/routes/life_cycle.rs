@@ -324,6 +324,7 @@ fn a_second_start_fails_and_leaves_the_first_alone() {
         let mut second = site.spawn(&[]);
         assert!(!site.stop_proxy().status.success());
         assert!(!second.wait_exit(wait::LONG).success());
+        assert!(second.tail().contains("MUSTER_JOIN"), "{}", second.tail());
         assert!(
             second.tail().contains("another muster runs the proxy"),
             "{}",
