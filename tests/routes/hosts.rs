@@ -244,12 +244,14 @@ fn drain_waits_for_requests_and_names_what_it_cuts(hosts: &Hosts) {
     let (finished, _cut) = (hosts.slow("blog.test", 12), hosts.slow("a.wiki.test", 60));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let printed = hosts.ask(DOCKER, &format!("drain {wiki} --then stop --timeout 12s"));
-            for (proxy, _) in PROXIES {
-                assert!(
-                    printed.contains(&format!("{proxy}/proxy has 1 request(s) in flight")),
-                    "{printed}"
-                );
+            for flags in ["--wait --timeout 12s", "--then stop --timeout 3s"] {
+                let printed = hosts.ask(DOCKER, &format!("drain {wiki} {flags}"));
+                for (proxy, _) in PROXIES {
+                    assert!(
+                        printed.contains(&format!("{proxy}/proxy has 1 request(s) in flight")),
+                        "{printed}"
+                    );
+                }
             }
         });
         let printed = hosts.ask(DOCKER, &format!("drain {blog} --then stop"));

@@ -1,5 +1,6 @@
 //! The verbs for overrides: `drain`, `maintenance`, `weight`, `undrain` and `overrides`. The affected agent reads the
-//! override from the store and applies it. `--wait` polls the store until the target is out of traffic.
+//! override from the store and applies it. `--wait` polls the store until the target is out of traffic and the
+//! front ends have finished their requests to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::inspector::{Inspector, override_store, stored_keys};
-use super::show::print;
+use super::show::{print, printable};
 use super::{EXIT_SUCCESS, VerbResult, front_ends};
 use crate::registry::OverrideStore;
 use crate::registry::override_store::read_active;
@@ -48,7 +49,15 @@ pub(super) async fn run(
             .await?
             .ok_or_else(|| reason.clone());
     }
-    let (target, inspector) = found?;
+    let (target, inspector) = match found {
+        Err(reason) => {
+            return Err(reason
+                + &hint_at_host(config, store, &operands[0])
+                    .await
+                    .unwrap_or_default());
+        }
+        Ok(found) => found,
+    };
     if args
         .then
         .as_deref()
@@ -115,7 +124,13 @@ pub(super) async fn run(
     for note in notes.unwrap_or_default() {
         eprintln!("note: {note}");
     }
-    let mut text = format!("{target}: {}\n", override_value.to_json());
+    let say = |line: String| {
+        if !args.json {
+            println!("{line}");
+        }
+    };
+    say(format!("{target}: {}", override_value.to_json()));
+    let mut unfinished = Vec::new();
     if args.wait || args.then.is_some() {
         let limit = limit.unwrap_or(WAIT_DEFAULT);
         let keys = inspector
@@ -123,21 +138,15 @@ pub(super) async fn run(
             .map(|(inspector, container)| inspector.evaluate_healthy(container).wanted);
         let keys = keys.unwrap_or_default().into_keys().collect();
         await_deregistered(config, store, (&target, keys), limit).await?;
-        text.push_str(&format!(
-            "out of traffic after {} ms\n",
+        let limit = remaining().unwrap_or(REQUESTS_TIMEOUT_DEFAULT);
+        unfinished = await_requests(config, store, &target, limit).await?;
+        say(format!(
+            "out of traffic after {} ms",
             started.elapsed().as_millis()
         ));
+        unfinished.iter().cloned().for_each(say);
     }
-    let mut unfinished = Vec::new();
     if let (Some(_), Some((inspector, container))) = (&args.then, inspector) {
-        unfinished = await_requests(
-            config,
-            store,
-            &target,
-            remaining().unwrap_or(REQUESTS_TIMEOUT_DEFAULT),
-        )
-        .await?;
-        text.extend(unfinished.iter().map(|line| format!("{line}\n")));
         let delay = Scheme::new(&container.labels).drain_delay_ms;
         sleep(Duration::from_millis(delay.unwrap_or(0))).await;
         // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
@@ -157,17 +166,34 @@ pub(super) async fn run(
         inspector.engine.stop_now(&container.name, grace).await?;
         // Remove the drain, so that the container gets traffic if it is started again.
         store.delete(&target.key()).await?;
-        text.push_str(&format!(
-            "stopped after {} ms\n",
+        say(format!(
+            "stopped after {} ms",
             started.elapsed().as_millis()
         ));
     }
     print(
         args.json,
         &json!({"target": target.key(), "override": override_value, "unfinished": unfinished, "ms": started.elapsed().as_millis()}),
-        &text,
+        "",
     );
     Ok(EXIT_SUCCESS)
+}
+
+/// Names the hosts that have registered a container with this name or id.
+async fn hint_at_host(config: &Config, store: &dyn OverrideStore, name: &str) -> Option<String> {
+    let name = name.strip_prefix("container/").unwrap_or(name);
+    let values = store
+        .read_prefix(&front_ends::registry(config)?)
+        .await
+        .ok()?;
+    let records = values.values().flat_map(|json| Record::from_json(json));
+    let found = records.filter(|record| {
+        let container = record.container.as_ref();
+        container.is_some_and(|one| one.name == name || one.id.starts_with(name))
+    });
+    let nodes = BTreeSet::from_iter(found.map(|record| printable(&record.node)));
+    let nodes = Vec::from_iter(nodes).join(" or ");
+    (!nodes.is_empty()).then(|| format!("\nhint: it is registered on {nodes}; run this there"))
 }
 
 /// Deletes the overrides of a container that no longer exists. Returns `None` if it has no overrides.

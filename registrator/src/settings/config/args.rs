@@ -161,7 +161,7 @@ pub struct Args {
     /// Print the output of a verb as JSON
     #[arg(long)]
     pub json: bool,
-    /// drain, maintenance: wait until the target is out of traffic
+    /// drain, maintenance: wait until the target is out of traffic and its requests have ended
     #[arg(long)]
     pub wait: bool,
     /// drain: what to do with the container afterwards: stop
