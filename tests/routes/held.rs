@@ -75,6 +75,25 @@ fn haproxy_answers_503_while_the_only_instance_restarts() {
 }
 
 #[test]
+fn a_protected_route_is_held_although_its_check_has_never_passed() {
+    let fixture = Fixture::start("nginx");
+    let host = format!("sick-{}.localhost", fixture.proxy.port());
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let sick = |name: &str| {
+        Spec::web(&format!("{name}-{host}"))
+            .label("muster.route", &format!("{host}/{name}"))
+            .option("--health-cmd=false")
+    };
+    let _open = start(sick("open"));
+    let _admin = start(sick("admin").label("muster.route.allow", "192.0.2.1"));
+    becomes(fixture.proxy, &host, "/admin", 503);
+    let site = start(Spec::web(&host).label("muster.route", &host));
+    fixture.answers(&host, "/open", &site, "/open");
+    becomes(fixture.proxy, &host, "/admin", 503);
+    fixture.stop();
+}
+
+#[test]
 fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
     let (store, confdir) = (
         Store::start(StoreKind::Muster(MUSTER.into())),

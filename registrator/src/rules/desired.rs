@@ -18,7 +18,7 @@ use catalog::layout::Layout;
 use catalog::overrides::Overrides;
 use catalog::record::{Record, State};
 use catalog::route::Route;
-use catalog::route::lock::Owners;
+use catalog::route::lock::{self, Owners};
 
 use crate::rules::address::{Endpoint, endpoints, is_on_network};
 pub use crate::rules::address::{HostAddresses, Preference};
@@ -27,6 +27,7 @@ use crate::rules::container::{Container, NetworkMode, Port};
 use crate::rules::custom_layout::CustomLayout;
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
+use crate::rules::routes::ownership::Claimant;
 use crate::rules::routes::policy::References;
 use crate::rules::routes::{AllowedRoutes, Claims, Context, RegisteredPort};
 use crate::rules::scheme::{Scheme, Source};
@@ -134,6 +135,8 @@ pub struct Evaluation {
     pub references: References,
     /// The instances that a check keeps out of the registry.
     pub withheld: Vec<Withheld>,
+    /// The protected routes of the withheld instances. Their locks keep a wider route from getting their requests.
+    pub reserved: Vec<Claimant>,
     /// Why it lacks a route that it asks for.
     pub unrouted: Option<String>,
 }
@@ -142,18 +145,33 @@ impl Evaluation {
     /// Skips the whole container because of its health, and keeps what it would register as withheld.
     #[must_use]
     pub fn withhold(mut self, state: State, reason: SkipReason) -> Self {
-        for verdict in &self.verdicts {
+        for verdict in std::mem::take(&mut self.verdicts) {
             if let Outcome::Registered(record) = &verdict.outcome {
-                let withheld = Withheld::new(record, state, &reason.to_string());
-                self.withheld.push(withheld);
+                self.withhold_instance(record, state, &reason);
             }
         }
         Self {
             skipped: Some(reason),
             withheld: self.withheld,
+            reserved: self.reserved,
             unrouted: self.unrouted,
             ..Self::default()
         }
+    }
+
+    fn withhold_instance(&mut self, record: &Record, state: State, reason: &SkipReason) {
+        let withheld = Withheld::new(record, state, &reason.to_string());
+        self.withheld.push(withheld);
+        let protected = record
+            .routes
+            .iter()
+            .filter(|one| one.options.is_protected());
+        self.reserved.extend(protected.map(|route| Claimant {
+            lock: lock::name(route),
+            service: record.name.clone(),
+            strip: route.strip,
+            is_withheld: true,
+        }));
     }
 
     /// Whether a port is only left out because nothing listens on it yet.
@@ -407,8 +425,7 @@ fn decide(
     if let Some(check) = &check
         && let Some(reason) = draft.apply_check(&mut record, check)
     {
-        let withheld = Withheld::new(&record, reason.check_state(), &reason.to_string());
-        evaluation.withheld.push(withheld);
+        evaluation.withhold_instance(&record, reason.check_state(), &reason);
         verdict.outcome = Outcome::Skipped(reason);
         return (verdict, Some(check.clone()));
     }

@@ -14,6 +14,7 @@ use crate::rules::check::Check;
 use crate::rules::container::Port;
 use crate::rules::desired::{Evaluation, Outcome, SkipReason, Verdict};
 use crate::rules::projects;
+use crate::rules::routes::ownership::Claimant;
 use crate::rules::routes::policy::References;
 
 /// Compact form of [`Evaluation`].
@@ -32,6 +33,7 @@ pub(super) struct CompactEvaluation {
     /// The policies and middlewares that the labels name; `None` if they name neither.
     pub(super) references: Option<Box<References>>,
     pub(super) withheld: Box<[Withheld]>,
+    pub(super) reserved: Box<[Claimant]>,
     pub(super) unrouted: Option<Box<str>>,
 }
 
@@ -84,6 +86,7 @@ impl From<Evaluation> for CompactEvaluation {
             references: (!evaluation.references.names.is_empty())
                 .then(|| Box::new(evaluation.references)),
             withheld: evaluation.withheld.into(),
+            reserved: evaluation.reserved.into(),
             unrouted: evaluation.unrouted.map(Box::from),
             wanted,
         }
@@ -210,6 +213,7 @@ impl CompactEvaluation {
             checks: self.checks.to_vec(),
             references: self.references.as_deref().cloned().unwrap_or_default(),
             withheld: self.withheld.to_vec(),
+            reserved: self.reserved.to_vec(),
             unrouted: self.unrouted.as_deref().map(str::to_owned),
         }
     }

@@ -121,7 +121,7 @@ impl Agent {
         status
     }
 
-    /// The claims of all containers, in the order in which the containers started.
+    /// The claims of all containers, in the order in which the containers started; the withheld ones last.
     fn claimants(&self) -> Vec<Claimant> {
         let mut all = Vec::new();
         for tracked in self.containers.values() {
@@ -129,20 +129,18 @@ impl Agent {
                 .inspected
                 .as_ref()
                 .and_then(|inspected| inspected.started_nanos);
-            all.extend(
-                tracked
-                    .evaluation
-                    .claimed_locks()
-                    .map(|claim| (started, claim)),
-            );
+            let claimant = |(lock, service, strip): (&str, &str, bool)| Claimant {
+                lock: lock.to_owned(),
+                service: service.to_owned(),
+                strip,
+                is_withheld: false,
+            };
+            let registered = tracked.evaluation.claimed_locks().map(claimant);
+            let claims = registered.chain(tracked.evaluation.reserved.iter().cloned());
+            all.extend(claims.map(|claim| (claim.is_withheld, started, claim)));
         }
         all.sort_unstable();
-        let claimant = |(_, (lock, service, strip)): (_, (&str, &str, bool))| Claimant {
-            lock: lock.to_owned(),
-            service: service.to_owned(),
-            strip,
-        };
-        all.into_iter().map(claimant).collect()
+        all.into_iter().map(|(.., claim)| claim).collect()
     }
 
     /// Explains the container with this name, id or id prefix.

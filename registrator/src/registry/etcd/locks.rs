@@ -241,7 +241,9 @@ impl LockKeeper {
                 Ok((now, new_tenure)) = other_claims => {
                     // A returning owner's lock may be about to expire; a leaving owner gets the full hold time.
                     let (old, new) = (BTreeSet::from_iter(&claimants), BTreeSet::from_iter(&now));
-                    let changed = old.symmetric_difference(&new).copied().collect();
+                    let changed = Vec::from_iter(old.symmetric_difference(&new).copied());
+                    // A worker gets a lock only once it has a record.
+                    missed.retain(|name| changed.iter().all(|one| one.lock != *name));
                     table.renew(client, changed).await?;
                     (claimants, tenure) = (now, new_tenure);
                     marks.set(client, &tenure.present).await?;
@@ -266,9 +268,10 @@ impl LockKeeper {
                     }
                 }
                 for successor in &tenure.successors {
-                    // A container that has not passed its health gate is no claimant yet.
+                    // A container that has not passed its health gate is no successor yet.
                     let claimant = claimants
                         .iter()
+                        .filter(|one| !one.is_withheld)
                         .find(|one| one.lock == successor.lock && one.service == successor.service);
                     if let Some(claimant) = claimant.filter(|_| !self.0.has_attempted(successor)) {
                         let revision = self

@@ -17,6 +17,8 @@ pub struct Claimant {
     pub service: String,
     /// See [`lock::Lock::strip`].
     pub strip: bool,
+    /// Its check keeps it out of the registry.
+    pub is_withheld: bool,
 }
 
 /// The owners of routes, as successive reads of the records show them.
@@ -130,6 +132,7 @@ mod tests {
             lock: "x.test/".into(),
             service: service.into(),
             strip: false,
+            is_withheld: false,
         });
         let of = |service: &str| Owners::from([("x.test/".into(), service.into())]);
         let none = Owners::new();
