@@ -198,6 +198,7 @@ impl Leader {
                 generation: self.generation,
                 members: members.to_vec(),
                 gone: gone(host),
+                working_since_ms: node.working_since_ms(),
             };
             async move {
                 if host.id != node.identity.id {
@@ -225,6 +226,10 @@ impl Leader {
             seen.copy = report
                 .and_then(|report| report.copy)
                 .filter(|_| host.role == Role::Member);
+            if host.role == Role::Member {
+                let own = report.filter(|report| report.version.generation == self.generation);
+                node.note_working(own.and_then(|report| report.working_since_ms));
+            }
             seen.second = clone.map(|ip| (ip, now)).or(seen.second);
             if report.is_some() {
                 seen.answered = now;
@@ -358,7 +363,7 @@ impl Leader {
             .map(|seen| seen.answered.elapsed())
             .unwrap_or_default();
         let clone = self.seen.get(&host.id).and_then(|seen| seen.second);
-        let clone = clone.filter(|(_, at)| at.elapsed() < CLONE_SHOWN);
+        let clone = clone.filter(|(ip, at)| at.elapsed() < CLONE_SHOWN && *ip != host.address);
         let clone = clone
             .map(|(ip, _)| format!("a second host with its key runs at {ip}; stop one of the two"));
         let before = HostStatus {
@@ -379,7 +384,14 @@ impl Leader {
                     _ => report.clock_ahead_seconds,
                 },
                 silent_since: None,
-                problem: clone.or_else(|| report.problem.as_ref().map(line)),
+                problem: match report.version.generation > self.generation {
+                    true => Some(format!(
+                        "it follows a restore that this fleet refuses; stop it, delete its data folder, and join with \
+                         `muster invite --replace {}`",
+                        host.name
+                    )),
+                    false => clone.or_else(|| report.problem.as_ref().map(line)),
+                },
                 ..before
             },
             Err(_) if silence < SILENT_AFTER || before.silent_since.is_some() => before,

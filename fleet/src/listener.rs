@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use transport::{Listener, Remote, Socket, Stream};
 
 use crate::identity::Caller;
-use crate::message::{Command, Hello, PROTOCOL, Problem, Reply, Request};
+use crate::message::{Command, Hello, PROTOCOL, Problem, RESTORE_REFUSAL, Reply, Request};
 use crate::node::{Node, PROGRAM, lock};
 use crate::welcome::Welcome;
 use crate::worker::Worker;
@@ -106,10 +106,9 @@ impl Service {
                 answer.await.unwrap_or_else(Reply::Refused)
             }
             (_, None) => Reply::Stranger(node.version()),
-            (_, Some(host)) if host.role == Role::Member && node.refuses(hello.version) => refusal(
-                "it refuses this restore, because the fleet was running; to go back to the backup, stop muster on all \
-                 members and restore again".to_owned(),
-            ),
+            (_, Some(host)) if host.role == Role::Member && node.refuses(hello.version) => {
+                refusal(RESTORE_REFUSAL.to_owned())
+            }
             (_, Some(host)) => {
                 drop(slot);
                 let _slot = self

@@ -14,6 +14,9 @@ use crate::table::{Table, Version};
 use crate::wire;
 
 pub(crate) const PROTOCOL: u32 = 1;
+/// A working fleet's answer to the hosts of a restore.
+pub(crate) const RESTORE_REFUSAL: &str = "it refuses this restore, because the fleet was running; to go back to the backup, \
+    stop muster on all members and restore again";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
@@ -106,6 +109,8 @@ pub(crate) struct Order {
     pub(crate) members: Vec<Listed>,
     /// The id of the receiver's copy, if that member has been removed.
     pub(crate) gone: Option<u64>,
+    /// The leader's [`Report::working_since_ms`].
+    pub(crate) working_since_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,6 +143,8 @@ pub(crate) struct Report {
     pub(crate) socket: Option<SocketAddr>,
     /// Its wall clock.
     pub(crate) now_ms: Option<u64>,
+    /// The wall time since which the fleet has had a leader without a gap. Hosts pass it on, so it survives a restart.
+    pub(crate) working_since_ms: Option<u64>,
     /// Set by the receiver: how far `now_ms` lies outside the time of its call.
     #[serde(skip)]
     pub(crate) clock_ahead_seconds: i64,

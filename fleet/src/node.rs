@@ -78,8 +78,9 @@ pub(crate) struct Node {
     moved: Mutex<BTreeMap<String, SocketAddr>>,
     /// The last order, and when it came.
     pub(crate) order: watch::Sender<Option<(Order, Instant)>>,
-    /// The wall time since which orders have arrived without a gap.
-    ordered_since_ms: Mutex<u64>,
+    /// See [`Report::working_since_ms`]; valid while the last order is recent.
+    working_since_ms: Mutex<u64>,
+    started: Instant,
     /// Starts the leader's next round early.
     pub(crate) wake_leader: Notify,
     /// Why this host has no contact with a leader, or why it cannot lead.
@@ -106,7 +107,8 @@ impl Node {
             state: Mutex::new(state),
             moved: Mutex::default(),
             order: watch::Sender::default(),
-            ordered_since_ms: Mutex::default(),
+            working_since_ms: Mutex::default(),
+            started: Instant::now(),
             wake_leader: Notify::new(),
             problem: Mutex::default(),
             removed,
@@ -142,7 +144,11 @@ impl Node {
 
     /// Takes a table from a member or from this host's store, if it is later than the known one.
     pub(crate) fn adopt(&self, table: Table) {
-        if self.refuses(table.version) {
+        // A host that has just started does not know yet whether its fleet works.
+        let is_restore =
+            table.version.is_restored && table.version.generation > self.version().generation;
+        let is_early = self.started.elapsed() < ORDER_AGE_MAX && !self.has_recent_order();
+        if (is_restore && is_early) || self.refuses(table.version) {
             return;
         }
         let mut state = self.state();
@@ -179,10 +185,21 @@ impl Node {
     pub(crate) fn receive_order(&self, order: Order) {
         if order.generation == self.version().generation {
             if !self.has_recent_order() {
-                *lock(&self.ordered_since_ms) = now_ms();
+                *lock(&self.working_since_ms) = now_ms();
             }
+            self.note_working(order.working_since_ms);
             self.order.send_replace(Some((order, Instant::now())));
         }
+    }
+
+    pub(crate) fn note_working(&self, since_ms: Option<u64>) {
+        let mut own = lock(&self.working_since_ms);
+        *own = since_ms.map_or(*own, |since| since.min(*own));
+    }
+
+    pub(crate) fn working_since_ms(&self) -> Option<u64> {
+        self.has_recent_order()
+            .then(|| *lock(&self.working_since_ms))
     }
 
     fn has_recent_order(&self) -> bool {
@@ -202,7 +219,9 @@ impl Node {
         if self.state().refused_generation == Some(generation) {
             return true;
         }
-        let has_worked = self.has_recent_order() && *lock(&self.ordered_since_ms) < generation;
+        let has_worked = self
+            .working_since_ms()
+            .is_some_and(|since| since < generation);
         if has_worked && self.report().has_leader {
             tracing::warn!(
                 "refusing a host that was restored from a backup while this fleet was running; stop it"
@@ -249,6 +268,7 @@ impl Node {
             problem: copy.fault(),
             socket: Some(socket),
             now_ms: Some(now_ms()),
+            working_since_ms: self.working_since_ms(),
             clock_ahead_seconds: 0,
         }
     }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::folder::{Folder, STORE, State};
 use crate::identity::Identity;
 use crate::keys::{self, Stored};
-use crate::message::{Hello, Outcome, Problem, Reply, Report, Request};
+use crate::message::{Hello, Outcome, Problem, RESTORE_REFUSAL, Reply, Report, Request};
 use crate::node::{Node, now_ms};
 use crate::table::{Table, Version, peer_url};
 use crate::voters::majority;
@@ -40,6 +40,15 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
     };
     if own.has_leader || reports.clone().any(|(_, report)| report.has_leader) {
         return Err(has_majority());
+    }
+    let refuses =
+        |answer: &Result<_, String>| answer.as_ref().is_err_and(|why| why == RESTORE_REFUSAL);
+    if answers.iter().any(refuses) {
+        return Err(
+            Problem::new("this host follows a restore that its running fleet refuses").hint(
+                "stop it, delete its data folder, and join with `muster invite --replace NAME`",
+            ),
+        );
     }
     let best = reports.clone().max_by_key(|(_, report)| report.applied);
     if let Some((host, _)) = best.filter(|(_, report)| report.applied > own.applied) {

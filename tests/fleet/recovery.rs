@@ -198,19 +198,21 @@ fn a_restore_that_could_not_see_the_running_fleet_is_refused_by_it() {
         .status();
     assert!(copied.unwrap().success());
     h1.put("key", "after the backup");
-    // The fleet is out of reach, and by the clocks it is back before the restore.
-    [&mut h1, &mut h2, &mut h3].into_iter().for_each(Host::kill);
-    let mut restore = spare.command(&["recover", "--yes", "--from", snapshot, "--data-dir"]);
-    restore
+    // Without a network, the fleet is out of reach.
+    let restore = spare.command(&["recover", "--yes", "--from", snapshot, "--data-dir"]);
+    let mut isolated = Command::new("unshare");
+    isolated
+        .args(["--map-root-user", "--net"])
+        .arg(restore.get_program());
+    let output = isolated
+        .args(restore.get_args())
         .arg(spare.data())
-        .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
-        .env("FAKETIME", "+1h")
-        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-        .env("DONT_FAKE_MONOTONIC", "1");
-    assert!(restore.output().unwrap().status.success());
-    [&mut h1, &mut h2, &mut h3]
-        .into_iter()
-        .for_each(Host::start);
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    // The others tell it since when the fleet works.
+    h3.stop();
+    h3.start();
     h1.put("other", "key");
     let mut worker = Host::new("w");
     worker.join(&h1.invite(&["--worker"]));
