@@ -41,7 +41,7 @@ build() {
         cargo build --locked "${packages[@]}" 2>&1 | count_packages
     fi
 }
-[ -x "$target/debug/demo" ] || echo "building muster and the demo: the first build takes about eight minutes on two cores"
+[ -x "$target/debug/demo" ] || echo "building muster and the demo: the first build takes about five minutes on two cores"
 if ! build; then
     [ "$(free_kib "$target")" -ge "$FULL_KIB" ] ||
         fail "the disk of $target is full" "free some space, then run the same command again to resume the build"
