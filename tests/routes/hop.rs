@@ -283,6 +283,18 @@ fn a_request_waits_for_a_host_that_is_behind([near, far]: [&str; 2]) {
         assert!(response.contains(expected), "{response}");
         assert!(!response.contains("musterhop"), "{response}");
     }
+    let note = "note hop nginx can fail an HTTP/2 call between hosts";
+    let explains = |host| {
+        let words = ["explain", "--endpoints", &store, host];
+        let output = Command::new(MUSTER).args(words).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    };
+    for (host, count) in [("grpc.test", 1), ("plain.test", 0)] {
+        let text = explains(host);
+        assert!(text.contains("ok hop h2 takes requests"), "{text}");
+        assert_eq!(text.matches(note).count(), count, "{text}");
+    }
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `muster explain` and the
 //! web page collect the facts.
 
+mod hops;
+
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 
 use serde::Serialize;
 
 use crate::agent::{FrontEnd, Withheld};
-use crate::fleet::Host;
-use crate::reach::is_direct;
 use crate::record::{Record, State};
 use crate::route::{HASH_KINDS, Options, Route, RouteError, ServedRoute, Table, lock};
 
@@ -406,92 +406,6 @@ impl Trace {
             format!("{name} has rendered, checked and reloaded {dest}"),
         );
         Some(())
-    }
-
-    /// Whether other hosts' front ends reach the instances on a host of the fleet. `fault` says why its hop port took no
-    /// connection.
-    pub fn hop(
-        &mut self,
-        host: &Host,
-        served: &ServedRoute<'_>,
-        proxies: &[FrontEnd],
-        fault: Option<String>,
-    ) -> Option<()> {
-        let name = &host.name;
-        let Some(port) = host.hop_port else {
-            let is_closed = |one: &&&Record| {
-                let container = one.container.as_ref();
-                let is_containers = container.is_some_and(|one| one.engine.is_some());
-                let mut addresses = one.addresses.iter();
-                one.node == *name
-                    && !addresses.any(|one| is_direct(host, one.address, is_containers, || &[]))
-            };
-            let Some(closed) = served.instances.iter().find(is_closed) else {
-                self.pass("hop", format!("{name} is reached without a proxy"));
-                return Some(());
-            };
-            let text = format!(
-                "{name} runs no proxy, and other hosts cannot use the address {}",
-                closed.address
-            );
-            let hint = format!(
-                "start it with --proxy, or publish the port and start it with --ip {}",
-                host.address
-            );
-            return self.fail("hop", text, hint);
-        };
-        if let Some(fault) = fault {
-            let hint = format!(
-                "check that `muster up --proxy` runs there, and open TCP port {port} for the other hosts"
-            );
-            return self.fail("hop", format!("{name}: {fault}"), hint);
-        }
-        let own = format!("{name}/proxy");
-        let proxy = proxies.iter().find(|one| one.name == own);
-        if let Some(failure) = proxy.and_then(|one| one.failure.as_ref()) {
-            let hint =
-                "its proxy runs on its last good file; the log of that host has the whole message";
-            return self.fail("hop", format!("{name}: {}", failure.message), hint);
-        }
-        let at = SocketAddr::new(host.address, port);
-        self.pass("hop", format!("{name} takes requests at {at}"));
-        Some(())
-    }
-
-    /// Names the part of the way that fails, if front ends of a fleet answered with a gateway error.
-    pub fn failing_hop(
-        &mut self,
-        hosts: &[Host],
-        served: &ServedRoute<'_>,
-        statuses: &[(&FrontEnd, u16)],
-    ) {
-        let has_instance = |host: &&Host| served.instances.iter().any(|one| one.node == host.name);
-        let ports = hosts.iter().filter(has_instance).filter_map(|host| {
-            let at = SocketAddr::new(host.address, host.hop_port?);
-            Some(format!("{} at {at}", host.name))
-        });
-        let ports = Vec::from_iter(ports).join(", ");
-        let (failed, answered): (Vec<_>, Vec<_>) = statuses
-            .iter()
-            .copied()
-            .partition(|(_, status)| matches!(status, 502..=504));
-        if ports.is_empty() || failed.is_empty() {
-            return;
-        }
-        let text = match answered.first() {
-            Some(&(other, _)) => {
-                let names = Vec::from_iter(failed.iter().map(|&(one, _)| &*one.name));
-                format!(
-                    "{} reaches an instance, so check the way from {} to {ports}",
-                    other.name,
-                    names.join(", ")
-                )
-            }
-            None => {
-                format!("no front end is answered: if the hop to {ports} is ok, the instances fail")
-            }
-        };
-        self.note("hop", text);
     }
 
     /// Reports the instances that a front end leaves out because their addresses are local to its own host.
