@@ -32,6 +32,9 @@ pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// For one that does: its request timeout, and the checks of a join.
 pub(crate) const SLOW_REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a fleet may have had a leader when it first hears of a restore that it then follows. A running restored host
+/// calls within one round and one connect timeout.
+const RESTORE_CALL_MS: u64 = 5000;
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -80,6 +83,8 @@ pub(crate) struct Node {
     pub(crate) order: watch::Sender<Option<(Order, Instant)>>,
     /// See [`Report::working_since_ms`]; valid while the last order is recent.
     working_since_ms: Mutex<u64>,
+    /// The generation of the last restore that has called, and the wall time of its first call.
+    restore_heard: Mutex<(u64, u64)>,
     started: Instant,
     /// Starts the leader's next round early.
     pub(crate) wake_leader: Notify,
@@ -108,6 +113,7 @@ impl Node {
             moved: Mutex::default(),
             order: watch::Sender::default(),
             working_since_ms: Mutex::default(),
+            restore_heard: Mutex::default(),
             started: Instant::now(),
             wake_leader: Notify::new(),
             problem: Mutex::default(),
@@ -148,7 +154,7 @@ impl Node {
         let is_restore =
             table.version.is_restored && table.version.generation > self.version().generation;
         let is_early = self.started.elapsed() < ORDER_AGE_MAX && !self.has_recent_order();
-        if (is_restore && is_early) || self.refuses(table.version) {
+        if self.refuses(table.version) || (is_restore && is_early) {
             return;
         }
         let mut state = self.state();
@@ -209,8 +215,8 @@ impl Node {
             .is_some_and(|(_, at)| at.elapsed() < ORDER_AGE_MAX)
     }
 
-    /// Whether the version is from a backup that was restored while this fleet worked, as in a rehearsal on a machine
-    /// that could not reach it. A voter remembers that, so that a later restart or election does not let it in.
+    /// Whether the version is from a backup that was restored, or first called, while this fleet worked, as in a rehearsal
+    /// on a machine that could not reach it. A voter remembers that, so that a later restart or election does not let it in.
     pub(crate) fn refuses(&self, version: Version) -> bool {
         let generation = version.generation;
         if !version.is_restored || generation <= self.version().generation {
@@ -219,9 +225,16 @@ impl Node {
         if self.state().refused_generation == Some(generation) {
             return true;
         }
+        let heard_ms = {
+            let mut heard = lock(&self.restore_heard);
+            if heard.0 != generation {
+                *heard = (generation, now_ms());
+            }
+            heard.1
+        };
         let has_worked = self
             .working_since_ms()
-            .is_some_and(|since| since < generation);
+            .is_some_and(|since| since < generation.max(heard_ms.saturating_sub(RESTORE_CALL_MS)));
         if has_worked && self.report().has_leader {
             tracing::warn!(
                 "refusing a host that was restored from a backup while this fleet was running; stop it"

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Read as _;
 use std::process::Command;
+use std::time::Duration;
 
 use end_to_end::process::Process;
 use end_to_end::wait;
@@ -182,21 +183,21 @@ fn a_host_with_a_damaged_store_is_told_to_move_it_away_and_gets_a_new_copy() {
     assert_eq!(h2.get("/kept"), "before the damage");
 }
 
-#[test]
-fn a_restore_that_could_not_see_the_running_fleet_is_refused_by_it() {
-    let [mut h1, mut h2, mut h3] = fleet_of();
-    let mut spare = Host::new("h1");
-    fs::create_dir(spare.data()).unwrap();
+/// Restores the backup of a running host on a new machine, and writes to the fleet in between.
+fn rehearse(h1: &Host) -> Host {
+    let spare = Host::new("h1");
+    fs::create_dir(spare.data()).expect("a new folder");
     let snapshot = spare.data().join("store.db");
-    let snapshot = snapshot.to_str().unwrap();
-    h1.try_run(&["ctl", "snapshot", "save", snapshot]).unwrap();
+    let snapshot = snapshot.to_str().expect("text");
+    h1.try_run(&["ctl", "snapshot", "save", snapshot])
+        .expect("a backup");
     let files = ["fleet", "sealing.key"].map(|name| h1.data().join(name));
     let copied = Command::new("cp")
         .arg("-a")
         .args(files)
         .arg(spare.data())
         .status();
-    assert!(copied.unwrap().success());
+    assert!(copied.expect("cp runs").success());
     h1.put("key", "after the backup");
     // Without a network, the fleet is out of reach.
     let restore = spare.command(&["recover", "--yes", "--from", snapshot, "--data-dir"]);
@@ -208,8 +209,62 @@ fn a_restore_that_could_not_see_the_running_fleet_is_refused_by_it() {
         .args(restore.get_args())
         .arg(spare.data())
         .output()
-        .unwrap();
+        .expect("unshare runs");
     assert!(output.status.success(), "{output:?}");
+    spare
+}
+
+#[test]
+fn members_that_start_after_the_restored_host_follow_it() {
+    let mut hosts: [Host; 3] = fleet_of();
+    hosts[0].put("key", "in the backup");
+    let mut new = rehearse(&hosts[0]);
+    hosts.iter_mut().for_each(Host::kill);
+    new.start();
+    // These two are a majority of the old store.
+    for host in &mut hosts[1..] {
+        host.spawn(&[]);
+    }
+    for host in &hosts[1..] {
+        wait::until("the backup's value", wait::LONG, || {
+            let value = host.get("key");
+            (value == "in the backup").then_some(()).ok_or(value)
+        });
+    }
+}
+
+#[test]
+fn a_fleet_that_has_restarted_since_a_rehearsal_refuses_it() {
+    let mut hosts: [Host; 3] = fleet_of();
+    let mut spare = rehearse(&hosts[0]);
+    hosts.iter_mut().for_each(Host::kill);
+    for host in &mut hosts {
+        host.spawn(&[]);
+    }
+    let keeps_its_key = |host: &Host| {
+        let value = host.get("key");
+        (value == "after the backup").then_some(()).ok_or(value)
+    };
+    keeps_its_key(&hosts[1]).unwrap();
+    // Longer than a restored host needs to call.
+    let span = Duration::from_secs(8);
+    wait::stays("the key", span, || keeps_its_key(&hosts[1]));
+
+    // A copy of a running host does not start.
+    hosts[0].stop();
+    spare.start();
+    super::commands::prints(&spare, &["hosts"], &[0], &["refuses this restore"]);
+    for host in &mut hosts[1..] {
+        let process = host.process.as_mut().unwrap();
+        process.wait_line("restored from a backup", wait::LONG);
+        keeps_its_key(host).unwrap();
+    }
+}
+
+#[test]
+fn a_restore_that_could_not_see_the_running_fleet_is_refused_by_it() {
+    let [mut h1, mut h2, mut h3] = fleet_of();
+    let mut spare = rehearse(&h1);
     // The others tell it since when the fleet works.
     h3.stop();
     h3.start();
