@@ -277,6 +277,10 @@ impl Engine {
         });
         match response.await.map(|found| found.exit_code) {
             Ok(Some(0)) => Ok(()),
+            // The statuses of a shell, and of the engine, for a program that does not start.
+            Ok(Some(status @ (126 | 127))) => Err(format!(
+                "the command ended with {status}: the image cannot run it, or has no /bin/sh"
+            )),
             Ok(Some(status)) => Err(format!("the command ended with {status}")),
             Ok(None) => Err("the command has not ended".to_owned()),
             Err(failure) => Err(failure.reason),

@@ -151,6 +151,16 @@ fn own_check(kind: &str, what: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_check_whose_program_is_missing_says_so() {
+    let fixture = Fixture::new();
+    let agent = fixture.agent().ready();
+    let labels = own_check("exec", "/probe");
+    let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
+    let container = fixture.container(&labels, EXITS_ON_TERM);
+    reason(&agent, &container, "the image cannot run it");
+}
+
+#[test]
 fn the_agent_s_own_checks_decide() {
     let fixture = Fixture::new();
     let agent = fixture.agent().ready();
