@@ -154,6 +154,7 @@ impl Node {
         let is_restore =
             table.version.is_restored && table.version.generation > self.version().generation;
         let is_early = self.started.elapsed() < ORDER_AGE_MAX && !self.has_recent_order();
+        // `refuses` comes first, because it notes when the restore was first heard of.
         if self.refuses(table.version) || (is_restore && is_early) {
             return;
         }

@@ -29,6 +29,17 @@ fn await_copy(host: &Host, value: &str) {
     });
 }
 
+/// Gives a new machine what the manual puts into `keys.tar`.
+fn copy_keys(from: &Host, to: &Host) {
+    let files = ["fleet", "sealing.key"].map(|name| from.data().join(name));
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args(files)
+        .arg(to.data())
+        .status();
+    assert!(copied.expect("cp runs").success());
+}
+
 #[test]
 fn the_survivor_of_two_continues_with_its_copy() {
     let [mut h1, h2] = fleet_of();
@@ -89,16 +100,7 @@ fn a_backup_restores_the_fleet_on_a_new_machine_and_no_host_needs_a_token() {
             .contains("not the data folder of a member")
     );
     assert!(h1.try_ask(&restore).unwrap_err().contains("stop it first"));
-    let files = ["fleet", "sealing.key"].map(|name| h1.data().join(name));
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .args(files)
-            .arg(new.data())
-            .status()
-            .unwrap()
-            .success()
-    );
+    copy_keys(&h1, &new);
     let rehearsal = new.try_ask(&restore).unwrap_err();
     assert!(
         rehearsal.contains("the fleet is running, on h1"),
@@ -191,13 +193,7 @@ fn rehearse(h1: &Host) -> Host {
     let snapshot = snapshot.to_str().expect("text");
     h1.try_run(&["ctl", "snapshot", "save", snapshot])
         .expect("a backup");
-    let files = ["fleet", "sealing.key"].map(|name| h1.data().join(name));
-    let copied = Command::new("cp")
-        .arg("-a")
-        .args(files)
-        .arg(spare.data())
-        .status();
-    assert!(copied.expect("cp runs").success());
+    copy_keys(h1, &spare);
     h1.put("key", "after the backup");
     // Without a network, the fleet is out of reach.
     let restore = spare.command(&["recover", "--yes", "--from", snapshot, "--data-dir"]);
