@@ -151,8 +151,8 @@ pub(crate) async fn invite(args: InviteArgs) -> Result<(), Failure> {
                 "If muster runs there as a service, set MUSTER_JOIN to the token in /etc/default/muster or .env, and restart it."
             );
             println!(
-                "Open TCP ports {port} and {} between the hosts. They reach {name} at {}.",
-                port.saturating_add(1),
+                "Open TCP ports {port} to {} between the hosts. They reach {name} at {}.",
+                port.saturating_add(2),
                 socket.ip()
             );
             let power = match terms.role {

@@ -21,8 +21,11 @@ pub const SETTINGS_KEY: &str = "/muster/fleet/settings";
 /// The version written into values. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
 
-/// The default of [`Host::port`]. The port for requests between proxies is the next one.
+/// The default of [`Host::port`]. The ports of the proxy are the next two.
 pub const PORT_DEFAULT: u16 = 4380;
+
+/// What to do on a host whose proxy has no [`Host::tunnel_port`].
+pub const TUNNEL_HINT: &str = "install nginx's stream module there, such as with apt-get install libnginx-mod-stream, and restart muster; or use --proxy haproxy";
 
 /// This host's files below the data folder of `muster up`. They exist before its entry in the table does.
 pub const CERTIFICATE_FILE: &str = "fleet/host.pem";
@@ -74,7 +77,11 @@ pub struct Host {
     /// The port on which its proxy takes requests from other hosts' front ends; `None` without a proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hop_port: Option<u16>,
-    /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] as a server and as a client.
+    /// The port on which its proxy takes their tunnels to HTTP/2 instances; `None` if it can neither take nor open one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel_port: Option<u16>,
+    /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] and the names one label below, as a server and
+    /// as a client.
     pub certificate: String,
     #[serde(default, flatten)]
     pub limits: Limits,
@@ -94,6 +101,22 @@ impl Host {
     #[must_use]
     pub const fn socket(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.port)
+    }
+
+    /// Its own port, then those of its proxy.
+    pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
+        let all = [Some(self.port), self.hop_port, self.tunnel_port];
+        all.into_iter().flatten()
+    }
+
+    /// The port on which its proxy takes the traffic of a route.
+    #[must_use]
+    pub const fn proxy_port(&self, http2: bool) -> Option<u16> {
+        if http2 {
+            self.tunnel_port
+        } else {
+            self.hop_port
+        }
     }
 
     /// The name in its certificate.

@@ -95,6 +95,7 @@ pub struct Application {
     pub name: String,
     pub socket: SocketAddr,
     pub hop_port: Option<u16>,
+    pub tunnel_port: Option<u16>,
     pub program: String,
     pub now_ms: u64,
 }
@@ -233,6 +234,7 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
             address: socket.ip(),
             port: socket.port(),
             hop_port: application.hop_port,
+            tunnel_port: application.tunnel_port,
             certificate: context.certificate.to_owned(),
             limits: terms.limits.clone(),
             leaving: false,

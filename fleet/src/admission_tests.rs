@@ -29,6 +29,7 @@ impl Case {
                 name: "h1".to_owned(),
                 socket: "10.0.0.1:4380".parse().unwrap(),
                 hop_port: None,
+                tunnel_port: None,
                 program: "0.2.7".to_owned(),
                 now_ms: NOW,
             },

@@ -48,7 +48,7 @@ impl Identity {
     pub(crate) fn generate() -> Result<(String, String), rcgen::Error> {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let id = id_of_key(key.public_key_raw());
-        let mut params = rcgen::CertificateParams::new([server_name(&id)])?;
+        let mut params = rcgen::CertificateParams::new(names_of(&id))?;
         params.distinguished_name = rcgen::DistinguishedName::new();
         params
             .distinguished_name
@@ -102,10 +102,10 @@ impl Caller {
     /// Its certificate in PEM, if it has the form of [`Identity::generate`]. Every front end will load and trust it.
     pub(crate) fn checked_certificate(&self) -> Option<String> {
         let (rest, parsed) = X509Certificate::from_der(&self.certificate).ok()?;
-        let name = server_name(&self.id);
+        let own = names_of(&self.id);
         let is_harmless = |extension: &ParsedExtension<'_>| match extension {
             ParsedExtension::SubjectAlternativeName(names) => {
-                names.general_names == [GeneralName::DNSName(&name)]
+                names.general_names == own.each_ref().map(|name| GeneralName::DNSName(name))
             }
             ParsedExtension::BasicConstraints(constraints) => !constraints.ca,
             ParsedExtension::ExtendedKeyUsage(_) | ParsedExtension::SubjectKeyIdentifier(_) => true,
@@ -127,6 +127,13 @@ impl Caller {
                 .all(|one| is_harmless(one.parsed_extension()));
         is_valid.then(|| pem(&self.certificate))
     }
+}
+
+/// A tunnel between proxies names its instance in the label before the host's name.
+fn names_of(id: &str) -> [String; 2] {
+    let name = server_name(id);
+    let below = format!("*.{name}");
+    [name, below]
 }
 
 fn id_of_key(key: &[u8]) -> String {
@@ -297,7 +304,7 @@ mod tests {
         for (change, is_accepted) in cases {
             let key = rcgen::KeyPair::generate().unwrap();
             let id = id_of_key(key.public_key_raw());
-            let mut params = rcgen::CertificateParams::new([server_name(&id)]).unwrap();
+            let mut params = rcgen::CertificateParams::new(names_of(&id)).unwrap();
             params
                 .distinguished_name
                 .push(rcgen::DnType::CommonName, id.clone());

@@ -166,9 +166,13 @@ async fn join(config: &Config, token: &Token) -> Result<State, Problem> {
         ))
         .hint("check the network")
     })?;
-    let ports = [Some(socket.port()), config.hop_port(socket)]
-        .into_iter()
-        .flatten();
+    let ports = [
+        Some(socket.port()),
+        config.hop_port(socket),
+        config.tunnel_port(socket),
+    ]
+    .into_iter()
+    .flatten();
     let listeners = ports
         .map(|port| wire::listen((socket.ip(), port).into()))
         .collect::<Result<Vec<_>, _>>()?;
@@ -278,6 +282,7 @@ impl Applicant<'_> {
             name: self.config.name.clone(),
             socket: self.socket,
             hop_port: self.config.hop_port(self.socket),
+            tunnel_port: self.config.tunnel_port(self.socket),
             program: PROGRAM.to_owned(),
             now_ms: now_ms(),
         };

@@ -314,11 +314,11 @@ impl Leader {
                 continue;
             }
             if let Ok((report, socket)) = answer {
-                let hop_port = report.hop_port.and(socket.port().checked_add(1));
                 let found = Host {
                     address: socket.ip(),
                     port: socket.port(),
-                    hop_port,
+                    hop_port: report.hop_port.and(socket.port().checked_add(1)),
+                    tunnel_port: report.tunnel_port.and(socket.port().checked_add(2)),
                     ..host.clone()
                 };
                 if found != *host {

@@ -48,6 +48,8 @@ pub struct Config {
     pub token: Option<Token>,
     /// See [`catalog::fleet::HostStatus::parts`].
     pub parts: Vec<String>,
+    /// Whether its proxy can take and open tunnels.
+    pub has_tunnels: bool,
     /// The file of `--sealing-key`.
     pub sealing_key: Option<PathBuf>,
 }
@@ -56,6 +58,11 @@ impl Config {
     pub(crate) fn hop_port(&self, socket: SocketAddr) -> Option<u16> {
         let has_proxy = self.parts.iter().any(|part| part == "proxy");
         socket.port().checked_add(1).filter(|_| has_proxy)
+    }
+
+    pub(crate) fn tunnel_port(&self, socket: SocketAddr) -> Option<u16> {
+        let next = self.hop_port(socket)?.checked_add(1);
+        next.filter(|_| self.has_tunnels)
     }
 
     pub(crate) fn sealing_file(&self) -> PathBuf {
@@ -274,6 +281,7 @@ impl Node {
             program: PROGRAM.to_owned(),
             parts: self.config.parts.clone(),
             hop_port: self.config.hop_port(socket),
+            tunnel_port: self.config.tunnel_port(socket),
             copy: copy.id,
             dismissed: copy.dismissed,
             applied: counters.map(|counters| counters.proposals_applied.get()),

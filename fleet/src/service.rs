@@ -352,7 +352,8 @@ impl Service {
         self.config.sealing_key()?;
         let listener = wire::listen(socket)?;
         let hop_port = self.config.hop_port(socket);
-        if let Some(port) = hop_port {
+        let tunnel_port = self.config.tunnel_port(socket);
+        for port in hop_port.into_iter().chain(tunnel_port) {
             // A taken port would make the proxy reject every later configuration.
             wire::listen((socket.ip(), port).into())?;
         }
@@ -371,6 +372,7 @@ impl Service {
             address: socket.ip(),
             port: socket.port(),
             hop_port,
+            tunnel_port,
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,

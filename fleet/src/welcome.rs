@@ -143,12 +143,16 @@ fn wait_after(wrong: u32) -> Duration {
     })
 }
 
-/// The joining host answers on both ports with its key.
+/// The joining host answers on all its ports with its key.
 async fn check_ports(node: &Node, host: &Host) -> Result<(), Problem> {
-    for port in [Some(host.port), host.hop_port.and(host.port.checked_add(1))]
-        .into_iter()
-        .flatten()
-    {
+    // The applicant chooses only the first, so that it cannot have other ports probed.
+    let next = |port: Option<u16>, step| port.and(host.port.checked_add(step));
+    let ports = [
+        Some(host.port),
+        next(host.hop_port, 1),
+        next(host.tunnel_port, 2),
+    ];
+    for port in ports.into_iter().flatten() {
         if let Err(error) =
             wire::connect(&node.identity, &host.id, (host.address, port).into()).await
         {
@@ -178,10 +182,8 @@ async fn ports_to_reach(node: &Node, stored: &Stored) -> Vec<(String, SocketAddr
     let mut ports = Vec::new();
     for host in &stored.hosts {
         if host.id == node.identity.id {
-            ports.extend(
-                host.hop_port
-                    .map(|port| (host.name.clone(), (host.address, port).into())),
-            );
+            let of_proxy = host.hop_port.into_iter().chain(host.tunnel_port);
+            ports.extend(of_proxy.map(|port| (host.name.clone(), (host.address, port).into())));
         } else if let Some(status) = stored.statuses.get(&host.name)
             && matches!(status.vote, Vote::Leader | Vote::Voter)
             && status.silent_since.is_none()

@@ -79,7 +79,7 @@ impl FrontArgs {
                 return bad("--proxy", name, "cannot be combined with --onetime");
             }
             Some("any") => None,
-            Some(name) => match Proxy::ALL.into_iter().find(|proxy| proxy.name() == name) {
+            Some(name) => match Proxy::named(name) {
                 Some(proxy) => Some(proxy),
                 None => return bad("--proxy", name, "is neither nginx nor haproxy"),
             },

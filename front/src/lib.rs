@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `output`, `folder`, `sockets`, `ports`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `output`, `folder`, `sockets`, `ports`, `stream`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
 
 mod flags;
 mod folder;
@@ -14,10 +14,11 @@ mod refusals;
 mod requests;
 mod setup;
 mod sockets;
+mod stream;
 mod supervisor;
 
 pub use flags::{FrontArgs, RequestArgs};
 pub use output::print_through;
 pub use ports::Wanted;
 pub use proxy::{Front, NAME, ProxyOptions};
-pub use setup::{FrontError, Service, resolve, stop};
+pub use setup::{FrontError, Service, has_tunnels, resolve, stop};

@@ -38,6 +38,10 @@ impl Proxy {
     /// In order of preference.
     pub const ALL: [Self; 2] = [Self::Nginx, Self::Haproxy];
 
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|proxy| proxy.name() == name)
+    }
+
     /// Name of the program.
     #[must_use]
     pub fn name(self) -> &'static str {

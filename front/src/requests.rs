@@ -12,6 +12,7 @@ use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use crate::ports::{Listen, Wanted};
+use crate::stream::{self, Module};
 
 /// 32 KiB: haproxy sends the page from one buffer.
 const PAGE_BYTES_MAX: u64 = 32 << 10;
@@ -56,6 +57,7 @@ pub(crate) struct Requests {
 struct Nginx {
     version: [u32; 3],
     has_http2: bool,
+    stream: Option<Module>,
     /// The name servers and certificate authorities for login services outside the registry.
     resolvers: Vec<SocketAddr>,
     ca_file: Option<&'static str>,
@@ -65,13 +67,11 @@ impl Requests {
     /// Blocks briefly to ask `nginx`, the program, for its version.
     pub(crate) fn detect(options: &RequestOptions, nginx: Option<&Path>) -> Self {
         let nginx = nginx.map(|program| {
-            let output = Command::new(program).arg("-V").output();
-            let build = output.map(|output| output.stderr).unwrap_or_default();
             let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
             Nginx {
                 resolvers: name_servers(&resolv_conf),
                 ca_file: CA_FILES.into_iter().find(|file| Path::new(file).exists()),
-                ..Nginx::parse(&String::from_utf8_lossy(&build))
+                ..Nginx::parse(&build_of(program))
             }
         });
         let hard_limit = getrlimit(Resource::Nofile).maximum;
@@ -133,6 +133,10 @@ impl Requests {
         if nginx.version >= KEEPALIVE_MIN_TIMEOUT {
             vars["keepalive_min_timeout"] = json!("10s");
         }
+        vars["stream"] = match &nginx.stream {
+            Some(Module::File(file)) => json!(file),
+            built_in => json!(built_in.is_some()),
+        };
         vars["resolvers"] = json!(nginx.resolvers);
         vars["ca_file"] = json!(nginx.ca_file);
     }
@@ -151,9 +155,17 @@ impl Nginx {
                     .unwrap_or(0)
             }),
             has_http2: build.contains("--with-http_v2_module"),
+            stream: stream::find(build),
             ..Self::default()
         }
     }
+}
+
+/// The output of `nginx -V`.
+pub(crate) fn build_of(nginx: &Path) -> String {
+    let output = Command::new(nginx).arg("-V").output();
+    let build = output.map(|output| output.stderr).unwrap_or_default();
+    String::from_utf8_lossy(&build).into_owned()
 }
 
 fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {

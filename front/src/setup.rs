@@ -17,7 +17,8 @@ use crate::folder::{Folder, FolderError};
 use crate::ports::{Ports, Scheme};
 use crate::process::Process;
 use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
-use crate::requests::Requests;
+use crate::requests::{Requests, build_of};
+use crate::stream;
 
 /// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host.
 const NGINX_ACCOUNTS: [&str; 5] = [
@@ -102,15 +103,7 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     if config.child.is_some() {
         return Err(FrontError::Exec);
     }
-    let wanted = options
-        .proxy
-        .as_ref()
-        .map_or(&Proxy::ALL[..], std::slice::from_ref);
-    let mut known = wanted
-        .iter()
-        .filter_map(|proxy| Some((*proxy, program(proxy.name())?)));
-    let missing = || FrontError::Program(wanted[0].name());
-    let (proxy, program) = known.next().ok_or_else(missing)?;
+    let (proxy, program) = choose_program(options.proxy)?;
     let folder = Folder::lock(config.state_dir.as_deref())?;
     if let Some(certificates) = &options.certificates {
         let readable = match certificates.is_file() {
@@ -177,6 +170,25 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         ports,
         found,
     })
+}
+
+/// Whether the proxy that `--proxy NAME` runs can carry HTTP/2 between hosts. Blocks briefly to ask nginx.
+#[must_use]
+pub fn has_tunnels(name: &str) -> bool {
+    choose_program(Proxy::named(name)).is_ok_and(|(proxy, program)| {
+        proxy == Proxy::Haproxy || stream::find(&build_of(&program)).is_some()
+    })
+}
+
+/// The wanted proxy, or the first installed one.
+fn choose_program(wanted: Option<Proxy>) -> Result<(Proxy, PathBuf), FrontError> {
+    let wanted = wanted
+        .as_ref()
+        .map_or(&Proxy::ALL[..], std::slice::from_ref);
+    let mut known = wanted
+        .iter()
+        .filter_map(|proxy| Some((*proxy, program(proxy.name())?)));
+    known.next().ok_or(FrontError::Program(wanted[0].name()))
 }
 
 /// Stops the proxy that an earlier run with this state directory left, and waits for its end. Returns whether one ran.

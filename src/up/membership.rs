@@ -20,7 +20,7 @@ pub(crate) struct FleetArgs {
     )]
     join: Option<String>,
 
-    /// Where other hosts of a fleet reach this one; its proxy uses the next port [default: the address that leads to
+    /// Where other hosts of a fleet reach this one; its proxy uses the next two ports [default: the address that leads to
     /// them, port 4380]
     #[arg(long, value_name = "IP[:PORT]")]
     fleet_address: Option<Given>,
@@ -97,6 +97,7 @@ impl Membership {
                 .filter(|(_, runs)| *runs)
                 .map(|(name, _)| (*name).to_owned())
                 .collect(),
+            has_tunnels: args.proxy.as_deref().is_some_and(front::has_tunnels),
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
         let membership = Self {

@@ -8,11 +8,13 @@ use end_to_end::wait;
 use super::{await_instances, hosts_in};
 
 /// The chain and port that each joining host blocks.
-const BLOCKED: [(&str, u16); 4] = [
+const BLOCKED: [(&str, u16); 6] = [
     ("INPUT", 4380),
     ("OUTPUT", 4380),
     ("INPUT", 4381),
     ("OUTPUT", 4381),
+    ("INPUT", 4382),
+    ("OUTPUT", 4382),
 ];
 
 #[test]
@@ -31,7 +33,7 @@ fn a_join_through_a_blocked_port_names_it_and_leaves_nothing_behind() {
         let keys = first.run("muster ctl get '' --prefix --keys-only");
         let is_trace = |key: &&str| {
             key.split('/')
-                .any(|part| ["h2", "h3", "h4", "h5"].contains(&part))
+                .any(|part| ["h2", "h3", "h4", "h5", "h6", "h7"].contains(&part))
         };
         let keys: Vec<_> = keys.lines().filter(is_trace).map(str::to_owned).collect();
         (keys, first.run("muster ctl member list"))

@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod tunnel;
+
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -265,10 +267,9 @@ fn a_request_waits_for_a_host_that_is_behind([near, far]: [&str; 2]) {
         let options = json!({"options": {"http2": name == "grpc"}});
         put(&store, (name, "h2"), port, &options);
         let host = format!("{name}.test");
-        wait::until("the front end", wait::LONG, || {
-            let found = h1.get(&host, &[]);
-            found.starts_with('5').then_some(()).ok_or(found)
-        });
+        let later = format!("after-{name}");
+        put(&store, (&later, "h1"), service.port, &json!({}));
+        h1.answers(&format!("{later}.test"), "a");
         let mut stream = TcpStream::connect(h1.plain).unwrap();
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Type: application/grpc\r\nContent-Length: {size}\r\n\r\n"
@@ -283,23 +284,12 @@ fn a_request_waits_for_a_host_that_is_behind([near, far]: [&str; 2]) {
         assert!(response.contains(expected), "{response}");
         assert!(!response.contains("musterhop"), "{response}");
     }
-    let note = "note hop nginx can fail an HTTP/2 call between hosts";
-    let explains = |host| {
-        let words = ["explain", "--endpoints", &store, host];
-        let output = Command::new(MUSTER).args(words).output().unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
-        Vec::from_iter(text.split_whitespace()).join(" ")
-    };
-    for (host, count) in [("grpc.test", 1), ("plain.test", 0)] {
-        let text = explains(host);
-        assert!(text.contains("ok hop h2 takes requests"), "{text}");
-        assert_eq!(text.matches(note).count(), count, "{text}");
-    }
 }
 
 #[test]
 fn nginx_holds_a_post_until_it_has_loaded_the_instance() {
     a_request_waits_for_a_host_that_is_behind(["haproxy", "nginx"]);
+    a_request_waits_for_a_host_that_is_behind(["nginx", "nginx"]);
 }
 
 #[test]
@@ -388,7 +378,8 @@ fn a_host_without_a_proxy_is_reached_only_at_its_own_address() {
     let (service, folder) = (Service::start("a"), Confdir::new());
     for (name, address) in [("plain", [127, 0, 0, 1]), ("other", [127, 0, 0, 9])] {
         let (key, mut entry) = pinned::member(folder.path(), name, (address, 1).into());
-        (entry["role"], entry["hop_port"]) = ("worker".into(), Value::Null);
+        entry["role"] = "worker".into();
+        (entry["hop_port"], entry["tunnel_port"]) = (Value::Null, Value::Null);
         echo::put_value(&endpoint, &key, &entry);
     }
     echo::put_value(&endpoint, "/muster/fleet/hosts/damaged", &json!({}));

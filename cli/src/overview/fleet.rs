@@ -94,9 +94,8 @@ pub(crate) async fn probe(fleet: &mut Fleet) {
 
 async fn probe_host(row: &mut Row) {
     let address = row.host.address;
-    let ports = std::iter::once(row.host.port).chain(row.host.hop_port);
     let probe = |port| async move { (port, Port::probe(SocketAddr::new(address, port)).await) };
-    row.ports = join_all(ports.map(probe)).await;
+    row.ports = join_all(row.host.ports().map(probe)).await;
 }
 
 /// The keys below a prefix.

@@ -243,6 +243,7 @@ impl Fleet {
                 "address": row.host.address,
                 "port": row.host.port,
                 "hop_port": row.host.hop_port,
+                "tunnel_port": row.host.tunnel_port,
                 "role": row.host.role,
                 "leaving": row.host.leaving,
                 "vote": self.vote(row),

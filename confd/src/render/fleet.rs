@@ -122,5 +122,5 @@ fn parse(value: &[u8]) -> Option<fleet::Host> {
     let mut host = fleet::Host::from_json(value)?;
     host.certificate = Leaf::from_pem(&host.certificate)?.to_pem();
     let is_id = host.id.len() == 32 && host.id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (is_id && host.hop_port != Some(0)).then_some(host)
+    (is_id && host.ports().skip(1).all(|port| port != 0)).then_some(host)
 }

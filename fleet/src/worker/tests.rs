@@ -30,6 +30,7 @@ impl Fleet {
             address: [10, 0, 0, number].into(),
             port: 4380,
             hop_port: Some(4381),
+            tunnel_port: Some(4382),
             certificate: String::new(),
             limits: Limits::default(),
             leaving: false,

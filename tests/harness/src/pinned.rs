@@ -16,13 +16,14 @@ pub fn member(data: &Path, name: &str, hop: SocketAddr) -> (String, Value) {
     let key = KeyPair::generate().expect("a key");
     let bytes = key.der_bytes()[1..17].try_into().expect("16 bytes");
     let id = format!("{:032x}", u128::from_be_bytes(bytes));
-    let mut params = CertificateParams::new([format!("{id}.fleet.invalid")]).expect("a name");
+    let names = ["", "*."].map(|start| format!("{start}{id}.fleet.invalid"));
+    let mut params = CertificateParams::new(names).expect("names");
     params.distinguished_name.push(DnType::CommonName, &id);
     let certificate = params.self_signed(&key).expect("signed").pem();
     fs::create_dir_all(data.join("fleet")).expect("a folder");
     fs::write(data.join("fleet/host.key"), key.serialize_pem()).expect("written");
     fs::write(data.join("fleet/host.pem"), &certificate).expect("written");
     let entry = json!({"version": 1, "id": id, "name": name, "role": "member", "address": hop.ip(), "port": 1,
-        "hop_port": hop.port(), "certificate": certificate, "joined_at": ""});
+        "hop_port": hop.port(), "tunnel_port": crate::port::free(), "certificate": certificate, "joined_at": ""});
     (format!("/muster/fleet/hosts/{name}"), entry)
 }

@@ -4,13 +4,10 @@ use std::net::SocketAddr;
 
 use super::Trace;
 use crate::agent::FrontEnd;
-use crate::fleet::Host;
+use crate::fleet::{Host, TUNNEL_HINT};
 use crate::reach::is_direct;
 use crate::record::Record;
 use crate::route::ServedRoute;
-
-/// nginx closes its HTTP/2 connections at a reload, and the proxy before it cannot send a streamed call again.
-const DROPPED_CALLS: &str = "nginx can fail an HTTP/2 call between hosts when it reloads: use --proxy haproxy on all hosts, or let clients retry";
 
 impl Trace {
     /// Whether other hosts' front ends reach the instances on a host of the fleet. `fault` says why its hop port took no
@@ -23,7 +20,7 @@ impl Trace {
         fault: Option<String>,
     ) -> Option<()> {
         let name = &host.name;
-        let Some(port) = host.hop_port else {
+        if host.hop_port.is_none() {
             let is_closed = |one: &&&Record| {
                 let container = one.container.as_ref();
                 let is_containers = container.is_some_and(|one| one.engine.is_some());
@@ -44,7 +41,9 @@ impl Trace {
                 host.address
             );
             return self.fail("hop", text, hint);
-        };
+        }
+        // `tunnels` reports a missing port.
+        let port = host.proxy_port(served.route.options.http2)?;
         if let Some(fault) = fault {
             let hint = format!(
                 "check that `muster up --proxy` runs there, and open TCP port {port} for the other hosts"
@@ -60,13 +59,22 @@ impl Trace {
         }
         let at = SocketAddr::new(host.address, port);
         self.pass("hop", format!("{name} takes requests at {at}"));
-        let crosses_hosts = proxies.iter().any(|one| one.name != own);
-        let has_nginx = proxies.iter().any(|one| one.dest.ends_with("/nginx.cfg"));
-        let is_noted = self.steps.iter().any(|step| step.text == DROPPED_CALLS);
-        if served.route.options.http2 && crosses_hosts && has_nginx && !is_noted {
-            self.note("hop", DROPPED_CALLS);
-        }
         Some(())
+    }
+
+    /// Names the hosts whose proxy would have to take or open a tunnel for the route, and cannot.
+    pub fn tunnels(&mut self, hosts: &[Host], served: &ServedRoute<'_>) {
+        let is_way = |from: &Host, to: &Host| {
+            let has_instance = served.instances.iter().any(|one| one.node == to.name);
+            from.name != to.name && from.is_front_end() && to.hop_port.is_some() && has_instance
+        };
+        for host in hosts.iter().filter(|host| host.tunnel_port.is_none()) {
+            let is_end = |other| is_way(host, other) || is_way(other, host);
+            if served.route.options.http2 && hosts.iter().any(is_end) {
+                let text = format!("{} cannot carry HTTP/2 between hosts", host.name);
+                let _: Option<()> = self.fail("hop", text, TUNNEL_HINT);
+            }
+        }
     }
 
     /// Names the part of the way that fails, if front ends of a fleet answered with a gateway error.
@@ -78,7 +86,7 @@ impl Trace {
     ) {
         let has_instance = |host: &&Host| served.instances.iter().any(|one| one.node == host.name);
         let ports = hosts.iter().filter(has_instance).filter_map(|host| {
-            let at = SocketAddr::new(host.address, host.hop_port?);
+            let at = SocketAddr::new(host.address, host.proxy_port(served.route.options.http2)?);
             Some(format!("{} at {at}", host.name))
         });
         let ports = Vec::from_iter(ports).join(", ");

@@ -36,7 +36,7 @@ pub(super) async fn trace(
 ) {
     let has_instance = |host: &&Host| served.instances.iter().any(|one| one.node == host.name);
     let probes = hosts.iter().filter(has_instance).map(|host| async move {
-        let Some(port) = host.hop_port else {
+        let Some(port) = host.proxy_port(served.route.options.http2) else {
             return (host, None);
         };
         let at = SocketAddr::new(host.address, port);
@@ -46,6 +46,7 @@ pub(super) async fn trace(
         };
         (host, fault)
     });
+    trace.tunnels(hosts, served);
     for (host, fault) in join_all(probes).await {
         trace.hop(host, served, proxies, fault);
     }

@@ -9,12 +9,22 @@
 //!
 //! A front end may learn of a pool before its host does. The hop listener then pauses and hands the request to itself over
 //! the socket `again`, where the workers of the next configuration accept it. Each round adds a dash to the id.
+//!
+//! An HTTP/2 route speaks with its instances through TCP tunnels instead, because a reload closes the HTTP/2 connections
+//! that a proxy accepted, and a streamed call cannot be sent again. A tunnel carries many calls, so the front end chooses
+//! the instance, and names it in the handshake.
+//!
+//! ```text
+//!   route ─► Unix socket of the instance ─► relay ══ mutual TLS, name POOL-INSTANCE ══► door ─► TLS ends ─► instance
+//! ```
+//! If the host lacks that instance, another one of the pool gets the tunnel. If it lacks the pool, the door lets the
+//! handshake fail after a pause, and the relay tries again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use catalog::fleet::{Host, Role};
+use catalog::fleet::{Host, Role, TUNNEL_HINT};
 use catalog::record::{Proto, Record, State};
 use catalog::route::{ServedRoute, Table};
 use serde_json::{Value, json};
@@ -90,9 +100,7 @@ impl<'a> Group<'a> {
                     false => record.priority.to_string(),
                 };
                 let text = format!("{} {https} {http2} {:?} {part}", self.name, record.node);
-                let mut id = ContentHash::of(text.as_bytes()).to_string();
-                id.truncate(ID_CHARS);
-                pools.entry(id).or_default().push(record);
+                pools.entry(id_of(&text)).or_default().push(record);
             }
         }
         for records in pools.values_mut() {
@@ -108,8 +116,10 @@ pub(super) struct Hop<'a> {
     fleet: Arc<Fleet>,
     /// The folder of the Unix sockets.
     sockets: &'a str,
-    /// By the host's name and whether they speak HTTP/2: whether each pool's instances speak HTTPS, by its id.
-    relays: BTreeMap<(String, bool), BTreeMap<String, bool>>,
+    /// By the host's name and whether they are tunnels: the sockets, by the name of their pool or tunnel.
+    relays: BTreeMap<(String, bool), BTreeMap<String, Value>>,
+    /// The hosts whose proxy lacks the tunnels that a route needs.
+    lacking: BTreeSet<String>,
 }
 
 impl<'a> Hop<'a> {
@@ -128,6 +138,7 @@ impl<'a> Hop<'a> {
             fleet,
             sockets,
             relays: BTreeMap::new(),
+            lacking: BTreeSet::new(),
         })
     }
 
@@ -141,7 +152,7 @@ impl<'a> Hop<'a> {
         self.fleet.hop(record).is_some()
     }
 
-    /// The other hosts' pools, with the fields of an instance that templates use.
+    /// The other hosts' pools or tunnels, with the fields of an instance that templates use.
     pub(super) fn relays(&mut self, group: &Group<'_>) -> Vec<Value> {
         let Protocol { https, http2 } = group.protocol;
         let (mut found, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
@@ -150,16 +161,29 @@ impl<'a> Hop<'a> {
             let Some(host) = self.fleet.hop(first) else {
                 continue;
             };
-            let weight: u64 = records.iter().map(|one| u64::from(one.weight)).sum();
-            let path = format!("{}/{id}", self.sockets);
-            let fields = json!({"state": State::Up, "proto": Proto::Tcp, "weight": weight, "priority": first.priority,
-                "node": first.node, "hostport": format!("unix:{path}"), "socket": path, "pool": id,
-                "target": group.is_sticky.then(|| hostport(first)), "relay": relay_name(host, http2)});
-            let count = counts.entry(&first.node).or_default();
-            *count += 1;
-            found.push(((*count, &first.node), fields));
-            let relay = self.relays.entry((first.node.clone(), http2));
-            relay.or_default().insert(id, https);
+            let mut ends = self.fleet.own().into_iter().chain([host]);
+            if let Some(end) = ends.find(|end| end.proxy_port(http2).is_none()) {
+                self.lacking.insert(end.name.clone());
+                continue;
+            }
+            for part in records.chunks(if http2 { 1 } else { records.len() }) {
+                let name = match http2 {
+                    true => tunnel_name(&id, part[0]),
+                    false => id.clone(),
+                };
+                let weight: u64 = part.iter().map(|one| u64::from(one.weight)).sum();
+                let file = if http2 { id_of(&name) } else { id.clone() };
+                let path = format!("{}/{file}", self.sockets);
+                let fields = json!({"state": State::Up, "proto": Proto::Tcp, "weight": weight, "priority": first.priority,
+                    "node": first.node, "hostport": format!("unix:{path}"), "socket": path, "pool": name,
+                    "target": group.is_sticky.then(|| hostport(first)), "relay": relay_name(host, http2)});
+                let count = counts.entry(&first.node).or_default();
+                *count += 1;
+                found.push(((*count, &first.node), fields));
+                let socket = json!({"name": name, "path": path, "https": https});
+                let relay = self.relays.entry((first.node.clone(), http2));
+                relay.or_default().insert(name, socket);
+            }
         }
         // The hosts alternate, because a retry goes to the next entry.
         found.sort_by_key(|(place, _)| *place);
@@ -177,15 +201,18 @@ impl<'a> Hop<'a> {
         if self.is_worker() {
             reader.record_interest(Interest::new(&own.name, records));
         }
+        for name in &self.lacking {
+            reader.note(format!(
+                "HTTP/2 routes lack instances of other hosts, because {name} cannot carry HTTP/2 between hosts: {TUNNEL_HINT}"
+            ));
+        }
         let mut file = |text| add_side_file(reader, FOLDER, SideFileKind::Certificate, text);
-        let mut relays = Vec::new();
-        for ((node, http2), pools) in &self.relays {
+        // Each pair is for plain HTTP, then for tunnels.
+        let mut relays = [Vec::new(), Vec::new()];
+        for (&(ref node, http2), sockets) in &self.relays {
             let host = fleet.hosts().find(|host| host.name == *node)?;
-            let sockets = pools.iter().map(|(id, https)| {
-                json!({"pool": id, "path": format!("{}/{id}", self.sockets), "https": https})
-            });
-            relays.push(json!({"name": relay_name(host, *http2), "http2": http2, "sockets": sockets.collect::<Value>(),
-                "hostport": SocketAddr::new(host.address, host.hop_port?), "server_name": host.server_name(),
+            relays[usize::from(http2)].push(json!({"name": relay_name(host, http2), "sockets": Vec::from_iter(sockets.values()),
+                "hostport": SocketAddr::new(host.address, host.proxy_port(http2)?), "server_name": host.server_name(),
                 "certificate": file(host.certificate.clone())}));
         }
         let front_ends = fleet.hosts().filter(|host| host.is_front_end());
@@ -194,21 +221,26 @@ impl<'a> Hop<'a> {
             // The port stays open for the checks of other hosts, and a proxy refuses an empty list.
             front_ends.clone_from(&own.certificate);
         }
-        let port = own.hop_port;
-        let mut pools = Vec::new();
+        let mut pools = [Vec::new(), Vec::new()];
         for served in &table.routes {
             let login = Login::find(served, records, table, Some(fleet));
             let login = login.as_ref().map(|login| Group::of_login(served, login));
             for group in [Group::of_route(served)].iter().chain(&login) {
                 let found = group.pools(|one| one.node == own.name && one.state != State::Down);
-                pools.extend(found.iter().map(|(id, all)| pool(id, all, group)));
+                let found = found.iter().map(|(id, all)| pool(id, all, group));
+                pools[usize::from(group.protocol.http2)].extend(found);
             }
         }
+        let listen = |http2| {
+            Some(SocketAddr::new(
+                listen_address(own.address),
+                own.proxy_port(http2)?,
+            ))
+        };
         Some(
-            json!({"certificate": file(fleet.secret_pem.clone()?), "relays": relays, "pools": pools,
-            "again": format!("{}/again", self.sockets),
-            "listen": port.map(|port| SocketAddr::new(listen_address(own.address), port)),
-            "front_ends": port.map(|_| file(front_ends))}),
+            json!({"certificate": file(fleet.secret_pem.clone()?), "front_ends": own.hop_port.map(|_| file(front_ends)),
+            "sockets": self.sockets, "relays": relays[0], "pools": pools[0], "listen": listen(false),
+            "tunnels": {"relays": relays[1], "pools": pools[1], "listen": listen(true)}}),
         )
     }
 }
@@ -221,8 +253,21 @@ fn pool(id: &str, records: &[&Record], group: &Group<'_>) -> Value {
     let used = records
         .iter()
         .filter(|one| !is_any_up || takes_requests(one));
-    let servers = used.map(|one| json!({"hostport": hostport(one), "weight": one.weight.max(1)}));
-    json!({"id": id, "https": https, "http2": http2, "timed": group.is_timed, "servers": servers.collect::<Value>()})
+    let servers = used.map(|one| {
+        json!({"hostport": hostport(one), "weight": one.weight.max(1), "tunnel": http2.then(|| tunnel_name(id, one))})
+    });
+    json!({"id": id, "https": https, "timed": group.is_timed, "servers": servers.collect::<Value>()})
+}
+
+fn id_of(text: &str) -> String {
+    let mut id = ContentHash::of(text.as_bytes()).to_string();
+    id.truncate(ID_CHARS);
+    id
+}
+
+/// A label of a DNS name. It is sent in the clear.
+fn tunnel_name(pool: &str, record: &Record) -> String {
+    format!("{pool}-{}", id_of(&format!("{pool} {}", hostport(record))))
 }
 
 fn takes_requests(record: &Record) -> bool {
@@ -234,7 +279,7 @@ fn hostport(record: &Record) -> SocketAddr {
 }
 
 fn relay_name(host: &Host, http2: bool) -> String {
-    format!("relay_{}{}", host.id, if http2 { "_h2" } else { "" })
+    format!("{}_{}", if http2 { "tunnels" } else { "relay" }, host.id)
 }
 
 /// All interfaces, because the announced address may be that of a NAT.

@@ -154,6 +154,7 @@ impl World {
             name: self.fleet.nodes[node].name.clone(),
             socket: SocketAddr::from((address, PORT_DEFAULT)),
             hop_port: None,
+            tunnel_port: None,
             program: PROGRAM.to_owned(),
             now_ms: self.now / MS,
         };
