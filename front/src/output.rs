@@ -15,8 +15,8 @@ pub(crate) const STDOUT: &str = "stdout";
 pub(crate) const STDERR: &str = "stderr";
 /// The largest pipe that the kernel gives any user by default.
 const PIPE_BYTES: usize = 1 << 20;
-/// haproxy prints such a line twice for each route at each reload, and has no setting against it.
-const BACKEND_STOPPED: &str = " stopped (cumulated conns: ";
+/// Harmless lines of each reload that no setting prevents: haproxy's for each route, and nginx's if there is a gRPC route.
+const NOISE: [&str; 2] = [" stopped (cumulated conns: ", "optimal grpc_headers_hash"];
 
 /// Writes one line of the proxy to standard output or standard error.
 pub(crate) type Printer = fn(&mut dyn Write, &[u8]) -> io::Result<()>;
@@ -47,7 +47,8 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
     let work = move || {
         let mut line = Vec::new();
         while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
-            if !String::from_utf8_lossy(&line).contains(BACKEND_STOPPED) {
+            let text = String::from_utf8_lossy(&line);
+            if !NOISE.iter().any(|noise| text.contains(noise)) {
                 // muster's own output may be closed.
                 let _ = match PRINTER.get() {
                     Some(print) => print(&mut target, &line),

@@ -20,6 +20,8 @@ const PAGE_BYTES_MAX: u64 = 32 << 10;
 const FILES_MAX: u64 = 65_536;
 /// The first nginx with the directive `http2`.
 const HTTP2_DIRECTIVE: [u32; 3] = [1, 25, 1];
+/// The first nginx with `keepalive_time`.
+const KEEPALIVE_TIME: [u32; 3] = [1, 19, 10];
 /// The first nginx with `keepalive_min_timeout`.
 const KEEPALIVE_MIN_TIMEOUT: [u32; 3] = [1, 27, 4];
 /// The system's certificate authorities on Debian, Alpine and Arch, on Red Hat, and on SUSE.
@@ -132,6 +134,8 @@ impl Requests {
         });
         if nginx.version >= KEEPALIVE_MIN_TIMEOUT {
             vars["keepalive_min_timeout"] = json!("10s");
+        } else if nginx.version >= KEEPALIVE_TIME {
+            vars["keepalive_time"] = json!("1m");
         }
         vars["stream"] = match &nginx.stream {
             Some(Module::File(file)) => json!(file),
@@ -227,6 +231,19 @@ mod tests {
             let mut vars = json!({});
             requests.set_vars(&mut vars, Path::new("/"));
             assert_eq!(vars["http2"], expected, "{build}");
+        }
+    }
+
+    #[test]
+    fn an_older_nginx_limits_the_life_of_a_connection_if_it_can() {
+        for (version, expected) in [("1.18.0", None), ("1.22.1", Some("1m")), ("1.27.4", None)] {
+            let requests = Requests {
+                nginx: Some(Nginx::parse(&format!("nginx version: nginx/{version}"))),
+                ..Requests::default()
+            };
+            let mut vars = json!({});
+            requests.set_vars(&mut vars, Path::new("/"));
+            assert_eq!(vars["keepalive_time"].as_str(), expected, "{version}");
         }
     }
 

@@ -161,6 +161,44 @@ fn haproxy_takes_a_tunnel_to_the_instance_that_it_names_or_to_another() {
     instances_share_the_calls(["nginx", "haproxy"]);
 }
 
+/// The records stay, so the front end keeps choosing an instance that it cannot reach.
+#[test]
+fn another_host_stands_in_for_one_that_lacks_the_pool_or_is_dead() {
+    for (proxy, stand_in) in [
+        ("nginx", "h1"),
+        ("nginx", "h3"),
+        ("haproxy", "h1"),
+        ("haproxy", "h3"),
+    ] {
+        let mut pair = Pair::start([proxy, "nginx"]);
+        let (endpoint, (other, _)) = (pair.store.endpoint(), start_store());
+        let (a, b) = (pair.store.port(), other.port());
+        let worker = Host::start("nginx", &endpoint, "h3", 4);
+        worker.join("worker");
+        let options = json!({"options": {"http2": true}});
+        pair.put("rpc", a, "up");
+        put(&endpoint, ("rpc", stand_in), b, &options);
+        pair.answers("rpc", &[a, b]);
+
+        pair.far.process.signal(Signal::STOP);
+        pair.put("new", a, "up");
+        put(&endpoint, ("new", stand_in), b, &options);
+        put(
+            &endpoint,
+            ("mark", stand_in),
+            echo::service("mark"),
+            &json!({}),
+        );
+        pair.near.answers("mark.test", "mark");
+        let found = pair.results("new");
+        pair.far.process.signal(Signal::CONT);
+        assert_eq!(found, [b].into(), "{proxy}, {stand_in}");
+
+        pair.far.stop();
+        assert_eq!(pair.results("rpc"), [b].into(), "{proxy}, {stand_in}");
+    }
+}
+
 #[test]
 fn only_a_listed_front_end_gets_a_tunnel_and_only_to_a_pool_of_that_host() {
     for proxy in ["nginx", "haproxy"] {

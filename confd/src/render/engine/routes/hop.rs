@@ -10,25 +10,20 @@
 //! A front end may learn of a pool before its host does. The hop listener then pauses and hands the request to itself over
 //! the socket `again`, where the workers of the next configuration accept it. Each round adds a dash to the id.
 //!
-//! An HTTP/2 route speaks with its instances through TCP tunnels instead, because a reload closes the HTTP/2 connections
-//! that a proxy accepted, and a streamed call cannot be sent again. A tunnel carries many calls, so the front end chooses
-//! the instance, and names it in the handshake.
-//!
-//! ```text
-//!   route ─► Unix socket of the instance ─► relay ══ mutual TLS, name POOL-INSTANCE ══► door ─► TLS ends ─► instance
-//! ```
-//! If the host lacks that instance, another one of the pool gets the tunnel. If it lacks the pool, the door lets the
-//! handshake fail after a pause, and the relay tries again.
+//! HTTP/2 routes use [`tunnels`] instead.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod tunnels;
+
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use catalog::fleet::{Host, Role, TUNNEL_HINT};
+use catalog::fleet::{Host, Role};
 use catalog::record::{Proto, Record, State};
 use catalog::route::{ServedRoute, Table};
 use serde_json::{Value, json};
 
+use self::tunnels::Tunnels;
 use super::protection::Login;
 use super::{ID_CHARS, add_side_file};
 use crate::render::fleet::Fleet;
@@ -116,10 +111,9 @@ pub(super) struct Hop<'a> {
     fleet: Arc<Fleet>,
     /// The folder of the Unix sockets.
     sockets: &'a str,
-    /// By the host's name and whether they are tunnels: the sockets, by the name of their pool or tunnel.
-    relays: BTreeMap<(String, bool), BTreeMap<String, Value>>,
-    /// The hosts whose proxy lacks the tunnels that a route needs.
-    lacking: BTreeSet<String>,
+    /// By the host's name: whether each pool's instances speak HTTPS, by its id.
+    relays: BTreeMap<String, BTreeMap<String, bool>>,
+    tunnels: Tunnels,
 }
 
 impl<'a> Hop<'a> {
@@ -138,7 +132,7 @@ impl<'a> Hop<'a> {
             fleet,
             sockets,
             relays: BTreeMap::new(),
-            lacking: BTreeSet::new(),
+            tunnels: Tunnels::default(),
         })
     }
 
@@ -152,38 +146,24 @@ impl<'a> Hop<'a> {
         self.fleet.hop(record).is_some()
     }
 
-    /// The other hosts' pools or tunnels, with the fields of an instance that templates use.
+    /// The other hosts' pools, or the tunnels to their instances; see [`server`].
     pub(super) fn relays(&mut self, group: &Group<'_>) -> Vec<Value> {
-        let Protocol { https, http2 } = group.protocol;
+        if group.protocol.http2 {
+            return self.tunnels.add(&self.fleet, self.sockets, group);
+        }
         let (mut found, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
         for (id, records) in group.pools(|one| takes_requests(one) && self.carries(one)) {
             let first = records[0];
             let Some(host) = self.fleet.hop(first) else {
                 continue;
             };
-            let mut ends = self.fleet.own().into_iter().chain([host]);
-            if let Some(end) = ends.find(|end| end.proxy_port(http2).is_none()) {
-                self.lacking.insert(end.name.clone());
-                continue;
-            }
-            for part in records.chunks(if http2 { 1 } else { records.len() }) {
-                let name = match http2 {
-                    true => tunnel_name(&id, part[0]),
-                    false => id.clone(),
-                };
-                let weight: u64 = part.iter().map(|one| u64::from(one.weight)).sum();
-                let file = if http2 { id_of(&name) } else { id.clone() };
-                let path = format!("{}/{file}", self.sockets);
-                let fields = json!({"state": State::Up, "proto": Proto::Tcp, "weight": weight, "priority": first.priority,
-                    "node": first.node, "hostport": format!("unix:{path}"), "socket": path, "pool": name,
-                    "target": group.is_sticky.then(|| hostport(first)), "relay": relay_name(host, http2)});
-                let count = counts.entry(&first.node).or_default();
-                *count += 1;
-                found.push(((*count, &first.node), fields));
-                let socket = json!({"name": name, "path": path, "https": https});
-                let relay = self.relays.entry((first.node.clone(), http2));
-                relay.or_default().insert(name, socket);
-            }
+            let path = format!("{}/{id}", self.sockets);
+            let fields = server(group, &records, &id, &path, &relay_name(host));
+            let count = counts.entry(&first.node).or_default();
+            *count += 1;
+            found.push(((*count, &first.node), fields));
+            let relay = self.relays.entry(first.node.clone());
+            relay.or_default().insert(id, group.protocol.https);
         }
         // The hosts alternate, because a retry goes to the next entry.
         found.sort_by_key(|(place, _)| *place);
@@ -201,18 +181,16 @@ impl<'a> Hop<'a> {
         if self.is_worker() {
             reader.record_interest(Interest::new(&own.name, records));
         }
-        for name in &self.lacking {
-            reader.note(format!(
-                "HTTP/2 routes lack instances of other hosts, because {name} cannot carry HTTP/2 between hosts: {TUNNEL_HINT}"
-            ));
-        }
+        self.tunnels.notes().for_each(|note| reader.note(note));
         let mut file = |text| add_side_file(reader, FOLDER, SideFileKind::Certificate, text);
-        // Each pair is for plain HTTP, then for tunnels.
-        let mut relays = [Vec::new(), Vec::new()];
-        for (&(ref node, http2), sockets) in &self.relays {
+        let mut relays = Vec::new();
+        for (node, pools) in &self.relays {
             let host = fleet.hosts().find(|host| host.name == *node)?;
-            relays[usize::from(http2)].push(json!({"name": relay_name(host, http2), "sockets": Vec::from_iter(sockets.values()),
-                "hostport": SocketAddr::new(host.address, host.proxy_port(http2)?), "server_name": host.server_name(),
+            let sockets = pools.iter().map(|(id, https)| {
+                json!({"pool": id, "path": format!("{}/{id}", self.sockets), "https": https})
+            });
+            relays.push(json!({"name": relay_name(host), "sockets": sockets.collect::<Value>(),
+                "hostport": SocketAddr::new(host.address, host.hop_port?), "server_name": host.server_name(),
                 "certificate": file(host.certificate.clone())}));
         }
         let front_ends = fleet.hosts().filter(|host| host.is_front_end());
@@ -221,28 +199,38 @@ impl<'a> Hop<'a> {
             // The port stays open for the checks of other hosts, and a proxy refuses an empty list.
             front_ends.clone_from(&own.certificate);
         }
-        let mut pools = [Vec::new(), Vec::new()];
+        let (mut pools, mut tunnelled) = (Vec::new(), Vec::new());
         for served in &table.routes {
             let login = Login::find(served, records, table, Some(fleet));
             let login = login.as_ref().map(|login| Group::of_login(served, login));
             for group in [Group::of_route(served)].iter().chain(&login) {
                 let found = group.pools(|one| one.node == own.name && one.state != State::Down);
                 let found = found.iter().map(|(id, all)| pool(id, all, group));
-                pools[usize::from(group.protocol.http2)].extend(found);
+                match group.protocol.http2 {
+                    true => tunnelled.extend(found),
+                    false => pools.extend(found),
+                }
             }
         }
-        let listen = |http2| {
-            Some(SocketAddr::new(
-                listen_address(own.address),
-                own.proxy_port(http2)?,
-            ))
-        };
+        let listen = |port| SocketAddr::new(listen_address(own.address), port);
+        let mut tunnels = self.tunnels.fields(&mut file);
+        tunnels["pools"] = tunnelled.into();
+        tunnels["listen"] = json!(own.tunnel_port.map(listen));
         Some(
             json!({"certificate": file(fleet.secret_pem.clone()?), "front_ends": own.hop_port.map(|_| file(front_ends)),
-            "sockets": self.sockets, "relays": relays[0], "pools": pools[0], "listen": listen(false),
-            "tunnels": {"relays": relays[1], "pools": pools[1], "listen": listen(true)}}),
+            "sockets": self.sockets, "relays": relays, "pools": pools, "listen": own.hop_port.map(listen),
+            "tunnels": tunnels}),
         )
     }
+}
+
+/// A socket that stands for instances on another host, with the fields of an instance that templates use.
+fn server(group: &Group<'_>, records: &[&Record], name: &str, path: &str, relay: &str) -> Value {
+    let first = records[0];
+    let weight: u64 = records.iter().map(|one| u64::from(one.weight)).sum();
+    json!({"state": State::Up, "proto": Proto::Tcp, "weight": weight, "priority": first.priority, "node": first.node,
+        "hostport": format!("unix:{path}"), "socket": path, "pool": name,
+        "target": group.is_sticky.then(|| hostport(first)), "relay": relay})
 }
 
 /// One of this host's pools. If no instance takes requests, the starting and draining ones get them: a front end that
@@ -254,7 +242,7 @@ fn pool(id: &str, records: &[&Record], group: &Group<'_>) -> Value {
         .iter()
         .filter(|one| !is_any_up || takes_requests(one));
     let servers = used.map(|one| {
-        json!({"hostport": hostport(one), "weight": one.weight.max(1), "tunnel": http2.then(|| tunnel_name(id, one))})
+        json!({"hostport": hostport(one), "weight": one.weight.max(1), "tunnel": http2.then(|| tunnels::label(id, one))})
     });
     json!({"id": id, "https": https, "timed": group.is_timed, "servers": servers.collect::<Value>()})
 }
@@ -265,11 +253,6 @@ fn id_of(text: &str) -> String {
     id
 }
 
-/// A label of a DNS name. It is sent in the clear.
-fn tunnel_name(pool: &str, record: &Record) -> String {
-    format!("{pool}-{}", id_of(&format!("{pool} {}", hostport(record))))
-}
-
 fn takes_requests(record: &Record) -> bool {
     record.state == State::Up && record.weight > 0
 }
@@ -278,8 +261,8 @@ fn hostport(record: &Record) -> SocketAddr {
     SocketAddr::new(record.address, record.port)
 }
 
-fn relay_name(host: &Host, http2: bool) -> String {
-    format!("{}_{}", if http2 { "tunnels" } else { "relay" }, host.id)
+fn relay_name(host: &Host) -> String {
+    format!("relay_{}", host.id)
 }
 
 /// All interfaces, because the announced address may be that of a NAT.
