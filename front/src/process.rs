@@ -22,6 +22,8 @@ const NAME: &str = "process.json";
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the stop signal is sent in that time.
 const STOP_SIGNALS: u32 = 8;
+/// How long haproxy's master may take to begin a reload that was ordered before its stop signal.
+const RELOAD_DELAY_MAX: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Poll interval for the end of an adopted master on kernels before 5.3, which cannot report it.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -110,12 +112,21 @@ impl Process {
 
     /// Whether the master handles signals and has a worker. A reload before that would kill it.
     pub(crate) fn is_ready(&self) -> bool {
+        self.has_in("SigCgt:", Signal::HUP) && self.has_master() && self.members().count() > 1
+    }
+
+    /// haproxy's master blocks its signals during a reload. nginx's blocks them at other times too.
+    fn is_reloading(&self) -> bool {
+        self.proxy == Proxy::Haproxy && self.has_master() && self.has_in("SigBlk:", Signal::USR1)
+    }
+
+    /// Whether a mask in the master's status has the signal (proc_pid_status(5)).
+    fn has_in(&self, field: &str, signal: Signal) -> bool {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid));
         let status = status.unwrap_or_default();
-        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
-        let caught = caught.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-        // The lowest bit is SIGHUP.
-        caught.is_some_and(|mask| mask & 1 == 1) && self.has_master() && self.members().count() > 1
+        let mask = status.lines().find_map(|line| line.strip_prefix(field));
+        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        mask.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -153,14 +164,17 @@ impl Process {
             Proxy::Nginx => Signal::QUIT,
             Proxy::Haproxy => Signal::USR1,
         };
-        let is_released = || self.has_closed_ports() || self.is_gone();
-        // haproxy's master ignores the signal while it reloads.
+        let is_released = || (self.has_closed_ports() && !self.is_reloading()) || self.is_gone();
+        // haproxy's master ignores the signal while it reloads. A reload that it has not begun yet opens the ports again.
         let stops = |_| {
             match self.has_master() {
                 true => self.signal(signal),
                 false => self.signal_group(signal),
             }
             wait_until(RELEASE_TIMEOUT / STOP_SIGNALS, is_released)
+                && (self.proxy == Proxy::Nginx
+                    || wait_until(RELOAD_DELAY_MAX, || self.is_gone())
+                    || is_released())
         };
         if (0..STOP_SIGNALS).any(stops) || self.sockets.is_empty() {
             let rest = STOP_TIMEOUT.saturating_sub(wait);
@@ -227,6 +241,27 @@ fn wait_until(limit: Duration, condition: impl Fn() -> bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A `sleep` that blocks the stop signal stands for the master.
+    #[test]
+    fn the_closed_ports_of_a_reloading_haproxy_do_not_count_as_its_stop() {
+        let mut command = Command::new("env");
+        command.args(["--block-signal=USR1", "sleep", "60"]);
+        let mut child = command.process_group(0).spawn().unwrap();
+        let pid = child.id().cast_signed();
+        let process = Process {
+            proxy: Proxy::Haproxy,
+            boot: boot_id().to_owned(),
+            pid,
+            started: Stat::of(pid).unwrap().started,
+            identity: String::new(),
+            sockets: vec!["127.0.0.1:0".parse().unwrap()],
+        };
+        assert!(wait_until(STOP_TIMEOUT, || process.is_reloading()));
+        process.retire(Duration::ZERO);
+        assert!(process.is_gone());
+        child.wait().unwrap();
+    }
 
     #[test]
     fn a_record_names_no_process_of_another_boot_or_start_time() {

@@ -356,10 +356,6 @@ impl Trace {
                 "response",
                 format!("{text}; this host has reached the rate limit"),
             ),
-            502 if options.http2 && !asks_login => self.note(
-                "response",
-                format!("{text}; some gRPC servers refuse this GET, so try a gRPC client"),
-            ),
             500.. => {
                 let hint = match status {
                     _ if asks_login => {
@@ -486,21 +482,6 @@ mod tests {
             assert_eq!(request(text).unwrap().to_string(), expected);
         }
         assert!(request("a b").is_err());
-    }
-
-    #[test]
-    fn a_502_of_an_http2_route_may_be_a_refused_get() {
-        for (http2, status, has_failed) in
-            [(true, 502, false), (true, 503, true), (false, 502, true)]
-        {
-            let options = Options {
-                http2,
-                ..Options::default()
-            };
-            let mut trace = Trace::default();
-            trace.response(status, "", &options);
-            assert_eq!(trace.has_failed, has_failed, "{http2} {status}");
-        }
     }
 
     #[test]
