@@ -53,8 +53,11 @@ impl Tunnels {
         pools.sort_by_key(|(_, records, _, is_own)| (records[0].priority, !is_own));
         let mut servers = Vec::new();
         for (id, records, host, _) in pools.iter().filter(|(.., is_own)| !is_own) {
-            let mut seen = BTreeSet::from([&host.name]);
-            let others = pools.iter().filter(|(_, _, one, _)| seen.insert(&one.name));
+            // By address, because a host may have taken that of one that is off, and nginx refuses a duplicate.
+            let mut seen = BTreeSet::from([host.socket()]);
+            let others = pools
+                .iter()
+                .filter(|(_, _, one, _)| seen.insert(one.socket()));
             let stand_ins = others.take(STAND_INS_MAX).map(|(id, _, one, is_own)| {
                 let mut door = self.door(one, *is_own);
                 door["label"] = format!("{id}-0").into();
