@@ -77,6 +77,26 @@ pub(crate) async fn get_response_head(
     Ok(response.into_parts().0)
 }
 
+/// Whether a gRPC server answers a call of the health service below `path`. One without that service does so too.
+pub(crate) async fn answers_call(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    host: &str,
+    path: &str,
+) -> bool {
+    let path = format!("{}/grpc.health.v1.Health/Check", path.trim_end_matches('/'));
+    let request = Request::post(path)
+        .header(hyper::header::HOST, host)
+        .header(hyper::header::CONTENT_TYPE, "application/grpc")
+        .header(hyper::header::TE, "trailers")
+        // Five zeros are an empty message.
+        .body(Full::from(vec![0; 5]));
+    let Ok(request) = request else {
+        return false;
+    };
+    let response = http_client::send_once(stream, request).await;
+    response.is_ok_and(|response| response.status() == 200)
+}
+
 /// Connects with TLS without verifying the certificate, which would not name the probed IP address.
 pub(crate) async fn connect_tls(
     at: SocketAddr,

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use end_to_end::confdir::Confdir;
 use end_to_end::process::Signal;
 use end_to_end::store::Store;
-use end_to_end::{port, processor, wait};
+use end_to_end::{pinned, port, processor, wait};
 use serde_json::{Value, json};
 
 use super::{Host, echo, prints, put, start_store};
@@ -200,6 +201,23 @@ fn another_host_stands_in_for_one_that_lacks_the_pool_or_is_dead() {
 }
 
 #[test]
+fn two_entries_with_one_address_stop_no_route() {
+    let pair = Pair::start(["nginx"; 2]);
+    let (port, endpoint) = (pair.store.port(), pair.store.endpoint());
+    let (key, mut former) = pinned::member(Confdir::new().path(), "h3", pair.far.hop);
+    former["tunnel_port"] = pair.entry("h2").1["tunnel_port"].clone();
+    echo::put_value(&endpoint, &key, &former);
+    put(
+        &endpoint,
+        ("rpc", "h3"),
+        port,
+        &json!({"options": {"http2": true}, "priority": 20}),
+    );
+    pair.put("rpc", port, "up");
+    pair.answers("rpc", &[port]);
+}
+
+#[test]
 fn only_a_listed_front_end_gets_a_tunnel_and_only_to_a_pool_of_that_host() {
     for proxy in ["nginx", "haproxy"] {
         let mut pair = Pair::start([proxy; 2]);
@@ -263,5 +281,45 @@ fn a_proxy_without_tunnels_is_named_and_gets_no_calls() {
         let texts = [&format!("FAILED hop {text}"), "libnginx-mod-stream"];
         prints(&endpoint, &["explain", "rpc.test"], 1, &texts);
         echo::put_value(&endpoint, &key, &entry);
+    }
+}
+
+/// Like grpcio, it resets the stream of a GET. It answers other methods with 200.
+fn refuse_gets(mut stream: TcpStream) -> std::io::Result<()> {
+    const HEADERS: u8 = 1;
+    const METHOD_GET: u8 = 0x82;
+    stream.read_exact(&mut [0; 24])?;
+    // Empty SETTINGS.
+    stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])?;
+    loop {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head)?;
+        let mut body = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        stream.read_exact(&mut body)?;
+        let (start, payload): ([u8; 5], &[u8]) = match (head[3], body.first()) {
+            (HEADERS, Some(&METHOD_GET)) => ([0, 0, 4, 3, 0], &[0, 0, 0, 2]),
+            (HEADERS, _) => ([0, 0, 1, HEADERS, 5], &[0x88]),
+            _ => continue,
+        };
+        stream.write_all(&[&start, &head[5..], payload].concat())?;
+    }
+}
+
+#[test]
+fn explain_tells_a_server_that_refuses_a_get_from_a_dead_one() {
+    let pair = Pair::start(["nginx"; 2]);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    pair.put("dead", port::free(), "up");
+    pair.put("strict", listener.local_addr().unwrap().port(), "up");
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            std::thread::spawn(|| refuse_gets(stream));
+        }
+    });
+    for (host, status, text) in [
+        ("strict.test", 0, "ok response 200 OK for a gRPC call"),
+        ("dead.test", 1, "FAILED response 502"),
+    ] {
+        prints(&pair.store.endpoint(), &["explain", host], status, &[text]);
     }
 }

@@ -94,9 +94,7 @@ impl Trace {
             .iter()
             .copied()
             .partition(|(_, status)| matches!(status, 502..=504));
-        // A gRPC server may refuse the request wherever it comes from.
-        let is_unclear = served.route.options.http2 && answered.is_empty();
-        if ports.is_empty() || failed.is_empty() || is_unclear {
+        if ports.is_empty() || failed.is_empty() {
             return;
         }
         let text = match answered.first() {

@@ -328,7 +328,8 @@ async fn labels(
     faults
 }
 
-/// Sends one GET through a proxy, over HTTPS if it has a certificate for the host.
+/// Sends one GET through a proxy, over HTTPS if it has a certificate for the host. Some gRPC servers refuse a GET, so a
+/// 502 of an HTTP/2 route is followed by a call.
 async fn response(
     trace: &mut Trace,
     config: &Config,
@@ -357,9 +358,10 @@ async fn response(
             secure = Some((stream, at));
         }
     }
-    let (url, head) = match secure {
+    let is_secure = secure.is_some();
+    let (at, head) = match secure {
         Some((stream, at)) => (
-            format!("https://{at}"),
+            at,
             probe::get_response_head(stream, &host, &requested.path).await,
         ),
         None if options.tls == Tls::Required => {
@@ -378,8 +380,18 @@ async fn response(
             let head = async {
                 probe::get_response_head(probe::connect(at).await?, &host, &requested.path).await
             };
-            (format!("http://{at}"), head.await)
+            (at, head.await)
         }
+    };
+    let url = format!("{}://{at}", if is_secure { "https" } else { "http" });
+    let answers_call = async || {
+        let path = &requested.path;
+        Ok::<_, String>(match is_secure {
+            true => {
+                probe::answers_call(probe::connect_tls(at, Some(&host)).await?, &host, path).await
+            }
+            false => probe::answers_call(probe::connect(at).await?, &host, path).await,
+        })
     };
     match head.map(|head| head.status) {
         Err(reason) => trace.fail(
@@ -387,6 +399,13 @@ async fn response(
             reason,
             "check --proxy-listen and the firewall of the front end",
         )?,
+        Ok(status) if status == 502 && options.http2 && answers_call().await == Ok(true) => {
+            trace.response(
+                200,
+                &format!("200 OK for a gRPC call through {url}"),
+                options,
+            )?;
+        }
         Ok(status) => {
             trace.response(status.as_u16(), &format!("{status} through {url}"), options)?;
         }
