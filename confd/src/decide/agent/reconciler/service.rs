@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Next, Reconciler, RollbackPolicy};
+use super::{Next, PassState, Reconciler, RollbackPolicy};
 use crate::decide::agent::exec::ExecState;
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
@@ -61,8 +61,13 @@ impl Reconciler {
     }
 
     pub(in crate::decide::agent) fn service_starting(&mut self) {
-        // During a pass, the service may read either the old or the new file.
-        self.exec.read_at_start = self.exec.state.is_enabled() && !self.is_busy();
+        use PassState::{Checking, Idle, Rendering, Staging};
+        // Later in a pass, the service may read either the old or the new file.
+        let is_untouched = matches!(
+            self.state,
+            Idle | Rendering { .. } | Staging(_) | Checking(_)
+        );
+        self.exec.read_at_start = self.exec.state.is_enabled() && is_untouched;
     }
 
     /// Schedules a pass for a file that has been waiting for the service.
