@@ -242,21 +242,25 @@ fn wait_until(limit: Duration, condition: impl Fn() -> bool) -> bool {
 mod tests {
     use super::*;
 
+    fn process_of(master: &std::process::Child, proxy: Proxy) -> Process {
+        let pid = master.id().cast_signed();
+        Process {
+            proxy,
+            boot: boot_id().to_owned(),
+            pid,
+            started: Stat::of(pid).unwrap().started,
+            identity: String::new(),
+            sockets: vec!["127.0.0.1:0".parse().unwrap()],
+        }
+    }
+
     /// A `sleep` that blocks the stop signal stands for the master.
     #[test]
     fn the_closed_ports_of_a_reloading_haproxy_do_not_count_as_its_stop() {
         let mut command = Command::new("env");
         command.args(["--block-signal=USR1", "sleep", "60"]);
         let mut child = command.process_group(0).spawn().unwrap();
-        let pid = child.id().cast_signed();
-        let process = Process {
-            proxy: Proxy::Haproxy,
-            boot: boot_id().to_owned(),
-            pid,
-            started: Stat::of(pid).unwrap().started,
-            identity: String::new(),
-            sockets: vec!["127.0.0.1:0".parse().unwrap()],
-        };
+        let process = process_of(&child, Proxy::Haproxy);
         assert!(wait_until(STOP_TIMEOUT, || process.is_reloading()));
         process.retire(Duration::ZERO);
         assert!(process.is_gone());
@@ -271,15 +275,7 @@ mod tests {
             .process_group(0)
             .spawn()
             .unwrap();
-        let pid = child.id().cast_signed();
-        let process = Process {
-            proxy: Proxy::Nginx,
-            boot: boot_id().to_owned(),
-            pid,
-            started: Stat::of(pid).unwrap().started,
-            identity: String::new(),
-            sockets: Vec::new(),
-        };
+        let process = process_of(&child, Proxy::Nginx);
         let is_found = |change: fn(&mut Process)| {
             let mut process = process.clone();
             change(&mut process);
