@@ -270,6 +270,10 @@ fn a_request_waits_for_a_host_that_is_behind([near, far]: [&str; 2]) {
         let later = format!("after-{name}");
         put(&store, (&later, "h1"), service.port, &json!({}));
         h1.answers(&format!("{later}.test"), "a");
+        if name == "plain" {
+            let status = h1.get(&host, &[]);
+            assert!(status.starts_with('5'), "a GET gives up: {status}");
+        }
         let mut stream = TcpStream::connect(h1.plain).unwrap();
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Type: application/grpc\r\nContent-Length: {size}\r\n\r\n"
