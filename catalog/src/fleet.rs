@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::FrontEnd;
+use crate::record::Record;
 
 pub const PREFIX: &str = "/muster/fleet/";
 /// Followed by the host's name; the value is a [`Host`].
@@ -21,7 +22,7 @@ pub const SETTINGS_KEY: &str = "/muster/fleet/settings";
 /// The version written into values. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
 
-/// The default of [`Host::port`]. The ports of the proxy are the next two.
+/// The default of [`Host::port`].
 pub const PORT_DEFAULT: u16 = 4380;
 
 /// What to do on a host whose proxy has no [`Host::tunnel_port`].
@@ -103,6 +104,19 @@ impl Host {
         SocketAddr::new(self.address, self.port)
     }
 
+    /// The host at another socket. The ports that its proxy has move with it.
+    #[must_use]
+    pub fn at(self, socket: SocketAddr) -> Self {
+        let [hop, tunnel] = proxy_ports(socket.port());
+        Self {
+            address: socket.ip(),
+            port: socket.port(),
+            hop_port: self.hop_port.and(hop),
+            tunnel_port: self.tunnel_port.and(tunnel),
+            ..self
+        }
+    }
+
     /// Its own port, then those of its proxy.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         let all = [Some(self.port), self.hop_port, self.tunnel_port];
@@ -135,6 +149,31 @@ impl Host {
     pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
+}
+
+/// A message for each host whose proxy would have to take or open a tunnel to one of these HTTP/2 instances, and cannot.
+#[must_use]
+pub fn missing_tunnels(hosts: &[Host], instances: &[&Record]) -> Vec<String> {
+    let is_way = |from: &Host, to: &Host| {
+        let has_instance = || instances.iter().any(|one| one.node == to.name);
+        from.name != to.name && from.is_front_end() && to.hop_port.is_some() && has_instance()
+    };
+    let is_end = |host: &Host| {
+        hosts
+            .iter()
+            .any(|other| is_way(host, other) || is_way(other, host))
+    };
+    hosts
+        .iter()
+        .filter(|host| host.tunnel_port.is_none() && is_end(host))
+        .map(|host| format!("{} cannot carry HTTP/2 between hosts", host.name))
+        .collect()
+}
+
+/// [`Host::hop_port`] and [`Host::tunnel_port`] of a host with this port, if its proxy has them.
+#[must_use]
+pub fn proxy_ports(port: u16) -> [Option<u16>; 2] {
+    [1, 2].map(|step| port.checked_add(step))
 }
 
 /// The name in the certificate of the host with this id. It is never resolved.

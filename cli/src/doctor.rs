@@ -19,6 +19,7 @@ mod prefixes;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use catalog::record::Record;
 use store_client::connect::certificate_hint;
 use store_ctl::connect::{connect, with_timeout};
 use store_ctl::failure::Failure;
@@ -31,8 +32,9 @@ pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};
 use self::members::MemberProbe;
 use self::prefixes::Prefixes;
+use crate::certificates::PREFIX_DEFAULT;
 use crate::overview;
-use crate::overview::fleet::Store;
+use crate::overview::fleet::{Store, range};
 use crate::overview::hosts::Fleet;
 use crate::overview::screen::now;
 
@@ -152,26 +154,45 @@ pub(crate) async fn resolve_endpoints(globals: &mut Globals) -> Result<(), Failu
 async fn check(args: &Args) -> Vec<Finding> {
     let globals = &args.globals;
     let mut found = check_host(args).await;
-    let has_majority = match Box::pin(identify(globals)).await {
-        Ok(Store::Cluster(list)) => {
-            found.extend(Box::pin(check_cluster(&list.members, globals)).await);
-            true
-        }
-        Ok(Store::Fleet(hosts, list)) => {
-            found.extend(Box::pin(check_fleet(&hosts, &list.members, globals)).await);
-            hosts.is_current
-        }
+    let store = match Box::pin(identify(globals)).await {
+        Ok(store) => store,
         Err(finding) => {
             found.push(finding);
             return found;
         }
     };
+    let routed = routed_records(globals).await;
+    let has_majority = match store {
+        Store::Cluster(list) => {
+            found.extend(Box::pin(check_cluster(&list.members, globals)).await);
+            true
+        }
+        Store::Fleet(hosts, list) => {
+            found.extend(Box::pin(check_fleet(&hosts, &list.members, globals)).await);
+            found.extend(fleet::tunnels(&hosts, &routed));
+            hosts.is_current
+        }
+    };
     if has_majority {
         found.extend(https::check(globals).await);
     }
-    found.extend(exposure::published_ports(&args.docker_host, globals).await);
+    found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(largest(args).await);
     found
+}
+
+/// The records that claim routes; none without permission to read them.
+async fn routed_records(globals: &Globals) -> Vec<Record> {
+    let Ok(connection) = connect(globals).await else {
+        return Vec::new();
+    };
+    let prefix = format!("{PREFIX_DEFAULT}/");
+    let listed = range(&prefix, true, &connection, globals).await;
+    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let records = pairs
+        .iter()
+        .filter_map(|pair| Record::from_json(&pair.value).ok());
+    records.filter(|one| !one.routes.is_empty()).collect()
 }
 
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {

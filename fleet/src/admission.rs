@@ -239,7 +239,9 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
             limits: terms.limits.clone(),
             leaving: false,
             joined_at: format_millis(context.now_ms),
-        },
+        }
+        // The applicant chooses only its first port, so that it cannot have others probed.
+        .at(socket),
         invitation: Box::new(Invitation {
             uses: invitation.uses.saturating_add(1),
             ..invitation.clone()

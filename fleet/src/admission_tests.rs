@@ -85,6 +85,15 @@ impl Case {
 }
 
 #[test]
+fn an_applicant_does_not_choose_the_ports_of_its_proxy() {
+    let mut case = Case::new();
+    (case.application.hop_port, case.application.tunnel_port) = (Some(22), Some(25));
+    case.admit();
+    let ports = case.hosts.iter().map(|host| Vec::from_iter(host.ports()));
+    assert_eq!(Vec::from_iter(ports), [&[4380][..], &[4380, 4381, 4382]]);
+}
+
+#[test]
 fn each_bad_application_is_refused_with_its_reason() {
     type Change = fn(&mut Case);
     let cases: [(Change, &str); 16] = [

@@ -315,12 +315,11 @@ impl Leader {
             }
             if let Ok((report, socket)) = answer {
                 let found = Host {
-                    address: socket.ip(),
-                    port: socket.port(),
-                    hop_port: report.hop_port.and(socket.port().checked_add(1)),
-                    tunnel_port: report.tunnel_port.and(socket.port().checked_add(2)),
+                    hop_port: report.hop_port,
+                    tunnel_port: report.tunnel_port,
                     ..host.clone()
-                };
+                }
+                .at(*socket);
                 if found != *host {
                     keys::write(&self.handle, unchanged, vec![keys::put(host.key(), &found)])
                         .await?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use catalog::fleet::{Host, Role};
+use catalog::fleet::{Host, Role, proxy_ports};
 use certs::SealingKey;
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Notify, watch};
@@ -57,12 +57,13 @@ pub struct Config {
 impl Config {
     pub(crate) fn hop_port(&self, socket: SocketAddr) -> Option<u16> {
         let has_proxy = self.parts.iter().any(|part| part == "proxy");
-        socket.port().checked_add(1).filter(|_| has_proxy)
+        let [hop, _] = proxy_ports(socket.port());
+        hop.filter(|_| has_proxy)
     }
 
     pub(crate) fn tunnel_port(&self, socket: SocketAddr) -> Option<u16> {
-        let next = self.hop_port(socket)?.checked_add(1);
-        next.filter(|_| self.has_tunnels)
+        let [_, tunnel] = proxy_ports(socket.port());
+        tunnel.filter(|_| self.has_tunnels && self.hop_port(socket).is_some())
     }
 
     pub(crate) fn sealing_file(&self) -> PathBuf {

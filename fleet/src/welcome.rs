@@ -145,14 +145,7 @@ fn wait_after(wrong: u32) -> Duration {
 
 /// The joining host answers on all its ports with its key.
 async fn check_ports(node: &Node, host: &Host) -> Result<(), Problem> {
-    // The applicant chooses only the first, so that it cannot have other ports probed.
-    let next = |port: Option<u16>, step| port.and(host.port.checked_add(step));
-    let ports = [
-        Some(host.port),
-        next(host.hop_port, 1),
-        next(host.tunnel_port, 2),
-    ];
-    for port in ports.into_iter().flatten() {
+    for port in host.ports() {
         if let Err(error) =
             wire::connect(&node.identity, &host.id, (host.address, port).into()).await
         {

@@ -12,13 +12,12 @@ use serde_json::Value;
 use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
 use store_client::majority::Port;
-use store_ctl::connect::{Connection, connect};
+use store_ctl::connect::Connection;
 use store_ctl::flags::Globals;
 use store_proto::etcdserverpb::Member;
 
 use super::engine;
 use super::finding::Finding;
-use crate::certificates::PREFIX_DEFAULT;
 use crate::overview::fleet::range;
 use crate::overview::hosts::Fleet;
 use crate::overview::table::printable;
@@ -30,22 +29,12 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// One cause is enough to act on, and a host may have hundreds of containers.
 const SHOWN_MAX: usize = 10;
 
-/// Reports nothing without routes, or without permission to read the records.
-pub(super) async fn published_ports(docker_host: &str, globals: &Globals) -> Vec<Finding> {
-    let Ok(connection) = connect(globals).await else {
-        return Vec::new();
-    };
-    let prefix = format!("{PREFIX_DEFAULT}/");
-    let listed = range(&prefix, true, &connection, globals).await;
-    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
-    let records = pairs
-        .iter()
-        .filter_map(|pair| Record::from_json(&pair.value).ok());
-    let records: Vec<Record> = records.filter(|one| !one.routes.is_empty()).collect();
-    if records.is_empty() {
+/// Reports nothing without routes.
+pub(super) async fn published_ports(routed: &[Record], docker_host: &str) -> Vec<Finding> {
+    if routed.is_empty() {
         return Vec::new();
     }
-    evaluate_published(&records, &engine::containers(docker_host).await)
+    evaluate_published(routed, &engine::containers(docker_host).await)
 }
 
 /// `containers` is the local engine's list. Of other hosts, only the addresses in the records are known.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use catalog::fleet::{Role, Vote};
+use catalog::fleet::{Role, TUNNEL_HINT, Vote, missing_tunnels};
+use catalog::record::Record;
 use store_client::majority::Port;
 
 use super::clock::evaluate_skew;
@@ -60,6 +61,16 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
         advice = format!("{advice}; if it is gone for good, run `muster hosts remove {name}`");
     }
     Some(Finding::error("host", detail, advice))
+}
+
+/// One finding for each host that keeps an HTTP/2 route from crossing hosts.
+pub(super) fn tunnels(fleet: &Fleet, routed: &[Record]) -> impl Iterator<Item = Finding> + use<> {
+    let hosts = Vec::from_iter(fleet.rows.iter().map(|row| row.host.clone()));
+    let is_http2 = |record: &&Record| record.routes.iter().any(|route| route.options.http2);
+    let missing = missing_tunnels(&hosts, &Vec::from_iter(routed.iter().filter(is_http2)));
+    missing
+        .into_iter()
+        .map(|detail| Finding::warning("host", detail, TUNNEL_HINT))
 }
 
 /// One finding for each host whose clock differs from the leader's.
@@ -247,6 +258,24 @@ mod tests {
             assert!(found.detail.contains(detail), "{found}");
             assert!(found.advice.contains(advice), "{found}");
         }
+    }
+
+    #[test]
+    fn a_proxy_without_tunnels_is_named_only_if_an_http2_route_needs_it() {
+        let mut fleet = three();
+        for row in &mut fleet.rows {
+            row.host.tunnel_port = (row.host.name != "h2").then_some(4382);
+        }
+        let details = |http2: bool| {
+            let record = serde_json::json!({"version": 1, "id": "i", "instance": "a", "name": "rpc", "node": "h3",
+                "address": "10.0.0.5", "addresses": [], "port": 80, "proto": "tcp", "port_name": "80", "weight": 100,
+                "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
+                "protected_routes": [{"host": "rpc.test", "path": "/", "options": {"http2": http2}}]});
+            let record = Record::from_json(record.to_string().as_bytes()).unwrap();
+            Vec::from_iter(tunnels(&fleet, &[record]).map(|found| found.detail))
+        };
+        assert_eq!(details(true), ["h2 cannot carry HTTP/2 between hosts"]);
+        assert_eq!(details(false), [""; 0]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::Trace;
 use crate::agent::FrontEnd;
-use crate::fleet::{Host, TUNNEL_HINT};
+use crate::fleet::{Host, TUNNEL_HINT, missing_tunnels};
 use crate::reach::is_direct;
 use crate::record::Record;
 use crate::route::ServedRoute;
@@ -64,14 +64,8 @@ impl Trace {
 
     /// Names the hosts whose proxy would have to take or open a tunnel for the route, and cannot.
     pub fn tunnels(&mut self, hosts: &[Host], served: &ServedRoute<'_>) {
-        let is_way = |from: &Host, to: &Host| {
-            let has_instance = served.instances.iter().any(|one| one.node == to.name);
-            from.name != to.name && from.is_front_end() && to.hop_port.is_some() && has_instance
-        };
-        for host in hosts.iter().filter(|host| host.tunnel_port.is_none()) {
-            let is_end = |other| is_way(host, other) || is_way(other, host);
-            if served.route.options.http2 && hosts.iter().any(is_end) {
-                let text = format!("{} cannot carry HTTP/2 between hosts", host.name);
+        if served.route.options.http2 {
+            for text in missing_tunnels(hosts, &served.instances) {
                 let _: Option<()> = self.fail("hop", text, TUNNEL_HINT);
             }
         }
