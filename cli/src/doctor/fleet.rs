@@ -268,8 +268,8 @@ mod tests {
         }
         let details = |http2: bool| {
             let record = serde_json::json!({"version": 1, "id": "i", "instance": "a", "name": "rpc", "node": "h3",
-                "address": "10.0.0.5", "addresses": [], "port": 80, "proto": "tcp", "port_name": "80", "weight": 100,
-                "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
+                "address": "10.0.0.5", "addresses": [{"address": "10.0.0.5", "family": "ipv4"}], "port": 80, "proto": "tcp",
+                "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
                 "protected_routes": [{"host": "rpc.test", "path": "/", "options": {"http2": http2}}]});
             let record = Record::from_json(record.to_string().as_bytes()).unwrap();
             Vec::from_iter(tunnels(&fleet, &[record]).map(|found| found.detail))
