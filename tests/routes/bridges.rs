@@ -6,7 +6,7 @@ use std::path::Path;
 use end_to_end::docker::Spec;
 use end_to_end::net::Net;
 use end_to_end::own_engine::OwnEngine;
-use end_to_end::process::Process;
+use end_to_end::process::{Process, Signal};
 use end_to_end::{http, wait};
 
 use super::MUSTER;
@@ -28,7 +28,7 @@ fn a_bridge_address_is_used_only_on_its_own_host() {
         command.current_dir(folder.path());
         command
     };
-    let _processes = [
+    let mut processes = [
         (0, format!("muster store --data-dir data --listen-client-urls {store} --advertise-client-urls {store}")),
         (0, "muster confd --proxy nginx --proxy-listen :8001 --state-dir state".to_owned()),
         (0, format!("muster dns --listen {first}:5353 --allow 0.0.0.0/0 --forward off --state-dir off")),
@@ -82,4 +82,8 @@ fn a_bridge_address_is_used_only_on_its_own_host() {
             None => text.contains("NOERROR") && text.contains("ANSWER: 0"),
         });
     }
+    // nginx would outlive a killed confd.
+    let confd = &mut processes[1];
+    confd.signal(Signal::TERM);
+    assert!(confd.wait_exit(wait::LONG).success());
 }

@@ -48,6 +48,8 @@ pub(super) struct Site {
     pub(super) registrator: Option<Process>,
     /// The main process of each container.
     processes: RefCell<BTreeMap<String, Child>>,
+    /// The folders of earlier proxies. That of a killed one may name the same port.
+    other_folders: Vec<PathBuf>,
     data: tempfile::TempDir,
 }
 
@@ -71,6 +73,7 @@ impl Site {
             service: traffic::service(),
             registrator: None,
             processes: RefCell::default(),
+            other_folders: folders_of_root().collect(),
             data: tempfile::tempdir().expect("a folder"),
         };
         site.run_container("drill");
@@ -245,12 +248,8 @@ impl Site {
 
     /// The proxy's folder.
     pub(super) fn folder(&self) -> Option<PathBuf> {
-        let of_root = std::fs::read_dir("/run/muster")
-            .into_iter()
-            .flatten()
-            .flatten();
-        let mut folders = of_root
-            .map(|entry| entry.path())
+        let mut folders = folders_of_root()
+            .filter(|folder| !self.other_folders.contains(folder))
             .chain([self.state().join("proxy")]);
         let address = format!(":{}\"", self.address.port());
         folders.find(|folder| read(&folder.join("process.json")).contains(&address))
@@ -289,6 +288,11 @@ impl Drop for Site {
         self.stop_proxy();
         self.end_processes();
     }
+}
+
+fn folders_of_root() -> impl Iterator<Item = PathBuf> {
+    let entries = std::fs::read_dir("/run/muster").into_iter().flatten();
+    entries.flatten().map(|entry| entry.path())
 }
 
 fn container_id(name: &str) -> String {
