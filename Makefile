@@ -17,6 +17,9 @@ CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 # The ignored tests below these paths need the programs of `make peers`.
 PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes::login_service:: routes::neighbours::peer routes::life_cycle::newest routes::options::peer routes::requests:: routes::traffic::peer routes::traefik::
 
+# These repeat a test of `make test` for longer, in `make torture`.
+SOAK_TESTS := store::bad_input::neighbours::
+
 ## Everyday
 
 .PHONY: help
@@ -35,7 +38,7 @@ test: deps ## run the tests, including end-to-end tests (real Docker engine, ngi
 # `deploy::demo::program` is no test, but a program that other tests start.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, deployments, the demo, the package, Patroni
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) deploy::demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) deploy::demo::program)
 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
@@ -116,8 +119,9 @@ fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
-torture: long ## run `make long`, 600 simulation seeds, 200 differential tests against etcd and long outages of a fleet; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
+torture: long ## run `make long`, 600 simulation seeds, 200 differential tests against etcd, minutes of bad clients and long outages of a fleet; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
+	cargo test --test all -- --ignored $(SOAK_TESTS)
 	DIFFERENTIAL_SEEDS=0..200 cargo test --test all store::differential:: -- --include-ignored
 	DRILL_SECONDS=120 $(WITH_DOCKER) cargo test --test all hosts::drills:: -- --include-ignored --nocapture
 	cargo build --release --quiet -p muster

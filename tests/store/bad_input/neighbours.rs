@@ -26,7 +26,7 @@ fn good_clients_lose_nothing_beside_bad_ones() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
+#[ignore = "run by `make torture`"]
 fn good_clients_lose_nothing_beside_bad_ones_for_long() {
     let _place = processor::quiet();
     for seed in [2, 3] {
