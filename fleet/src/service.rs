@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote};
+use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote, proxy_ports};
 use catalog::timestamp::format_millis;
 use store_machine::command::{Command as StoreCommand, MemberChange};
 use store_server::process::fatal::Exit;
@@ -231,23 +231,34 @@ impl Service {
                 return Err(problem.hint(folder.clone_hint()));
             }
         }
-        if let Some(socket) = self
-            .config
-            .address
-            .map(Given::socket)
-            .filter(|_| given.is_some() || state.is_own_address)
-        {
+        let wanted = self.config.address.map(Given::socket);
+        let wanted = wanted.filter(|_| given.is_some() || state.is_own_address);
+        let (listener, clients) = (
+            wire::listen(wanted.unwrap_or(state.socket))?,
+            relay::bind(&self.config.store.listen_client)?,
+        );
+        if let Some(socket) = wanted {
+            // A proxy that kept running has the old ports.
+            self.check_proxy_ports(socket, &proxy_ports(state.socket.port()))?;
             (state.socket, state.is_own_address, state.home) = (socket, false, None);
             folder.save(&state)?;
         }
-        let (listener, clients) = (
-            wire::listen(state.socket)?,
-            relay::bind(&self.config.store.listen_client)?,
-        );
         let node = self.node(identity, state);
         self.copy.resume(&node).await?;
         self.run(&node, listener, clients);
         Ok(())
+    }
+
+    /// A taken port would make the proxy reject every later configuration.
+    fn check_proxy_ports(&self, socket: SocketAddr, except: &[Option<u16>]) -> Result<(), Failure> {
+        let ports = [
+            self.config.hop_port(socket),
+            self.config.tunnel_port(socket),
+        ];
+        let ports = ports.into_iter().filter(|port| !except.contains(port));
+        ports
+            .flatten()
+            .try_for_each(|port| wire::listen((socket.ip(), port).into()).map(drop))
     }
 
     fn node(&self, identity: Identity, state: State) -> Arc<Node> {
@@ -351,12 +362,7 @@ impl Service {
         }
         self.config.sealing_key()?;
         let listener = wire::listen(socket)?;
-        let hop_port = self.config.hop_port(socket);
-        let tunnel_port = self.config.tunnel_port(socket);
-        for port in hop_port.into_iter().chain(tunnel_port) {
-            // A taken port would make the proxy reject every later configuration.
-            wire::listen((socket.ip(), port).into())?;
-        }
+        self.check_proxy_ports(socket, &[])?;
         let handle = self
             .copy
             .state()
@@ -371,8 +377,8 @@ impl Service {
             role: Role::Member,
             address: socket.ip(),
             port: socket.port(),
-            hop_port,
-            tunnel_port,
+            hop_port: self.config.hop_port(socket),
+            tunnel_port: self.config.tunnel_port(socket),
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use catalog::fleet::PORT_DEFAULT;
 use end_to_end::process::{Process, Signal};
 use end_to_end::{port, wait};
 use serde_json::Value;
@@ -15,6 +16,7 @@ pub(crate) struct Host {
     pub(crate) name: String,
     /// A loopback address that no other test has, so the default ports are free on it.
     pub(crate) address: Ipv4Addr,
+    pub(crate) port: u16,
     /// The local client URL.
     pub(crate) endpoint: String,
     /// Further flags of `muster up`. By default it runs no agent.
@@ -33,6 +35,7 @@ impl Host {
         Self {
             name: name.to_owned(),
             address: free_address(),
+            port: PORT_DEFAULT,
             endpoint: format!("http://127.0.0.1:{}", port::free()),
             flags: vec!["--without=registrator,confd".to_owned()],
             process: None,
@@ -59,7 +62,7 @@ impl Host {
             "--listen-client-urls",
             &self.endpoint,
         ]);
-        command.arg(format!("--fleet-address={}", self.address));
+        command.arg(format!("--fleet-address={}:{}", self.address, self.port));
         command
             .arg("--data-dir")
             .arg(self.data())

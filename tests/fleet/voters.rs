@@ -239,6 +239,37 @@ fn await_address(member: &Host, host: &Host) {
     });
 }
 
+/// The kept proxy has the host's key, so the host would take it for its original at a port that it had saved.
+#[test]
+fn a_move_to_a_taken_port_changes_nothing() {
+    let mut host = Host::new("h1");
+    let (address, own) = (host.address, host.port);
+    let listen = format!("--proxy-listen={address}:8080");
+    host = host.with(&["--without=registrator", "--proxy=nginx", &listen]);
+    host.spawn(&["--proxy-keep"])
+        .wait_line("muster is up", wait::LONG);
+    host.invite(&[]);
+    let listens = |port: u16| {
+        wait::until("the proxy's port", wait::LONG, || {
+            std::net::TcpStream::connect((address, port)).map_err(|error| error.to_string())
+        })
+    };
+    listens(own + 1);
+    host.stop();
+    let _other = std::net::TcpListener::bind((address, 5382)).unwrap();
+    for (port, taken) in [(own + 1, own + 1), (5380, 5382)] {
+        host.port = port;
+        let process = host.spawn(&["--proxy-keep"]);
+        process.wait_line(&format!("other hosts on port {taken}"), wait::LONG);
+        assert!(!process.wait_exit(wait::LONG).success());
+    }
+    // The kept proxy has one of the new ports already.
+    host.port = own - 1;
+    host.start();
+    listens(own);
+    host.stop();
+}
+
 #[test]
 fn a_copy_of_a_running_hosts_data_folder_does_not_start() {
     let [h1, mut h2] = fleet_of();
