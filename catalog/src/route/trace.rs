@@ -5,6 +5,7 @@ mod hops;
 
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -362,6 +363,7 @@ impl Trace {
                         "the login service or the service failed, or the front end cannot reach it; see their logs"
                     }
                     500 => "the service returned this error; see its log",
+                    _ if self.has_failed_hop() => hops::HINT_ABOVE,
                     _ => {
                         "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
                     }
@@ -383,6 +385,16 @@ impl Trace {
             _ => self.pass("response", text),
         }
         Some(())
+    }
+
+    /// Reports a front end that gave no response in time. That counts as a gateway timeout.
+    pub fn timed_out(&mut self, limit: Duration) {
+        self.status = Some(504);
+        let hint = match self.has_failed_hop() {
+            true => hops::HINT_ABOVE,
+            false => "check the firewall of the front end, and the service's log",
+        };
+        self.fail::<()>("response", format!("timed out after {limit:?}"), hint);
     }
 
     /// Whether a front end runs on a current configuration that contains the route.

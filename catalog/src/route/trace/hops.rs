@@ -2,14 +2,22 @@
 
 use std::net::SocketAddr;
 
-use super::Trace;
+use super::{Trace, Verdict};
 use crate::agent::FrontEnd;
 use crate::fleet::{Host, TUNNEL_HINT, missing_tunnels};
 use crate::reach::is_direct;
 use crate::record::Record;
 use crate::route::ServedRoute;
 
+/// For a response that fails after a hop did.
+pub(super) const HINT_ABOVE: &str = "mend the failed hop above first";
+
 impl Trace {
+    pub(super) fn has_failed_hop(&self) -> bool {
+        let mut steps = self.steps.iter();
+        steps.any(|step| step.verdict == Verdict::Failed && step.name == "hop")
+    }
+
     /// Whether other hosts' front ends reach the instances on a host of the fleet. `fault` says why its hop port took no
     /// connection.
     pub fn hop(
@@ -88,14 +96,14 @@ impl Trace {
             .iter()
             .copied()
             .partition(|(_, status)| matches!(status, 502..=504));
-        if ports.is_empty() || failed.is_empty() {
+        if ports.is_empty() || failed.is_empty() || self.has_failed_hop() {
             return;
         }
         let text = match answered.first() {
             Some(&(other, _)) => {
                 let names = Vec::from_iter(failed.iter().map(|&(one, _)| &*one.name));
                 format!(
-                    "{} reaches an instance, so check the way from {} to {ports}",
+                    "{} reaches an instance, so another instance fails, or the way from {} to one of {ports}",
                     other.name,
                     names.join(", ")
                 )

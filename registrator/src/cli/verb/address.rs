@@ -239,11 +239,7 @@ async fn trace_route(
                 &served.route.options,
             );
             if timeout(RESPONSE_TIMEOUT, response).await.is_err() {
-                trace.fail::<()>(
-                    "response",
-                    format!("timed out after {RESPONSE_TIMEOUT:?}"),
-                    "check the firewall of the front end, and the service's log",
-                );
+                trace.timed_out(RESPONSE_TIMEOUT);
             }
         }
         statuses.extend(trace.status.map(|status| (front_end, status)));
