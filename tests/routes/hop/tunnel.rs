@@ -162,6 +162,22 @@ fn haproxy_takes_a_tunnel_to_the_instance_that_it_names_or_to_another() {
     instances_share_the_calls(["nginx", "haproxy"]);
 }
 
+/// Its host takes the tunnel and has no other instance, so only the front end can avoid it.
+#[test]
+fn haproxy_avoids_a_dead_instance_of_another_host_until_it_is_back() {
+    let pair = Pair::start(["haproxy", "nginx"]);
+    let (mut other, _) = start_store();
+    let (a, b) = (pair.store.port(), other.port());
+    let options = json!({"options": {"http2": true}});
+    put(&pair.store.endpoint(), ("rpc", "h1"), a, &options);
+    pair.put("rpc", b, "up");
+    pair.answers("rpc", &[a, b]);
+    other.kill();
+    pair.answers("rpc", &[a]);
+    other.restart();
+    pair.answers("rpc", &[a, b]);
+}
+
 /// The records stay, so the front end keeps choosing an instance that it cannot reach.
 #[test]
 fn another_host_stands_in_for_one_that_lacks_the_pool_or_is_dead() {
@@ -278,7 +294,8 @@ fn a_proxy_without_tunnels_is_named_and_gets_no_calls() {
         pair.near.answers("plain.test", "a");
         let text = format!("{name} cannot carry HTTP/2 between hosts");
         pair.near.process.wait_line(&text, wait::LONG);
-        let texts = [&format!("FAILED hop {text}"), "libnginx-mod-stream"];
+        let failed = format!("FAILED hop {text}");
+        let texts = [&failed, "libnginx-mod-stream", "mend the failed hop above"];
         prints(&endpoint, &["explain", "rpc.test"], 1, &texts);
         echo::put_value(&endpoint, &key, &entry);
     }
