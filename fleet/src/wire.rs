@@ -102,11 +102,18 @@ pub(crate) fn listen(announced: SocketAddr) -> Result<Listener, Failure> {
     let port = announced.port();
     let bound = Bound::tcp((ip, port).into(), Reuse::default());
     bound.and_then(Bound::listen).map_err(|error| {
-        let owner = transport::port_owner::find(port).map(|owner| format!(" by {owner}"));
+        let owner = transport::port_owner::find(port);
+        let kept = match owner.as_ref().map(|owner| &*owner.name) {
+            Some("nginx" | "haproxy") => " (a proxy that muster kept: `muster up --proxy-stop`)",
+            _ => "",
+        };
+        let owner = owner.map(|owner| format!(" by {owner}"));
         Failure::new(format!(
             "listen for other hosts on port {port}: {error}{}",
             owner.unwrap_or_default()
         ))
-        .hint("stop the other program, or choose another port with --fleet-address ADDRESS:PORT")
+        .hint(format!(
+            "stop the other program{kept}, or choose another port with --fleet-address ADDRESS:PORT"
+        ))
     })
 }

@@ -243,6 +243,8 @@ fn await_address(member: &Host, host: &Host) {
 #[test]
 fn a_move_to_a_taken_port_changes_nothing() {
     let mut host = Host::new("h1");
+    // The message finds a port's owner by its number alone, so no other test may have it.
+    host.port = 6480;
     let (address, own) = (host.address, host.port);
     let listen = format!("--proxy-listen={address}:8080");
     host = host.with(&["--without=registrator", "--proxy=nginx", &listen]);
@@ -262,6 +264,7 @@ fn a_move_to_a_taken_port_changes_nothing() {
         let process = host.spawn(&["--proxy-keep"]);
         process.wait_line(&format!("other hosts on port {taken}"), wait::LONG);
         assert!(!process.wait_exit(wait::LONG).success());
+        assert_eq!(process.tail().contains("--proxy-stop"), port == taken);
     }
     // The kept proxy has one of the new ports already.
     host.port = own - 1;
