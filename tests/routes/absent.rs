@@ -96,6 +96,11 @@ fn explain_names_a_wrong_port_a_missing_network_and_a_mistyped_option() {
     let texts = ["ok response 200", "note name not looked up"];
     fixture.prints(&["explain", &host("right")], 0, &texts);
 
+    // The other instance answers.
+    let _second = start(routed("right").env("PORT", "3000"));
+    let texts = ["ok response 200", "note port", "muster.port=3000"];
+    fixture.prints(&["explain", &host("right")], 0, &texts);
+
     let _wrong = start(routed("wrong").env("PORT", "3000"));
     let texts = [
         "FAILED port",

@@ -102,8 +102,12 @@ impl Trace {
         let text = match answered.first() {
             Some(&(other, _)) => {
                 let names = Vec::from_iter(failed.iter().map(|&(one, _)| &*one.name));
+                let others = match served.instances.len() {
+                    1 => "",
+                    _ => "the other instances, and ",
+                };
                 format!(
-                    "{} reaches an instance, so another instance fails, or the way from {} to one of {ports}",
+                    "{} reaches an instance, so check {others}the way from {} to {ports}",
                     other.name,
                     names.join(", ")
                 )

@@ -245,12 +245,10 @@ async fn trace_route(
         statuses.extend(trace.status.map(|status| (front_end, status)));
     }
     trace.failing_hop(hosts, served, &statuses);
-    if statuses
+    let has_error = statuses
         .iter()
-        .any(|(_, status)| matches!(status, 502..=504))
-    {
-        listeners::trace(trace, served);
-    }
+        .any(|(_, status)| matches!(status, 502..=504));
+    listeners::trace(trace, served, has_error);
     if !trace.has_failed && needs_dns(&requested.host) {
         let host = &requested.host;
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a front end in DNS or /etc/hosts"));

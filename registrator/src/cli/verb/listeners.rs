@@ -1,4 +1,4 @@
-//! For `muster explain`: after a gateway error, compares the registered port of each container on this host
+//! For `muster explain`: compares the registered port of each container on this host
 //! with the addresses on which it listens.
 
 use std::collections::BTreeSet;
@@ -14,14 +14,22 @@ const ENGINE_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// A container on the host's network has all ports of the host.
 const PORTS_MAX: usize = 5;
 
-/// Adds a step for the first instance that cannot accept a connection.
-pub(super) fn trace(trace: &mut Trace, served: &ServedRoute<'_>) -> Option<()> {
+/// Adds a step for the first instance that cannot accept a connection. Without a gateway error, another instance may have
+/// answered, and the step is only a note.
+pub(super) fn trace(trace: &mut Trace, served: &ServedRoute<'_>, has_error: bool) -> Option<()> {
+    if !has_error && served.instances.len() < 2 {
+        return None;
+    }
     let (text, hint) = served.instances.iter().find_map(|record| {
         let container = record.container.as_ref()?;
         let listeners = tcp_listeners(container.process.as_ref()?)?;
         fault(&container.name, container.port, &listeners)
     })?;
-    trace.fail("port", text, hint)
+    if has_error {
+        return trace.fail("port", text, hint);
+    }
+    trace.note("port", format!("{text}; {hint}"));
+    Some(())
 }
 
 /// Returns the cause and a hint, unless something listens on `port` beyond loopback.
