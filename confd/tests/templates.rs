@@ -176,8 +176,11 @@ fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
 
 impl Shipped {
     fn read(name: &str) -> Self {
-        let folder = folder(name);
-        let file = format!("{name}.yaml");
+        Self::read_from(folder(name))
+    }
+
+    fn read_from(folder: PathBuf) -> Self {
+        let file = format!("{}.yaml", folder.file_name().unwrap().display());
         let text = std::fs::read_to_string(folder.join(&file)).unwrap();
         let resource =
             resource::parse(&file, &text, &confd::decide::defaults::Defaults::default()).unwrap();
@@ -708,4 +711,32 @@ fn a_hostile_name_is_left_out_of_the_hosts_file() {
         text.ends_with("lost with the next change.\n10.0.0.2 web.service.muster web\n"),
         "{text}"
     );
+}
+
+/// `kept/COMMIT.tar.gz` is `git archive COMMIT templates`. Users have copied these files.
+#[test]
+fn released_templates_still_give_their_texts() {
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept");
+    let mut cases = 0;
+    for archive in files(&kept, ".tar.gz") {
+        let unpacked = tempfile::tempdir().unwrap();
+        accepts(
+            Command::new("tar")
+                .arg("-xzf")
+                .arg(&archive)
+                .arg("-C")
+                .arg(unpacked.path()),
+        );
+        let folders = files(&unpacked.path().join("templates"), "");
+        for folder in folders.into_iter().filter(|path| path.is_dir()) {
+            let released = Shipped::read_from(folder);
+            for path in files(&released.folder.join("cases"), ".yaml") {
+                let case = Case::read(&std::fs::read_to_string(&path).unwrap());
+                let expected = std::fs::read_to_string(path.with_extension("txt")).unwrap();
+                assert_eq!(released.text(&case), expected, "{}", path.display());
+                cases += 1;
+            }
+        }
+    }
+    assert!(cases >= 15, "cases are missing");
 }

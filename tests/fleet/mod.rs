@@ -3,6 +3,7 @@
 mod commands;
 mod host;
 mod joining;
+mod kept;
 mod page;
 mod recovery;
 mod traffic;

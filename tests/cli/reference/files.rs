@@ -282,7 +282,13 @@ fn labels_are_read() {
     // A muster label that is unknown or has a wrong value is a fault.
     let folder = tempfile::tempdir().expect("a folder");
     let services = own.iter().enumerate().map(|(number, (name, value))| {
-        let labels = json!({"muster.ports.web.port": "80", *name: value});
+        let mut labels = json!({"muster.ports.web.port": "80", *name: value});
+        // `muster.route.rate-limit.burst` needs `muster.route.rate-limit`.
+        let parent = name.rsplit_once('.').map(|(parent, _)| parent);
+        let parent = parent.filter(|parent| parent.starts_with("muster.route."));
+        if let Some((name, value)) = own.iter().find(|(name, _)| Some(*name) == parent) {
+            labels[*name] = json!(value);
+        }
         (
             format!("service-{number}"),
             json!({"image": "web", "labels": labels}),
@@ -294,10 +300,21 @@ fn labels_are_read() {
         "compose.yml",
         &json!({ "services": services }).to_string(),
     );
+    write(
+        folder.path(),
+        "policies.yaml",
+        "policies: {office: {allow: [10.0.0.0/8]}}",
+    );
     let output = run_in(
         folder.path(),
         "muster",
-        &["registrator", "lint", "compose.yml"],
+        &[
+            "registrator",
+            "lint",
+            "compose.yml",
+            "--policies",
+            "policies.yaml",
+        ],
         &[],
     );
     assert!(output.status.success(), "{}", printed(&output));
