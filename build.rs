@@ -18,6 +18,7 @@ const SOURCES: &[&str] = &[
     "fleet",
     "front",
     "certs",
+    "place",
     "acme",
     "lib",
     "registrator",

@@ -7,6 +7,7 @@ pub mod fleet;
 pub mod hash;
 pub mod instance;
 pub mod layout;
+pub mod merged;
 pub mod overrides;
 pub mod prometheus;
 pub mod reach;

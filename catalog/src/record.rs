@@ -59,6 +59,9 @@ pub struct Record {
     /// The container behind it; absent for static services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<Container>,
+    /// The host on which the address is valid, if it may mean something else on another. See [`crate::reach`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     /// Time of the last change, RFC 3339 with milliseconds. Must be the last field, see [`eq_ignoring_time`].
     pub updated_at: String,
 }
@@ -176,6 +179,18 @@ pub struct Container {
     /// it, a slash and the engine's network namespace. See [`crate::reach`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,
+}
+
+/// Ties an address to its host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The writer's host in the form of [`Container::engine`], if the record lacks that field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The hardware address of the container bridge whose network contains the address, if the writer sees it. Docker
+    /// chooses it at random, and both the host and the containers on the bridge see it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bridge: Option<String>,
 }
 
 impl Record {

@@ -32,6 +32,7 @@ pub(crate) fn example() -> Record {
             process: None,
             engine: None,
         }),
+        origin: None,
         updated_at: "2026-11-20T04:48:44.200Z".into(),
     }
 }
@@ -168,6 +169,7 @@ pub(crate) fn any_record() -> impl Strategy<Value = Record> {
                 process: None,
                 engine: None,
             }),
+            origin: None,
             updated_at: timestamp::format_millis(millis),
         }
     })

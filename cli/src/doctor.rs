@@ -161,7 +161,17 @@ async fn check(args: &Args) -> Vec<Finding> {
             return found;
         }
     };
-    let routed = routed_records(globals).await;
+    let mut routed = records(globals).await;
+    // No warning, because unrelated databases on one host do no harm until something calls their service.
+    let merged = catalog::merged::of_records(routed.iter()).into_iter();
+    let note = |text: String| {
+        Finding::ok(
+            "services",
+            format!("note: {}", overview::table::printable(&text)),
+        )
+    };
+    let merged = Vec::from_iter(merged.map(note));
+    routed.retain(|one| !one.routes.is_empty());
     let has_majority = match store {
         Store::Cluster(list) => {
             found.extend(Box::pin(check_cluster(&list.members, globals)).await);
@@ -177,12 +187,13 @@ async fn check(args: &Args) -> Vec<Finding> {
         found.extend(https::check(globals).await);
     }
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
+    found.extend(merged);
     found.extend(largest(args).await);
     found
 }
 
-/// The records that claim routes; none without permission to read them.
-async fn routed_records(globals: &Globals) -> Vec<Record> {
+/// The registry's records; none without permission to read them.
+async fn records(globals: &Globals) -> Vec<Record> {
     let Ok(connection) = connect(globals).await else {
         return Vec::new();
     };
@@ -192,7 +203,7 @@ async fn routed_records(globals: &Globals) -> Vec<Record> {
     let records = pairs
         .iter()
         .filter_map(|pair| Record::from_json(&pair.value).ok());
-    records.filter(|one| !one.routes.is_empty()).collect()
+    records.collect()
 }
 
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {

@@ -11,6 +11,7 @@ pub mod format;
 pub mod guard;
 mod numbers;
 pub mod output;
+pub mod own_containers;
 pub mod plan;
 pub(crate) mod quiet;
 pub mod reload;

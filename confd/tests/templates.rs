@@ -121,6 +121,7 @@ impl Service {
             meta: BTreeMap::new(),
             routes: self.routes(),
             container: None,
+            origin: None,
             updated_at: "2026-01-01T00:00:00.000Z".to_owned(),
         }
     }

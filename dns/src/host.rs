@@ -5,7 +5,6 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 
-use catalog::reach::{Place, is_engine_bridge};
 use if_addrs::IfAddr;
 use ipnet::IpNet;
 
@@ -50,30 +49,7 @@ impl Bridge {
     }
 }
 
-/// This host, under the name `node`.
-pub(crate) fn place(node: &str) -> Place {
-    let namespace = fs::read_link("/proc/self/ns/net").unwrap_or_default();
-    Place {
-        node: node.to_owned(),
-        boot: agent::process::boot_id().to_owned(),
-        namespace: namespace.display().to_string(),
-    }
-}
-
 impl Host {
-    /// The networks of the bridges that reach only this host's containers.
-    pub(crate) fn engine_networks(&self) -> Vec<IpNet> {
-        let ports = |name: &str| {
-            let all = fs::read_dir(Path::new(INTERFACES).join(name).join("brif"));
-            let all = all.into_iter().flatten().flatten();
-            all.map(|port| port.file_name().to_string_lossy().into_owned())
-                .collect()
-        };
-        let bridges = self.bridges.iter();
-        let bridges = bridges.filter(|one| is_engine_bridge(&one.name, || ports(&one.name)));
-        bridges.map(|bridge| bridge.network).collect()
-    }
-
     /// Reads the current interfaces from the kernel.
     pub(crate) fn read() -> std::io::Result<Self> {
         let mut host = Self::default();

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout, ParsedInstance};
 use catalog::overrides::Overrides;
-use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
+use catalog::reach::Source;
+use catalog::record::{Origin, PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
 
 use crate::spelling::dns_labels;
 
@@ -30,7 +31,10 @@ pub(crate) struct Instance {
     /// The addresses of the registration.
     pub(crate) registered: (Option<Ipv4Addr>, Option<Ipv6Addr>),
     /// See [`catalog::record::Container::engine`].
-    pub(crate) engine: Option<String>,
+    engine: Option<String>,
+    origin: Option<Origin>,
+    /// See [`catalog::merged::unnamed_in`].
+    pub(crate) unnamed_in: Option<Box<str>>,
     /// Whether its host has left the fleet since the registration was written.
     pub(crate) is_of_former_host: bool,
     /// The addresses to serve; `reach.rs` selects them.
@@ -71,6 +75,8 @@ impl Instance {
                 addresses.iter().find_map(|one| v6(*one)),
             ),
             engine: record.container.as_ref().and_then(|one| one.engine.clone()),
+            unnamed_in: catalog::merged::unnamed_in(&record).map(Box::from),
+            origin: record.origin,
             is_of_former_host: false,
             v4: None,
             v6: None,
@@ -104,6 +110,8 @@ impl Instance {
         Self {
             registered: (v4(found.address), v6(found.address)),
             engine: None,
+            origin: None,
+            unnamed_in: None,
             is_of_former_host: false,
             v4: None,
             v6: None,
@@ -123,6 +131,14 @@ impl Instance {
             weight: WEIGHT_DEFAULT,
             priority: PRIORITY_DEFAULT,
             state: State::Up,
+        }
+    }
+
+    pub(crate) fn source(&self) -> Source<'_> {
+        Source {
+            node: &self.node,
+            engine: self.engine.as_deref(),
+            origin: self.origin.as_ref(),
         }
     }
 

@@ -704,11 +704,18 @@ fn the_cost_of_a_query_does_not_grow_with_the_service() {
     }
 }
 
+fn bridge(range: &str) -> catalog::reach::Network {
+    catalog::reach::Network {
+        range: range.parse().unwrap(),
+        bridge: None,
+    }
+}
+
 #[test]
 fn a_fleet_s_host_is_answered_only_with_addresses_that_others_may_use() {
     let mut table = table(&[]);
     table.reach.place.node = "n1".into();
-    table.set_networks(vec!["172.17.0.1/16".parse().unwrap()], Vec::new());
+    table.set_networks(vec![bridge("172.17.0.1/16")], Vec::new());
     let host = |name: &str| format!("{}{name}", catalog::fleet::HOSTS_PREFIX);
     for (name, role) in [("n1", "member"), ("n2", "member"), ("n3", "worker")] {
         let entry = format!(
@@ -717,13 +724,14 @@ fn a_fleet_s_host_is_answered_only_with_addresses_that_others_may_use() {
         );
         table.record_change(host(name).as_bytes(), Some(entry.as_bytes()));
     }
-    let rows: [(_, _, &[&str], _, _); 7] = [
+    let rows: [(_, _, &[&str], _, _); 8] = [
         ("own", "n1", &["172.17.0.2"], true, true),
         ("published", "n2", &["10.0.0.2"], false, true),
         ("static", "n2", &["10.0.0.77"], false, true),
         ("bridged", "n2", &["172.30.0.2"], true, false),
         ("workers", "n3", &["10.0.0.3"], false, true),
         ("foreign", "n3", &["10.0.0.78"], false, false),
+        ("untied", "n4", &["172.17.0.3"], false, false),
         ("outside", "n4", &["172.30.0.3"], true, true),
     ];
     let is_answered = |table: &mut Table, service: &str| {
@@ -747,4 +755,41 @@ fn a_fleet_s_host_is_answered_only_with_addresses_that_others_may_use() {
     }
     table.record_change(host("n2").as_bytes(), None);
     assert!(!is_answered(&mut table, "bridged"));
+}
+
+#[test]
+fn a_container_gets_the_addresses_behind_other_bridges_last() {
+    let entry = |instance, node, addresses| Entry {
+        instance,
+        node,
+        addresses,
+        ..BASE
+    };
+    let mut table = table(&[
+        entry("apart", "n1", &["172.19.0.2"]),
+        entry("published", "n3", &["10.0.0.3"]),
+    ]);
+    let bridges = ["172.18.0.1/16", "172.19.0.1/16"].map(bridge);
+    let clients = Vec::from_iter(bridges.iter().map(|one| one.range));
+    table.set_networks(bridges.into(), clients);
+    table.apply_pending(0);
+    let name = Name::from_ascii("shop.muster.internal.").unwrap();
+    for (client, expected) in [
+        ("172.18.0.5", ["10.0.0.3", "172.19.0.2"]),
+        ("172.19.0.5", ["172.19.0.2", "10.0.0.3"]),
+        ("172.18.0.1", ["172.19.0.2", "10.0.0.3"]),
+    ] {
+        let question = Question {
+            name: &name,
+            kind: RecordType::A,
+            server: Ipv4Addr::LOCALHOST.into(),
+            records_max: usize::MAX,
+        };
+        let mut answer = table
+            .answer(question, &mut SmallRng::seed_from_u64(1))
+            .unwrap();
+        table.restrict(&mut answer, client.parse().unwrap());
+        let found = Vec::from_iter(answer.answers.iter().map(|one| one.data.to_string()));
+        assert_eq!(found, expected, "{client}");
+    }
 }

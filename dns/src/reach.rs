@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use catalog::fleet::Host;
-use catalog::reach::{Place, is_direct, local_network};
+use catalog::reach::{Network, Place, Standing, local_network};
 use hickory_proto::rr::{Name, RData, Record};
 use ipnet::IpNet;
 
@@ -19,7 +19,7 @@ pub(crate) struct Reach {
     /// Set before the first key, and never changed.
     pub(crate) place: Place,
     /// The networks of this host's container bridges.
-    pub(crate) bridges: Vec<IpNet>,
+    pub(crate) bridges: Vec<Network>,
     /// This host's addresses and the networks of its containers.
     pub(crate) local_clients: Vec<IpNet>,
     /// The addresses of other hosts' containers, each with its key.
@@ -62,22 +62,43 @@ impl Reach {
 
     /// Selects the addresses of an instance that lead to it from this host. Returns whether there is one.
     pub(crate) fn apply(&self, instance: &mut Instance) -> bool {
-        let is_elsewhere = self.is_elsewhere(instance);
-        let is_in_fleet = instance.is_of_former_host || self.is_other_host(instance);
-        let host = self.hosts.get(&instance.node).and_then(Option::as_ref);
-        let (is_containers, bridges) = (instance.engine.is_some(), &self.bridges[..]);
-        let leads_there = |address: IpAddr| match is_in_fleet {
-            true => host.is_some_and(|host| is_direct(host, address, is_containers, || bridges)),
-            false => !is_elsewhere || local_network(address, bridges).is_none(),
+        let standing = if instance.is_of_former_host || self.is_other_host(instance) {
+            Standing::Peer(self.hosts.get(&instance.node).and_then(Option::as_ref))
+        } else if self.hosts.len() > 1 && !self.hosts.contains_key(&instance.node) {
+            Standing::Stranger
+        } else {
+            Standing::Alone
         };
-        instance.v4 = instance.registered.0.filter(|v4| leads_there((*v4).into()));
-        instance.v6 = instance.registered.1.filter(|v6| leads_there((*v6).into()));
-        instance.v4.is_some() || instance.v6.is_some()
+        let leads_there = |address: IpAddr| {
+            let (source, bridges) = (instance.source(), || &self.bridges[..]);
+            self.place
+                .refusal(source, standing, address, bridges)
+                .is_none()
+        };
+        let v4 = instance.registered.0.filter(|v4| leads_there((*v4).into()));
+        let v6 = instance.registered.1.filter(|v6| leads_there((*v6).into()));
+        (instance.v4, instance.v6) = (v4, v6);
+        v4.is_some() || v6.is_some()
     }
 
     fn is_elsewhere(&self, instance: &Instance) -> bool {
-        self.place
-            .is_elsewhere(&instance.node, instance.engine.as_deref())
+        instance.addresses().any(|address| {
+            let bridges = || &self.bridges[..];
+            self.place.is_elsewhere(instance.source(), address, bridges) == Some(true)
+        })
+    }
+
+    /// Whether `client` and `address` are containers behind different bridges of this host.
+    fn is_apart(&self, client: IpAddr, address: IpAddr) -> bool {
+        let network_of = |address: IpAddr| {
+            let mut all = self.bridges.iter();
+            all.find(|one| one.range.contains(&address) && one.range.addr() != address)
+        };
+        let both = network_of(client).zip(network_of(address));
+        // One bridge may have a network of each family.
+        both.is_some_and(|(own, other)| {
+            own != other && (own.bridge.is_none() || own.bridge != other.bridge)
+        })
     }
 
     /// Whether `address` certainly does not lead to this host from another one.
@@ -95,17 +116,20 @@ impl Reach {
 }
 
 impl Table {
-    /// Removes the containers that `client` cannot reach.
+    /// Removes the containers that `client` cannot reach. For a container of this host, those behind another bridge come
+    /// last instead: Docker isolates its bridges, but the client may be on several.
     pub(crate) fn restrict(&self, answer: &mut Answer, client: IpAddr) {
         let mut local = self.reach.local_clients.iter();
         if client.is_loopback() || local.any(|network| network.contains(&client)) {
+            let is_apart = |record: &Record| {
+                address_of(record).is_some_and(|one| self.reach.is_apart(client, one))
+            };
+            answer.answers.sort_by_cached_key(is_apart);
             return;
         }
         let is_confined = |record: &Record| {
-            let address: IpAddr = match &record.data {
-                RData::A(a) => a.0.into(),
-                RData::AAAA(aaaa) => aaaa.0.into(),
-                _ => return false,
+            let Some(address) = address_of(record) else {
+                return false;
             };
             let is_container = || {
                 matches!(
@@ -126,5 +150,13 @@ impl Table {
             RData::SRV(srv) => !targets.contains(&srv.target),
             _ => !is_confined(record),
         });
+    }
+}
+
+fn address_of(record: &Record) -> Option<IpAddr> {
+    match &record.data {
+        RData::A(a) => Some(a.0.into()),
+        RData::AAAA(aaaa) => Some(aaaa.0.into()),
+        _ => None,
     }
 }

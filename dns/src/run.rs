@@ -23,7 +23,7 @@ use crate::copy_file::CopyFile;
 use crate::follow::{follow, now_ms};
 use crate::forward::Forwarder;
 use crate::handler::Handler;
-use crate::host::{Host, place};
+use crate::host::Host;
 use crate::isolation::Isolation;
 use crate::local::Local;
 use crate::sockets::{BindError, Sockets};
@@ -75,7 +75,7 @@ impl Agent {
     /// retries forever.
     pub fn start(config: Config) -> Result<Self, StartError> {
         let mut table = Table::new(config.settings.clone());
-        table.reach.place = place(&config.settings.node);
+        table.reach.place = place::here(&config.settings.node);
         let forwarder = config.forward.clone().map(Forwarder::new);
         let access = Access::new(
             config.allow.clone(),
@@ -171,7 +171,7 @@ impl Listeners {
     fn refresh(&mut self) -> Result<(), StartError> {
         let host = Host::read().map_err(StartError::Host)?;
         self.handler.access.update(&host);
-        let bridges = host.engine_networks();
+        let bridges = place::networks();
         let mut table = self.handler.table_mut();
         table.set_networks(bridges, host.clients.clone());
         table.apply_pending(now_ms());
@@ -232,6 +232,7 @@ impl Listeners {
             instances: counts.instances,
             hosts: counts.hosts,
             nameless: counts.nameless,
+            merged: table.merged(),
         }
     }
 }

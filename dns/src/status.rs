@@ -24,6 +24,9 @@ pub struct Status {
     pub hosts: usize,
     /// Services without a DNS name: the name is too long or taken by another service.
     pub nameless: Vec<String>,
+    /// A message for each service that joins Compose projects by the name of their image.
+    #[serde(skip)]
+    pub merged: Vec<String>,
 }
 
 /// Status of the store connection.

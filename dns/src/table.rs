@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use catalog::agent::Agent;
 use catalog::fleet;
 use catalog::overrides::{self, Overrides};
+use catalog::reach::Network;
 use catalog::record::State;
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
@@ -286,7 +287,7 @@ impl Table {
     }
 
     /// Records this host's container bridges and local clients. Call [`Table::apply_pending`] before the next lookup.
-    pub(crate) fn set_networks(&mut self, bridges: Vec<IpNet>, local_clients: Vec<IpNet>) {
+    pub(crate) fn set_networks(&mut self, bridges: Vec<Network>, local_clients: Vec<IpNet>) {
         self.all_are_stale |= self.reach.bridges != bridges;
         (self.reach.bridges, self.reach.local_clients) = (bridges, local_clients);
     }
@@ -315,6 +316,14 @@ impl Table {
     /// The hosts and instances at an address.
     pub(crate) fn owners(&self, address: &IpAddr) -> Option<&BTreeSet<Owner>> {
         self.owners.get(address)
+    }
+
+    /// See [`catalog::merged`].
+    pub(crate) fn merged(&self) -> Vec<String> {
+        let members = self.services.values().flat_map(|one| one.members.values());
+        let instances = members.map(|member| &member.instance);
+        let unnamed = instances.filter_map(|one| Some((&*one.service, one.unnamed_in.as_deref()?)));
+        catalog::merged::messages(unnamed).into_values().collect()
     }
 
     #[must_use]

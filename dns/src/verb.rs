@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::args::{Args, RegistryArgs};
 use crate::config::{Config, ConfigError};
-use crate::host::{Host, place};
+use crate::host::Host;
 use crate::table::{HOSTS, Table};
 
 /// 10 s: reading ten thousand keys takes under a second.
@@ -94,9 +94,9 @@ async fn read(config: Config) -> Result<Table, String> {
         return Err(error.unwrap_or_else(|| format!("no response within {READ_TIMEOUT:?}")));
     };
     let mut table = Table::new(config.settings);
-    table.reach.place = place(&table.settings.node);
+    table.reach.place = place::here(&table.settings.node);
     let host = Host::read().unwrap_or_default();
-    table.set_networks(host.engine_networks(), host.clients);
+    table.set_networks(place::networks(), host.clients);
     for (key, entry) in snapshot.iter() {
         table.record_change(key, Some(&entry.value));
     }

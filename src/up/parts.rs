@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::layout;
+use confd::decide::own_containers::OwnContainers;
 use confd::render::reads::HttpsRead;
 use fleet::Fleet;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
@@ -80,6 +82,8 @@ impl Parts {
             let mut config = config.clone();
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
+            // A member of version 0.2 refuses a worker's record that has this field.
+            config.writes_origin = !settings.store.as_ref().is_some_and(|one| one.is_worker());
             let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
@@ -96,6 +100,7 @@ impl Parts {
             let location = config.confdir.display().to_string();
             let mut config = config.clone();
             config.registered.clone_from(&node);
+            config.own_containers = self.own_containers(settings);
             let starts_proxy = config
                 .built_in
                 .as_ref()
@@ -122,6 +127,35 @@ impl Parts {
             self.dns = Some((agent, status));
         }
         Ok(())
+    }
+
+    /// Reports the records that the registrator wants to write, and `None` while it does not know the containers.
+    fn own_containers(
+        &self,
+        settings: &Settings,
+    ) -> Option<watch::Receiver<Option<OwnContainers>>> {
+        settings.front.as_ref()?;
+        let mut layouts = settings.registrator.as_ref()?.rules.layouts.iter();
+        let layout = layouts
+            .find(|one| one.kind() == layout::Kind::Native)?
+            .clone();
+        let mut status = self.registrator.as_ref()?.1.clone();
+        let (sender, receiver) = watch::channel(None);
+        tokio::spawn(async move {
+            loop {
+                let own = Some(status.borrow_and_update())
+                    .filter(|status| status.engine.up && status.synced)
+                    .map(|status| OwnContainers {
+                        layout: layout.clone(),
+                        records: status.records.clone(),
+                    });
+                sender.send_if_modified(|last| std::mem::replace(last, own) != *last);
+                if status.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+        Some(receiver)
     }
 
     /// Completes when the host has been removed from its fleet, or has a new address that its settings depend on. Returns

@@ -228,6 +228,15 @@ pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
         location,
         state,
     });
+    // The registrator notes those that merged on this host alone.
+    let new = Vec::from_iter(
+        status
+            .merged
+            .iter()
+            .filter(|one| !board.notes.contains(one))
+            .cloned(),
+    );
+    board.notes.extend(new);
     board.problems.extend(status.nameless.iter().map(|name| {
         Problem {
             message: format!("dns: service {name:?} has no DNS name"),

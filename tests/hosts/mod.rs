@@ -3,11 +3,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod alone;
 mod capture;
 mod drills;
 mod firewall;
+mod merged;
 mod page;
 mod public_address;
+mod sidecars;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -15,7 +18,7 @@ use std::path::Path;
 
 use end_to_end::host::Host;
 use end_to_end::net::Net;
-use end_to_end::{wait, web};
+use end_to_end::{http, wait, web};
 use serde_json::Value;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -35,6 +38,25 @@ fn await_instances(host: &Host, route: &str, instances: &[&str]) {
             .then_some(())
             .ok_or(format!("{found:?}"))
     });
+}
+
+/// Waits until a front end answers a request for `route` with this status.
+#[track_caller]
+fn await_status(host: &Host, route: &str, status: u16) {
+    let what = format!("{route} at {} to answer {status}", host.name);
+    wait::until(&what, wait::LONG, || {
+        let found = http::get_from(host.front_end(), route, "/")?.status;
+        (found == status).then_some(()).ok_or(found.to_string())
+    });
+}
+
+/// Starts `muster up` with these flags on both hosts, as one fleet in which the first votes.
+fn start_pair([first, second]: &mut [Host; 2], flags: &str) {
+    first.start(&format!("muster up {flags}"));
+    first.muster().wait_line("muster is up", wait::LONG);
+    let token = first.run("muster invite --quiet");
+    second.start(&format!("muster up {flags} --join {token}"));
+    second.muster().wait_line("muster is up", wait::LONG);
 }
 
 /// The JSON output of a command.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ANY_HOST, Route, Tls};
-use crate::record::{Container, Record};
+use crate::record::Record;
 
 /// A record, and when its key was created.
 #[derive(Clone, Copy, Debug)]
@@ -51,18 +51,10 @@ impl ServedRoute<'_> {
             .instances
             .iter()
             .filter_map(|one| one.container.as_ref());
-        let projects = containers.clone().filter_map(|one| one.project.as_deref());
+        let projects = containers.filter_map(|one| one.project.as_deref());
         let projects: BTreeSet<&str> = projects.collect();
-        let names_service = |one: &Container| {
-            let image = one.image.split('@').next().unwrap_or_default();
-            let image = image.rsplit('/').next().unwrap_or_default();
-            let image = image.split(':').next().unwrap_or_default();
-            // The registrator may add a prefix and the port.
-            let name = self.service.strip_suffix(&format!("-{}", one.port));
-            let rest = name.unwrap_or(self.service).strip_suffix(image);
-            rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('-'))
-        };
-        (projects.len() > 1 && containers.clone().any(names_service)).then(|| {
+        let is_unnamed = |one: &&Record| crate::merged::unnamed_in(one).is_some();
+        (projects.len() > 1 && self.instances.iter().any(is_unnamed)).then(|| {
             format!(
                 "requests alternate between the Compose projects {}",
                 Vec::from_iter(projects).join(", ")
@@ -230,6 +222,7 @@ fn order(route: &Route) -> impl Ord + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::Container;
     use crate::record::tests::example;
     use crate::route::Auth;
     use crate::route::auth::tests::ANN;

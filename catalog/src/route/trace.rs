@@ -423,14 +423,13 @@ impl Trace {
     /// Reports the instances that a front end leaves out because their addresses are local to its own host.
     pub fn reach(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
         let reason = |one: &&Record| {
-            one.container.as_ref()?.engine.as_ref()?;
             let contains = |network: &&String| {
                 let network = network.parse::<ipnet::IpNet>();
-                network.is_ok_and(|network| network.contains(&one.address))
+                network.is_ok_and(|network| network.contains(&one.address.to_canonical()))
             };
             let networks = front_end.proxy.unreachable.get(&one.node)?;
             Some(format!(
-                "{} leaves out {} on {}: {} is a local network of its own host",
+                "{} leaves out {} on {}: {} is a local network, whose addresses mean other containers on other hosts",
                 front_end.name,
                 SocketAddr::new(one.address, one.port),
                 one.node,

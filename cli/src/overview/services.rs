@@ -2,10 +2,11 @@
 //! Keys that match none of the selected layouts are hidden.
 
 use catalog::layout::Layout;
+use catalog::merged;
 use catalog::record::{Record, State};
 use serde_json::{Value, json};
 
-use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
+use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
@@ -157,10 +158,15 @@ impl View for Services {
             "CONTAINER",
             "INSTANCE",
         ];
+        let merged = merged::of_records(sorted.iter().filter_map(|row| row.record.as_deref()));
+        let notes = merged
+            .iter()
+            .map(|text| format!("note: {}\n", printable(text)));
         format!(
-            "{}{}\n",
+            "{}{}\n{}",
             render_table(&head, &cells, style),
-            counts.trim_end_matches(',')
+            counts.trim_end_matches(','),
+            String::from_iter(notes)
         )
     }
 

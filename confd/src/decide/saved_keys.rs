@@ -5,8 +5,8 @@
 //! | has not been read | the saved keys |
 //! | has been read | its keys; until this process's registrator has caught up, also this host's saved containers |
 //!
-//! `catalog::unconfirmed` decides which of this host's containers are marked as down. The file holds the keys as the proxy
-//! got them, so it tells the next start what an adopted proxy serves.
+//! `catalog::unconfirmed` decides which of this host's containers are marked as down, and `own_containers.rs` which
+//! are added. The file holds the keys as the proxy got them, so it tells the next start what an adopted proxy serves.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,8 @@ use catalog::record::{Record, eq_ignoring_time};
 use catalog::unconfirmed::{Boots, Unconfirmed, marked_down};
 use serde::{Deserialize, Serialize};
 use store_client::mirror::{KeyState, Snapshot};
+
+use crate::decide::own_containers::OwnContainers;
 
 /// Engines choose published ports from the kernel's `ip_local_port_range`, which starts here by default.
 const CHOSEN_PORT_MIN: u16 = 32_768;
@@ -71,6 +73,8 @@ pub struct StandIn {
     /// The keys of the last run, or those before an outage. `None` once the registrator has caught up.
     saved: Option<Snapshot>,
     pub local: Unconfirmed,
+    /// What the registrator of this process sees. It counts only beside `saved`.
+    pub own: Option<OwnContainers>,
 }
 
 impl StandIn {
@@ -96,7 +100,11 @@ impl StandIn {
             });
             Snapshot::from_entries(saved.revision, entries.collect())
         });
-        Self { saved, local }
+        Self {
+            saved,
+            local,
+            own: None,
+        }
     }
 
     pub fn has_saved_keys(&self) -> bool {
@@ -142,13 +150,24 @@ impl StandIn {
             Some((Bytes::copy_from_slice(key), state))
         });
         let corrections: Vec<_> = corrections.collect();
-        if live.is_some() && corrections.is_empty() {
-            return None;
-        }
-        let entries = base.iter().map(|(key, state)| (key.clone(), state.clone()));
-        let entries = entries.chain(corrections).collect();
-        Some(Snapshot::from_entries(base.revision(), entries))
+        let checked = corrected(base, corrections);
+        let keys = checked.as_ref().unwrap_or(base);
+        let own = self.own.as_ref().filter(|_| self.saved.is_some());
+        let with_own = own.and_then(|own| corrected(keys, own.corrections(keys)));
+        with_own
+            .or(checked)
+            .or_else(|| live.is_none().then(|| base.clone()))
     }
+}
+
+/// `None` if there is nothing to correct.
+fn corrected(base: &Snapshot, corrections: Vec<(Bytes, KeyState)>) -> Option<Snapshot> {
+    if corrections.is_empty() {
+        return None;
+    }
+    let entries = base.iter().map(|(key, state)| (key.clone(), state.clone()));
+    let entries = entries.chain(corrections).collect();
+    Some(Snapshot::from_entries(base.revision(), entries))
 }
 
 /// Whether the record may hold a container's own address, or a published port that the engine chose.

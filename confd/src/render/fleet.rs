@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use catalog::fleet::{self, HOSTS_PREFIX, Role};
-use catalog::reach::is_direct;
+use catalog::reach::{Network, Source, Standing};
 use catalog::record::Record;
 use certs::Leaf;
-use ipnet::IpNet;
 use store_client::mirror::Snapshot;
 
 use crate::render::engine::Host;
@@ -25,7 +24,7 @@ pub(crate) struct Fleet {
     former: BTreeMap<String, i64>,
     machine: Arc<dyn Host>,
     /// Read on demand, because listing interfaces is slow on a host with many containers.
-    bridges: OnceLock<Vec<IpNet>>,
+    networks: OnceLock<Vec<Network>>,
 }
 
 impl std::fmt::Debug for Fleet {
@@ -71,7 +70,7 @@ impl Fleet {
             secret_pem,
             former,
             machine: machine.clone(),
-            bridges: OnceLock::new(),
+            networks: OnceLock::new(),
         })
     }
 
@@ -94,6 +93,15 @@ impl Fleet {
         node != self.node && (was_host || self.hosts.contains_key(node))
     }
 
+    /// The standing of a record that was `created` at this revision.
+    pub(crate) fn standing(&self, node: &str, created: i64) -> Standing<'_> {
+        match self.is_other(node, created) {
+            true => Standing::Peer(self.host(node)),
+            false if node != self.node && self.hosts.len() > 1 => Standing::Stranger,
+            false => Standing::Alone,
+        }
+    }
+
     /// Whether the record's host may speak only for itself.
     pub(crate) fn is_confined(&self, record: &Record) -> bool {
         let is_member = |host: &fleet::Host| host.role == Role::Member;
@@ -109,11 +117,13 @@ impl Fleet {
 
     /// Whether this host may connect to an address in another host's record.
     pub(crate) fn is_direct(&self, record: &Record, address: IpAddr) -> bool {
-        let container = record.container.as_ref();
-        let is_containers = container.is_some_and(|one| one.engine.is_some());
-        let bridges = || &self.bridges.get_or_init(|| self.machine.bridges())[..];
-        self.host(&record.node)
-            .is_some_and(|host| is_direct(host, address, is_containers, bridges))
+        let networks = || &self.networks.get_or_init(|| self.machine.networks())[..];
+        let (place, standing) = (
+            self.machine.place(),
+            Standing::Peer(self.host(&record.node)),
+        );
+        let refusal = place.refusal(Source::of(record), standing, address, networks);
+        refusal.is_none()
     }
 }
 

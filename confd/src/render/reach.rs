@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use catalog::reach::{Place, local_network};
+use catalog::reach::{Network, Place, Refusal, Source, Standing};
 use catalog::record::{Record, State};
-use ipnet::IpNet;
 
 use crate::render::engine::Host;
 use crate::render::fleet::Fleet;
@@ -19,7 +18,7 @@ pub(crate) struct Reach {
     pub(crate) host: Option<Arc<dyn Host>>,
     pub(crate) fleet: Option<Arc<Fleet>>,
     /// Read at the first record of another host, because listing interfaces is slow on a host with many containers.
-    bridges: Option<Vec<IpNet>>,
+    networks: OnceLock<Vec<Network>>,
     /// The networks, by the node of the records.
     pub(crate) unreachable: BTreeMap<String, BTreeSet<String>>,
     /// The last marking's instances that are draining or in maintenance, each with whether this host connects to its
@@ -47,21 +46,31 @@ impl Reach {
         {
             let is_drained = matches!(record.state, State::Draining | State::Maintenance);
             let address = SocketAddr::new(record.address, record.port);
-            let fleet = fleet.as_ref();
-            let is_direct = match fleet.filter(|fleet| fleet.is_other(&record.node, *created)) {
-                Some(fleet) if has_hop && fleet.hop(record).is_some() => false,
-                Some(fleet) => {
-                    let is_direct = keep_direct(record, fleet);
-                    if !is_direct {
-                        record.state = State::Down;
-                        closed.insert(record.node.clone());
+            let fleet = fleet.as_deref();
+            let standing =
+                fleet.map_or(Standing::Alone, |one| one.standing(&record.node, *created));
+            let is_carried = has_hop && fleet.is_some_and(|fleet| fleet.hop(record).is_some());
+            let place = place.as_ref().filter(|_| !is_carried);
+            let refusal = place.and_then(|place| self.narrow(record, place, standing));
+            match refusal {
+                Some(Refusal::Unpublished) => drop(closed.insert(record.node.clone())),
+                Some(Refusal::Local(network)) => {
+                    let networks = self.unreachable.entry(record.node.clone()).or_default();
+                    if networks.insert(network.to_string()) {
+                        notes.push(format!(
+                            "the containers of {} in {network} are left out: that is a local network, whose addresses \
+                             mean other containers on other hosts",
+                            record.node
+                        ));
                     }
-                    is_direct
                 }
-                None => !self.mark_local(record, place.as_ref(), &mut notes),
-            };
+                None => {}
+            }
+            if refusal.is_some() {
+                record.state = State::Down;
+            }
             if is_drained {
-                *self.drained.entry(address).or_default() |= is_direct;
+                *self.drained.entry(address).or_default() |= !is_carried && refusal.is_none();
             }
         }
         notes.extend(closed.iter().map(|node| {
@@ -70,43 +79,26 @@ impl Reach {
         notes
     }
 
-    /// Marks another host's record if its address is local to this host. Returns whether it did.
-    fn mark_local(
-        &mut self,
+    /// Reduces a record to the addresses that this host may use, or leaves it as it is and says why it is of no use.
+    fn narrow(
+        &self,
         record: &mut Record,
-        place: Option<&Place>,
-        notes: &mut Vec<String>,
-    ) -> bool {
-        let container = record.container.as_ref();
-        let engine = container.and_then(|one| one.engine.as_deref());
-        let is_elsewhere = place.is_some_and(|place| place.is_elsewhere(&record.node, engine));
-        let Some(host) = self.host.as_ref().filter(|_| is_elsewhere) else {
-            return false;
-        };
-        let bridges = self.bridges.get_or_insert_with(|| host.bridges());
-        let Some(network) = local_network(record.address, bridges) else {
-            return false;
-        };
-        record.state = State::Down;
-        let networks = self.unreachable.entry(record.node.clone()).or_default();
-        if networks.insert(network.to_string()) {
-            notes.push(format!(
-                "the containers of {} in {network} are left out: that is a local network of this host",
-                record.node
-            ));
+        place: &Place,
+        standing: Standing<'_>,
+    ) -> Option<Refusal> {
+        let host = self.host.as_ref()?;
+        let networks = || &self.networks.get_or_init(|| host.networks())[..];
+        let refusal = |address| place.refusal(Source::of(record), standing, address, networks);
+        let preferred = refusal(record.address);
+        let mut usable = record.addresses.clone();
+        usable.retain(|one| refusal(one.address).is_none());
+        match (preferred, usable.first()) {
+            (Some(Refusal::Unpublished), Some(first)) => record.address = first.address,
+            (None, Some(_)) => {}
+            // A container's other addresses are on the same bridge.
+            _ => return preferred,
         }
-        true
+        record.addresses = usable;
+        None
     }
-}
-
-/// Reduces the record of another host of the fleet to the addresses that this host may connect to, if it has one.
-fn keep_direct(record: &mut Record, fleet: &Fleet) -> bool {
-    let mut addresses = record.addresses.clone();
-    addresses.retain(|one| fleet.is_direct(record, one.address));
-    let Some(first) = addresses.first() else {
-        return false;
-    };
-    record.address = first.address;
-    record.addresses = addresses;
-    true
 }

@@ -245,6 +245,9 @@ pub struct Config {
     pub node: Option<String>,
     /// Set if this process runs a registrator: its node's name, while it sees the engine and has registered its containers.
     pub registered: Option<tokio::sync::watch::Receiver<Option<String>>>,
+    /// The containers that this registrator sees, also without the store.
+    pub own_containers:
+        Option<tokio::sync::watch::Receiver<Option<crate::decide::own_containers::OwnContainers>>>,
     /// Where the status is served.
     pub listen: Option<SocketAddr>,
     /// How long a file may be stale before the agent is no longer ready; `None` for no limit.
@@ -295,6 +298,7 @@ impl Config {
             built_in: None,
             node: None,
             registered: None,
+            own_containers: None,
             listen: None,
             stale_max: None,
             log_level: "info".to_owned(),
@@ -386,6 +390,7 @@ impl Args {
             built_in: None,
             node: None,
             registered: None,
+            own_containers: None,
             listen,
             stale_max: self.stale_max(&file)?,
             log_level: flag_or_file(&self.log_level, file.text("log-level")?)

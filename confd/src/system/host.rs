@@ -8,10 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
-use catalog::reach::{Place, is_engine_bridge};
+use catalog::reach::{Network, Place};
 use certs::Supply;
-use if_addrs::IfAddr;
-use ipnet::IpNet;
 use store_discovery::srv::{self, SrvEndpoint};
 
 use crate::render::engine::{Host, SrvRecord};
@@ -81,15 +79,7 @@ impl Host for OsHost {
     }
 
     fn place(&self) -> Place {
-        let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
-        Place {
-            node: rustix::system::uname()
-                .nodename()
-                .to_string_lossy()
-                .into_owned(),
-            boot: agent::process::boot_id().to_owned(),
-            namespace: namespace.display().to_string(),
-        }
+        place::here(&rustix::system::uname().nodename().to_string_lossy())
     }
 
     fn fleet_node(&self) -> Option<&str> {
@@ -113,20 +103,8 @@ impl Host for OsHost {
             .collect()
     }
 
-    fn bridges(&self) -> Vec<IpNet> {
-        let ports = |name: &str| {
-            let all = std::fs::read_dir(format!("/sys/class/net/{name}/brif"));
-            let all = all.into_iter().flatten().flatten();
-            all.map(|port| port.file_name().to_string_lossy().into_owned())
-                .collect()
-        };
-        let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
-        let bridges = all.filter(|one| is_engine_bridge(&one.name, || ports(&one.name)));
-        let networks = bridges.map(|bridge| match bridge.addr {
-            IfAddr::V4(v4) => IpNet::new(v4.ip.into(), v4.prefixlen),
-            IfAddr::V6(v6) => IpNet::new(v6.ip.into(), v6.prefixlen),
-        });
-        networks.flatten().collect()
+    fn networks(&self) -> Vec<Network> {
+        place::networks()
     }
 
     fn interface(&self, name: &str) -> Vec<IpAddr> {

@@ -20,7 +20,7 @@ use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
 use crate::daemon::systemd;
 use crate::decide::agent::{
-    Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
+    Agent as Machine, Effect, Input, Inspected, Level, Now, RegistryRequest, Settings,
 };
 use crate::decide::status::{Fault, Status};
 use crate::decide::work::Work;
@@ -284,6 +284,7 @@ async fn run(
         work: Work::default(),
         interface: config.interface.clone(),
         preference: config.rules.preference.clone(),
+        networks_nanos: 0,
     };
     tokio::select! {
         // All are safe to cancel: a later session discovers the outcome of requests in flight.
@@ -354,6 +355,8 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     node.clone_into(&mut rules.node);
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference);
+    rules.place = config.writes_origin.then(|| place::here(node));
+    rules.networks = place::networks();
     rules
 }
 
@@ -394,6 +397,8 @@ struct EventLoop {
     /// The interface whose addresses are the host's.
     interface: Option<String>,
     preference: Preference,
+    /// Wall time at which the container networks were last read.
+    networks_nanos: i64,
 }
 
 impl EventLoop {
@@ -456,9 +461,24 @@ impl EventLoop {
             let addresses = host::addresses(self.interface.as_deref(), &self.preference);
             self.step(Input::HostAddresses(addresses), effects);
         }
+        if self.may_have_new_networks(&input) {
+            self.networks_nanos = wall_nanos();
+            self.step(Input::Networks(place::networks()), effects);
+        }
         self.step(input, effects);
         for effect in effects.drain(..) {
             self.perform(effect);
+        }
+    }
+
+    /// A container that has started since the last look may be on a new network.
+    fn may_have_new_networks(&self, input: &Input) -> bool {
+        match input {
+            Input::Inspected {
+                result: Inspected::Found(container),
+                ..
+            } => container.started_nanos > Some(self.networks_nanos),
+            _ => matches!(input, Input::Listed { .. }),
         }
     }
 

@@ -198,6 +198,12 @@ impl Agent {
                     self.evaluate_all(now, effects);
                 }
             }
+            Input::Networks(found) => {
+                if self.rules.networks != found {
+                    self.rules.networks = found;
+                    self.evaluate_all(now, effects);
+                }
+            }
             Input::Overrides(found) => {
                 self.denied.remove(&Restricted::Overrides);
                 self.overrides_loaded = true;

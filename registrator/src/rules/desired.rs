@@ -16,6 +16,7 @@ use std::sync::Arc;
 use catalog::agent::Withheld;
 use catalog::layout::Layout;
 use catalog::overrides::Overrides;
+use catalog::reach::{Network, Place};
 use catalog::record::{Record, State};
 use catalog::route::Route;
 use catalog::route::lock::{self, Owners};
@@ -77,6 +78,10 @@ pub struct Rules {
     pub owners: Owners,
     /// Manual overrides.
     pub overrides: Overrides,
+    /// Where the agent runs; `None` writes records without an origin.
+    pub place: Option<Place>,
+    /// The container networks that it sees there.
+    pub networks: Vec<Network>,
 }
 
 impl Rules {
@@ -101,6 +106,8 @@ impl Rules {
             context: Context::default(),
             owners: Owners::new(),
             overrides: Overrides::default(),
+            place: None,
+            networks: Vec::new(),
         }
     }
 }

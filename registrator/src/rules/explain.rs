@@ -55,14 +55,16 @@ pub struct KeyExplanation {
     pub same: bool,
 }
 
-/// Whether a command would write the stored value. What a record says of processes is left out, because the command and the
+/// Whether a command would write the stored value. What a record says of processes and hosts is left out, because the command and the
 /// agent may have different rights to see them.
 #[must_use]
 pub fn is_same_value(stored: &[u8], wanted: &[u8]) -> bool {
     let visible = |json| {
         let mut record = Record::from_json(json).ok()?;
-        let container = record.container.as_mut()?;
-        (container.engine, container.process) = (None, None);
+        if let Some(container) = &mut record.container {
+            (container.engine, container.process) = (None, None);
+        }
+        record.origin = None;
         record.updated_at.clear();
         Some(record)
     };

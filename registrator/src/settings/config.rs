@@ -82,6 +82,8 @@ pub struct Config {
     pub file_sd: Option<PathBuf>,
     /// Whether to take the lease from a running agent with the same node id.
     pub takeover: bool,
+    /// Whether records have the field `origin`.
+    pub writes_origin: bool,
     /// Whether to adopt the entries that gliderlabs registrator left for this node.
     pub cleanup: bool,
     /// Whether to publish the agent's status in the store, see [`catalog::agent`].
@@ -144,6 +146,7 @@ impl Config {
             services: None,
             file_sd: None,
             takeover: false,
+            writes_origin: true,
             cleanup: false,
             publish_status: true,
         }

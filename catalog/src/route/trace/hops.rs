@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::{Trace, Verdict};
 use crate::agent::FrontEnd;
 use crate::fleet::{Host, TUNNEL_HINT, missing_tunnels};
-use crate::reach::is_direct;
+use crate::reach::{Source, is_direct};
 use crate::record::Record;
 use crate::route::ServedRoute;
 
@@ -30,8 +30,7 @@ impl Trace {
         let name = &host.name;
         if host.hop_port.is_none() {
             let is_closed = |one: &&&Record| {
-                let container = one.container.as_ref();
-                let is_containers = container.is_some_and(|one| one.engine.is_some());
+                let is_containers = Source::of(one).is_containers();
                 let mut addresses = one.addresses.iter();
                 one.node == *name
                     && !addresses.any(|one| is_direct(host, one.address, is_containers, || &[]))

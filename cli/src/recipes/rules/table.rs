@@ -47,6 +47,7 @@ mod tests {
             meta: BTreeMap::new(),
             routes: Vec::new(),
             container: None,
+            origin: None,
             updated_at: String::new(),
         }
     }

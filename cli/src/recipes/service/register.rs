@@ -148,6 +148,7 @@ impl Register {
         if label.is_empty() {
             return Err(Failure::bad_arguments("--id has no letter or digit"));
         }
+        let origin = place::here(&node).origin(address, &place::networks());
         Ok(Record {
             version: VERSION,
             id: self
@@ -170,6 +171,7 @@ impl Register {
             meta: self.attributes()?,
             routes: self.routes()?,
             container: None,
+            origin,
             updated_at: now(),
         })
     }

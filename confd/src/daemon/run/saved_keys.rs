@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::host::hostname;
 use super::{Runner, sleep_until};
 use crate::decide::agent::{Effect, Input};
+use crate::decide::own_containers::OwnContainers;
 use crate::decide::saved_keys::{Origin, SavedKeys, StandIn};
 use crate::render::tree::Scope;
 use crate::settings::config::Config;
@@ -44,6 +45,8 @@ pub(super) struct Saved {
     checks_at: Instant,
     /// See [`Config::registered`].
     registered: Option<watch::Receiver<Option<String>>>,
+    /// See [`Config::own_containers`].
+    own: Option<watch::Receiver<Option<OwnContainers>>>,
     /// The last result of [`Self::keys`].
     served: Option<Snapshot>,
     /// The keys that `stand_in` has yet to track; `None` stands for all.
@@ -96,6 +99,7 @@ impl Saved {
             phase,
             checks_at: Instant::now(),
             registered,
+            own: config.own_containers.clone(),
             served: None,
             untracked: None,
             writer: Writer::start(path)?,
@@ -121,6 +125,9 @@ impl Saved {
         // Later, a change of keys does not wait for a look at every process.
         if self.phase != Phase::Settled || self.checks_at <= Instant::now() {
             self.check();
+        }
+        if let Some(own) = self.own.as_mut().filter(|_| self.stand_in.has_saved_keys()) {
+            self.stand_in.own.clone_from(&own.borrow_and_update());
         }
         self.stand_in.keys(live)
     }
@@ -195,8 +202,12 @@ impl Saved {
                 node.changed().await.ok()?;
                 Some(node.borrow().clone())
             };
+            let uses_own =
+                self.stand_in.has_saved_keys() && !matches!(self.phase, Phase::Waiting(_));
+            let own = async { self.own.as_mut().filter(|_| uses_own)?.changed().await.ok() };
             tokio::select! {
                 // All arms only observe.
+                Some(()) = own => return,
                 () = sleep_until(end) => break,
                 () = sleep_until(checks_at) => if self.check() { return },
                 Some(node) = registered => {

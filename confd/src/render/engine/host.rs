@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use catalog::reach::Place;
-use ipnet::IpNet;
+use catalog::reach::{Network, Place};
 
 /// Queries about the host. Results may differ between renders and are not recorded in the read set.
 pub trait Host: Send + Sync + std::fmt::Debug {
@@ -56,8 +55,8 @@ pub trait Host: Send + Sync + std::fmt::Debug {
         BTreeMap::new()
     }
 
-    /// The networks of this host's container bridges.
-    fn bridges(&self) -> Vec<IpNet> {
+    /// The networks that reach only this host's containers.
+    fn networks(&self) -> Vec<Network> {
         Vec::new()
     }
 

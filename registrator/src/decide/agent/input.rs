@@ -60,6 +60,8 @@ pub enum Input {
     },
     /// The host's addresses, detected from its routing table.
     HostAddresses(Vec<IpAddr>),
+    /// The container networks that the agent sees now.
+    Networks(Vec<catalog::reach::Network>),
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.
     Leased {
         lease: i64,

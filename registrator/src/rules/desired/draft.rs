@@ -3,7 +3,8 @@
 
 use catalog::instance::instance;
 use catalog::layout::registrator_id;
-use catalog::record::{self, Proto, Record, State};
+use catalog::reach::bridge_of;
+use catalog::record::{self, Origin, Proto, Record, State};
 use catalog::route::Route;
 
 use super::{Conditions, Rules, SkipReason};
@@ -36,6 +37,30 @@ fn engine(container: &Container, endpoint: &Endpoint) -> Option<String> {
     // A rootless engine publishes ports outside its own namespace.
     let boot = engine.split('/').next()?;
     endpoint.addresses[0].is_loopback().then(|| boot.to_owned())
+}
+
+/// See [`Record::origin`].
+fn origin(container: &Container, endpoint: &Endpoint, rules: &Rules) -> Option<Origin> {
+    let (place, address) = (rules.place.as_ref()?, endpoint.addresses[0]);
+    if container.image.is_empty() {
+        return place.origin(address, &rules.networks);
+    }
+    let own_engine = container.engine.as_deref()?;
+    match engine(container, endpoint) {
+        Some(_) => {
+            let bridge =
+                bridge_of(address, &rules.networks).filter(|_| place.sees_engine(own_engine))?;
+            Some(Origin {
+                host: None,
+                bridge: Some(bridge.to_owned()),
+            })
+        }
+        // A label or a published port can name an address of a bridge too.
+        None => place.origin(address, &rules.networks).filter(|_| {
+            place.sees_engine(own_engine)
+                || (place.is_container && !rules.host.configured.contains(&address))
+        }),
+    }
 }
 
 impl Draft<'_> {
@@ -156,6 +181,7 @@ impl Draft<'_> {
                 process: container.process.clone(),
                 engine: engine(container, endpoint),
             }),
+            origin: origin(container, endpoint, rules),
             updated_at: self.conditions.updated_at.to_owned(),
         };
         (record, out)

@@ -177,6 +177,7 @@ impl Login {
                 port: option.port,
                 state: State::Up,
                 container: None,
+                origin: None,
                 ..equal(asker)
             })),
             (None, Some(found)) => found.records.iter().map(|one| equal(one)).collect(),

@@ -1,0 +1,71 @@
+//! Finds out where this process runs: on which host, and beside which container networks. `catalog::reach` decides what
+//! follows from that. `container.rs` covers a process in a container, which sees none of its host's bridges.
+
+mod container;
+mod link;
+
+use std::fs;
+use std::sync::LazyLock;
+
+use catalog::reach::{Network, Place, is_engine_bridge};
+use if_addrs::{IfAddr, Interface};
+use ipnet::IpNet;
+
+/// A container that sees an engine's bridge has its host's network. A process never changes its network, so this is read once.
+static IS_CONTAINER: LazyLock<bool> =
+    LazyLock::new(|| container::is_detected() && !interfaces().iter().any(is_bridge));
+
+/// The place of this process, on the host called `node`.
+#[must_use]
+pub fn here(node: &str) -> Place {
+    let namespace = fs::read_link("/proc/self/ns/net").ok();
+    let namespace = namespace.filter(|_| !*IS_CONTAINER).unwrap_or_default();
+    Place {
+        node: node.to_owned(),
+        boot: agent::process::boot_id().to_owned(),
+        namespace: namespace.display().to_string(),
+        is_container: *IS_CONTAINER,
+    }
+}
+
+/// The container networks of this host, as far as this process sees them. It takes milliseconds on a host with hundreds of
+/// containers.
+#[must_use]
+pub fn networks() -> Vec<Network> {
+    let all = interfaces();
+    if *IS_CONTAINER {
+        return container::networks(&all);
+    }
+    let network = |bridge: &Interface| {
+        Some(Network {
+            range: range(bridge)?,
+            bridge: link::read(bridge).and_then(|link| link.hardware_address),
+        })
+    };
+    let bridges = all.iter().filter(|one| is_bridge(one));
+    bridges.filter_map(network).collect()
+}
+
+fn interfaces() -> Vec<Interface> {
+    let mut all = if_addrs::get_if_addrs().unwrap_or_default();
+    all.retain(|one| !one.is_link_local());
+    all
+}
+
+fn is_bridge(interface: &Interface) -> bool {
+    is_engine_bridge(&interface.name, || {
+        let ports = fs::read_dir(format!("/sys/class/net/{}/brif", interface.name));
+        let ports = ports.into_iter().flatten().flatten();
+        ports
+            .map(|port| port.file_name().to_string_lossy().into_owned())
+            .collect()
+    })
+}
+
+fn range(interface: &Interface) -> Option<IpNet> {
+    let prefix = match &interface.addr {
+        IfAddr::V4(v4) => v4.prefixlen,
+        IfAddr::V6(v6) => v6.prefixlen,
+    };
+    IpNet::new(interface.ip(), prefix).ok()
+}
