@@ -42,7 +42,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Store the policies of muster's YAML, a configuration of Traefik, or the snippets of a Caddyfile
+    /// Store the policies of muster's YAML, a configuration of Traefik, a Compose file, or the snippets of a Caddyfile
     Apply {
         /// Files or folders; policies that they do not name stay as they are
         #[arg(value_name = "PATH", required = true)]
@@ -101,7 +101,14 @@ fn read_files(paths: &[PathBuf]) -> Result<policy::file::Parsed, Failure> {
         eprintln!("note: not used from {unused}");
     }
     if read.policies.is_empty() && read.incomplete.is_empty() {
-        let hint = "a file needs `policies`, Traefik's `http.middlewares` or `tls.options`, or Caddy's snippets";
+        let hint = match read.is_compose || read.has_entry_points {
+            true => {
+                "these files have nothing to import, and nothing was changed; if the proxy reads further files, apply those"
+            }
+            false => {
+                "nothing was changed; a file needs `policies`, Traefik's `http.middlewares` or `tls.options`, or Caddy's snippets"
+            }
+        };
         return Err(Failure::error("no policy was found").hint(hint));
     }
     Ok(read)

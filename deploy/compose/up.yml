@@ -5,7 +5,7 @@
 services:
   muster:
     image: ${MUSTER_NGINX_IMAGE:-muster:nginx}
-    command: up --proxy --proxy-listen :80,:443 --require-traefik-enable
+    command: up --proxy --proxy-listen :80,:443 --require-traefik-enable --labels traefik
     network_mode: host # reaches containers on every network, and other hosts
     pid: host # sees which containers still run while the store or the engine is away
     environment: [MUSTER_ACME, MUSTER_JOIN, "DOCKER_HOST=unix:///engine/docker.sock"]

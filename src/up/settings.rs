@@ -109,6 +109,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
     pub(crate) routes: Option<String>,
 
+    /// The proxies whose labels are read beside muster's own, comma-separated: traefik, nginx-proxy, caddy; or only
+    /// muster [default: all]
+    #[arg(long, value_name = "PROXIES", env = "MUSTER_LABELS")]
+    pub(crate) labels: Option<String>,
+
     /// Read labels for Traefik only beside traefik.enable=true, like its exposedByDefault=false
     #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) require_traefik_enable: bool,
@@ -391,6 +396,7 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         ip: args.ip.clone(),
         routes: args.routes.clone(),
         route_hold: args.route_hold.clone(),
+        labels: args.labels.clone(),
         require_traefik_enable: args.require_traefik_enable,
         traefik_entry_points: args.traefik_entry_points.clone(),
         // A local proxy reaches containers at their own addresses, even without published ports.

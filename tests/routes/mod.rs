@@ -13,6 +13,7 @@ mod hosts;
 mod https;
 mod life_cycle;
 mod login_service;
+mod moving;
 mod neighbours;
 mod options;
 mod outages;

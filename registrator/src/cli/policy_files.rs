@@ -1,10 +1,11 @@
 //! Reads policies from files and folders, for `muster policy apply` and `lint --policies`.
-//! `rules/routes/policy/file.rs` parses each file.
+//! `rules/routes/policy/file.rs` parses each file, and `verb/compose.rs` the services of a Compose file.
 
 use std::path::{Path, PathBuf};
 
-use crate::rules::routes::policy::ENTRY_POINT;
-use crate::rules::routes::policy::file::{self, Format, Outside, Parsed};
+use super::verb::compose::{self, Service};
+use crate::rules::routes::policy::file::{self, Format, Outside, Parsed, UNSET};
+use crate::rules::routes::policy::{self, ENTRY_POINT};
 use crate::rules::routes::static_config;
 
 /// 8: bounds the search in a folder with a cycle of links.
@@ -20,7 +21,7 @@ pub fn read(paths: &[PathBuf]) -> Result<Parsed, String> {
     let mut all = Parsed::default();
     let parsed = files
         .iter()
-        .map(|path| Ok((path.clone(), parse(path, &text(path)?)?)));
+        .map(|path| Ok((path.clone(), read_file(path)?)));
     let mut parsed = parsed.collect::<Result<Vec<_>, String>>()?;
     if let Some(path) = static_file(&parsed) {
         let mut one = parse(&path, &text(&path)?)?;
@@ -36,6 +37,8 @@ pub fn read(paths: &[PathBuf]) -> Result<Parsed, String> {
             }
         }
         all.incomplete.extend(one.incomplete);
+        all.is_compose |= one.is_compose;
+        all.has_entry_points |= one.has_entry_points;
         if !one.unused.is_empty() {
             all.unused
                 .push(format!("{shown}: {}", one.unused.join(", ")));
@@ -46,7 +49,54 @@ pub fn read(paths: &[PathBuf]) -> Result<Parsed, String> {
     Ok(all)
 }
 
-/// Parses the text of the file at `path`.
+fn read_file(path: &Path) -> Result<Parsed, String> {
+    let text = text(path)?;
+    let mut parsed = parse(path, &text)?;
+    if parsed.is_compose && format(path) != Some(Format::Toml) {
+        let services = compose::read_at(path, &text, |name| format!("{UNSET}{name}"))?;
+        add_services(&mut parsed, &services, path)
+            .map_err(|reason| format!("{}: {reason}", path.display()))?;
+    }
+    Ok(parsed)
+}
+
+/// Adds Traefik's entry points, and the middlewares and snippets in the labels of the proxy's own service.
+fn add_services(parsed: &mut Parsed, services: &[Service], path: &Path) -> Result<(), String> {
+    let outside = Outside {
+        variable: &|_| None,
+        users: &|named| users(named, path),
+    };
+    for service in services {
+        parsed.add_entry_points(&service.environment(), &outside)?;
+    }
+    let (proxies, others): (Vec<&Service>, Vec<&Service>) =
+        services.iter().partition(|one| one.is_replaced_proxy());
+    let labels = others.iter().flat_map(|one| one.labels.values());
+    let values = labels.chain(proxies.iter().flat_map(|one| one.env.values()));
+    let words: Vec<&str> = values
+        .flat_map(|text| text.split([',', ' ', '@']))
+        .collect();
+    for (_, name, policy) in proxies
+        .iter()
+        .flat_map(|one| policy::in_labels(&one.labels))
+    {
+        let Some(reason) = parsed.add(&name, policy, &outside).unwrap_or_else(Some) else {
+            continue;
+        };
+        let (name, stem) = (name.replace(UNSET, "$"), name.trim_end_matches("@docker"));
+        // The password of the proxy's own dashboard is usually in a variable, and no longer needed.
+        match words.iter().any(|word| word.eq_ignore_ascii_case(stem)) {
+            true => _ = parsed.incomplete.insert(name, reason),
+            false => parsed.unused.push(format!("{name} ({reason})")),
+        }
+    }
+    let rest =
+        "services, except for Traefik's entry points and the labels of the proxy's own service";
+    parsed.unused.push(rest.to_owned());
+    Ok(())
+}
+
+/// Parses the text of the file at `path`, without the services of a Compose file.
 pub(crate) fn parse(path: &Path, text: &str) -> Result<Parsed, String> {
     let outside = Outside {
         variable: &|name| std::env::var(name).ok(),
@@ -116,8 +166,7 @@ fn guess(text: &str) -> Format {
 }
 
 fn text(path: &Path) -> Result<String, String> {
-    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
-    text.map_err(|error| format!("read {}: {error}", path.display()))
+    compose::read_text(path).map_err(|error| format!("read {}: {error}", path.display()))
 }
 
 /// Reads a `usersFile`. Its path is usually one inside Traefik's container, so the end of that path is also looked for
@@ -138,3 +187,7 @@ fn users(named: &str, config: &Path) -> Result<String, String> {
         )),
     }
 }
+
+#[cfg(test)]
+#[path = "policy_files_tests.rs"]
+mod tests;

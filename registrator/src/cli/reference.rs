@@ -166,6 +166,7 @@ fn setting(key: &str) -> String {
         "family" => "ipv4",
         "deregister" => "always",
         "routes" => "shop.example.com,*.internal",
+        "labels" => "traefik",
         "traefik-entry-points" => "lan=http",
         "internal"
         | "explicit"

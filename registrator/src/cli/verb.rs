@@ -3,7 +3,7 @@
 
 mod absent;
 pub(crate) mod address;
-mod compose;
+pub(super) mod compose;
 mod drain;
 mod front_ends;
 mod hops;
@@ -11,6 +11,7 @@ mod inspector;
 mod lint;
 mod listeners;
 mod migration;
+mod networks;
 mod offline;
 mod running_agent;
 mod show;
@@ -47,7 +48,7 @@ fn flags_of(verb: Verb) -> &'static [&'static str] {
     match verb {
         Verb::Drain => &["wait", "then", "expires", "reason", "timeout"],
         Verb::Maintenance => &["wait", "expires", "reason", "timeout"],
-        Verb::Lint => &["policies", "traefik_entry_points"],
+        Verb::Lint => &["policies", "labels", "traefik_entry_points"],
         Verb::Weight => &["expires", "reason"],
         _ => &[],
     }

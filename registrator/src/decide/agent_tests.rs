@@ -58,6 +58,7 @@ pub(crate) fn web(id: &str, started_ms: i64) -> Container {
             name: "bridge".into(),
             v4: Some([10, 0, 0, id.as_bytes()[0]].into()),
             v6: None,
+            driver: None,
         }],
         stop_signal: 15,
         stop_timeout_seconds: 10,

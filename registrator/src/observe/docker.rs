@@ -24,7 +24,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
 use self::client::Client;
-use self::wire::{EventMessage, Image, Info, Inspection, ListEntry};
+use self::wire::{EventMessage, Image, Info, Inspection, ListEntry, ListedNetwork};
 use crate::decide::agent::{Input, Inspected, Summary, Token};
 use crate::rules::container::{Container, NetworkMode};
 use crate::rules::desired::Rules;
@@ -380,7 +380,26 @@ impl Engine {
         if container.network_mode == NetworkMode::Host {
             container.listening = listening::ports(pid.unwrap_or(0), &container.id);
         }
+        if container.networks.len() > 1 {
+            self.read_drivers(&mut container).await?;
+        }
         Ok(Some(container))
+    }
+
+    /// Adds the drivers of a container's networks. They stay unknown if the engine or a socket proxy refuses.
+    pub(crate) async fn read_drivers(&self, container: &mut Container) -> Result<(), String> {
+        let response = self.call(async |client| match client.get("/networks").await {
+            Err(bollard::errors::Error::DockerResponseServerError { .. }) => Ok(Vec::new()),
+            body => Ok(serde_json::from_slice::<Vec<ListedNetwork>>(&body?).unwrap_or_default()),
+        });
+        let all = response.await.map_err(|failure| failure.reason)?;
+        for network in &mut container.networks {
+            let listed = all
+                .iter()
+                .find(|one| one.name.as_ref() == Some(&network.name));
+            network.driver = listed.and_then(|one| one.driver.clone());
+        }
+        Ok(())
     }
 
     /// Lists the containers in a task and sends the result to the agent.

@@ -188,6 +188,29 @@ pub fn endpoints(
     }])
 }
 
+/// The driver of a network whose containers the host itself cannot reach.
+pub(crate) fn isolating_driver(network: &Network) -> Option<&str> {
+    let driver = network.driver.as_deref();
+    driver.filter(|driver| ["overlay", "macvlan", "ipvlan"].contains(driver))
+}
+
+/// The source for a container with routes. A proxy on the host reaches it only on a bridge, so a bridge replaces the
+/// engine's first network, but not one that the operator prefers. The clients of a Swarm task are on its overlay.
+pub(crate) fn source_for_routes(container: &Container, preference: &Preference) -> Source {
+    let all = preference.networks(container);
+    let is_replaced = all.first().is_some_and(|(network, addresses)| {
+        isolating_driver(network).is_some()
+            && !preference.networks.contains(&network.name)
+            && preference.rank(addresses[0]) == preference.ranges.len()
+            && !container.labels.contains_key(SWARM_TASK)
+    });
+    let mut networks = all.iter().map(|(network, _)| network);
+    match networks.find(|network| network.driver.as_deref() == Some("bridge")) {
+        Some(bridge) if is_replaced => Source::Network(bridge.name.clone()),
+        _ => Source::Container,
+    }
+}
+
 pub(crate) fn is_on_network(container: &Container, name: &str) -> bool {
     let mut networks = container.networks.iter();
     networks.any(|network| {

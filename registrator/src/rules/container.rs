@@ -142,6 +142,8 @@ pub struct Network {
     pub v4: Option<Ipv4Addr>,
     /// The container's global IPv6 address there.
     pub v6: Option<Ipv6Addr>,
+    /// Such as `bridge`. Only read for a container with several networks, and if the engine tells.
+    pub driver: Option<String>,
 }
 
 /// Whether `name` is the container's name, its id, or an id prefix of at least 12 characters.

@@ -21,7 +21,7 @@ use catalog::record::{Record, State};
 use catalog::route::Route;
 use catalog::route::lock::{self, Owners};
 
-use crate::rules::address::{Endpoint, endpoints, is_on_network};
+use crate::rules::address::{Endpoint, endpoints, is_on_network, source_for_routes};
 pub use crate::rules::address::{HostAddresses, Preference};
 use crate::rules::check::{Check, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Port};
@@ -518,8 +518,12 @@ fn default_source(container: &Container, rules: &Rules, claims: &mut Claims) -> 
     if !rules.internal {
         return Source::Host;
     }
+    let unlabelled = match claims.wants_route {
+        true => source_for_routes(container, &rules.preference),
+        false => Source::Container,
+    };
     let Some((name, label)) = claims.network.take() else {
-        return Source::Container;
+        return unlabelled;
     };
     if is_on_network(container, &name) {
         return Source::Network(name);
@@ -529,7 +533,7 @@ fn default_source(container: &Container, rules: &Rules, claims: &mut Claims) -> 
         let text = format!("{label} is not applied: the container is not on that network");
         claims.unsupported.push(text);
     }
-    Source::Container
+    unlabelled
 }
 
 /// Returns the endpoints of a port, or the reason to skip it.

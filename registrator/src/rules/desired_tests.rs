@@ -51,6 +51,7 @@ fn base() -> Container {
             name: "bridge".into(),
             v4: Some([172, 17, 0, 2].into()),
             v6: None,
+            driver: None,
         }],
         stop_signal: 15,
         stop_timeout_seconds: 10,
@@ -394,6 +395,7 @@ fn container_addresses() {
             name: "empty".into(),
             v4: None,
             v6: None,
+            driver: None,
         },
     );
     container.networks.insert(
@@ -402,6 +404,7 @@ fn container_addresses() {
             name: "six".into(),
             v4: None,
             v6: Some("fd00::7".parse().unwrap()),
+            driver: None,
         },
     );
     assert_eq!(
@@ -413,6 +416,7 @@ fn container_addresses() {
         name: name.into(),
         v4: Some(v4.into()),
         v6: None,
+        driver: None,
     };
     container.networks = vec![
         network("ingress", [10, 0, 0, 5]),

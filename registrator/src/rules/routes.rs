@@ -6,7 +6,10 @@ mod caddy;
 mod effects;
 mod entry_points;
 pub(crate) mod handover;
+mod kinds;
+mod login_ports;
 mod middlewares;
+mod mixed;
 mod native;
 mod nginx_proxy;
 mod options;
@@ -28,11 +31,15 @@ use catalog::route::{Auth, Options, Route, RouteError, covers};
 
 use crate::rules::container::{Container, NetworkMode, Port};
 pub use entry_points::EntryPoints;
+use kinds::LabelKind;
+pub use kinds::LabelKinds;
 pub(crate) use native::{HEADER_LABELS, ROUTE_LABELS};
 use policy::Definitions;
 
 /// The value that disables routes for a container or a whole agent.
 const NONE: &str = "none";
+/// Follows the name of a setting that changes neither the routes nor who may use them.
+const NOT_APPLIED: &str = "is not applied";
 
 /// The names at which a proxy in a container reaches a service on the host's network.
 const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker.internal"];
@@ -40,6 +47,7 @@ const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker.internal"]
 /// What the meaning of a container's labels depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
+    pub labels: LabelKinds,
     /// Labels for Traefik count only beside `traefik.enable=true`.
     pub needs_traefik_enable: bool,
     pub entry_points: EntryPoints,
@@ -52,6 +60,10 @@ pub struct Claims {
     claims: Vec<Claim>,
     /// Skipped routes that may restrict access.
     restricted: Vec<Route>,
+    /// What each kind of label says about the routes of the other kinds.
+    guards: Vec<mixed::Guard>,
+    /// The ports at which it is asked as a login service, if it has no other port and no route.
+    login_ports: BTreeSet<u16>,
     /// Ports that are not registered, with their names and the reasons.
     skipped_ports: Vec<(Option<String>, Port, String)>,
     /// Applies to every route that has no authentication of its own.
@@ -67,6 +79,8 @@ pub struct Claims {
     pub faults: Vec<String>,
     /// Labels for other front ends, or parts of them, that are not supported.
     pub unsupported: Vec<String>,
+    /// Those of `unsupported` that change neither the routes nor who may use them.
+    pub harmless: BTreeSet<String>,
     /// What the other proxies may have been set to do outside of the container's labels.
     pub notes: BTreeSet<String>,
     /// Whether a label asks for a route, with or without success.
@@ -82,6 +96,7 @@ struct Claim {
     port: PortSelector,
     /// The label or variable that claims it.
     label: String,
+    kind: LabelKind,
 }
 
 /// Which port of the container a route is for.
@@ -138,12 +153,20 @@ impl Claims {
     pub fn from_container(container: &Container, context: &Context) -> Self {
         let mut names = vec![container.name.clone()];
         names.extend(container.labels.get("com.docker.compose.service").cloned());
+        let own_names = names.len();
         let addresses = container.networks.iter().filter_map(|network| network.v4);
         names.extend(addresses.map(|address| address.to_string()));
         if container.network_mode == NetworkMode::Host {
             names.extend(HOST_NAMES.map(str::to_owned));
         }
-        Self::read(&container.labels, &container.env, &names, context)
+        let mut found = Self::read(&container.labels, &container.env, &names, context);
+        // Any container can name a login service, which must not change the port that a route leads to.
+        let has_port = !container.exposed.is_empty() || !container.published.is_empty();
+        if !has_port && !found.wants_route && container.network_mode == NetworkMode::Own {
+            found.login_ports =
+                login_ports::of(&names[..own_names], &context.definitions, &mut found);
+        }
+        found
     }
 
     /// Reads labels and environment with the agent's default settings.
@@ -161,15 +184,7 @@ impl Claims {
         context: &Context,
     ) -> Self {
         let mut found = Self::default();
-        if native::read(labels, &context.definitions, &mut found) {
-            let own = found.claims.len();
-            traefik::read(labels, context, &mut found);
-            caddy::read(labels, names, &context.definitions, &mut found);
-            nginx_proxy::read(labels, env, &mut found);
-            for claim in &mut found.claims[own..] {
-                found.tls.apply(&mut claim.route);
-            }
-        }
+        kinds::read(labels, env, names, context, &mut found);
         found.resolve_overlaps();
         let parts = found
             .claims
@@ -186,9 +201,19 @@ impl Claims {
 
     /// Ports that labels for other front ends name. Those front ends reach them whether the image declares them or not.
     pub fn ports(&self) -> impl Iterator<Item = Port> + '_ {
-        self.claims.iter().filter_map(|claim| match claim.port {
-            PortSelector::Number(number) => Some(tcp(number)),
+        let labelled = self.claims.iter().filter_map(|claim| match claim.port {
+            PortSelector::Number(number) => Some(number),
             _ => None,
+        });
+        labelled.chain(self.login_ports.iter().copied()).map(tcp)
+    }
+
+    /// The claimed routes with the protections of the whole container, whether or not a port can serve them.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = Route> + '_ {
+        self.claims.iter().map(|claim| {
+            let mut route = claim.route.clone();
+            self.complete(&mut route.options);
+            route
         })
     }
 
@@ -234,12 +259,14 @@ impl Claims {
         self.restricted
             .extend(skipped.map(|claim| claim.route.clone()));
         self.close_restricted();
+        self.guard_other_kinds(registered);
         let mut routes: BTreeMap<Port, Vec<Route>> = BTreeMap::new();
         for claim in std::mem::take(&mut self.claims) {
             let Claim {
                 mut route,
                 port,
                 label,
+                ..
             } = claim;
             // A wildcard certificate is also valid for hosts that the container may not claim.
             route.options.certificate.take_if(|name| {
@@ -339,6 +366,7 @@ impl Claims {
                 port
             },
             label: label.to_owned(),
+            kind: LabelKind::default(),
         });
     }
 
@@ -383,6 +411,11 @@ impl Claims {
     /// Reports an ignored option; the route is still claimed.
     fn ignore(&mut self, label: &str, reason: impl std::fmt::Display) {
         let text = format!("{label} {reason}");
+        // A setting that closes a route is left unread too, and the reason has named it.
+        let is_cause = |known: &String| *known != text && known.contains(&format!(": {label} "));
+        if reason.to_string() == NOT_APPLIED && !self.unsupported.iter().any(is_cause) {
+            self.harmless.insert(text.clone());
+        }
         if !self.unsupported.contains(&text) {
             self.unsupported.push(text);
         }
@@ -454,6 +487,8 @@ fn host(text: &str) -> Result<String, RouteError> {
     }
 }
 
+#[cfg(test)]
+mod mixed_tests;
 #[cfg(test)]
 mod neighbours_tests;
 #[cfg(test)]

@@ -27,7 +27,7 @@ use crate::rules::custom_layout::CustomLayout;
 use crate::rules::desired::{Admission, Rules};
 use crate::rules::go_tags::GoTags;
 use crate::rules::labels::split_tags;
-use crate::rules::routes::{AllowedRoutes, Context, EntryPoints};
+use crate::rules::routes::{AllowedRoutes, Context, EntryPoints, LabelKinds};
 use crate::rules::template::{self, Filter};
 pub use args::Args;
 pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls};
@@ -310,6 +310,7 @@ impl Config {
         config.rules.internal = args.internal;
         config.publish_status = args.publish_status.unwrap_or(true);
         config.rules.context = label_context(
+            args.labels.as_deref(),
             args.require_traefik_enable,
             args.traefik_entry_points.as_deref(),
         )?;
@@ -489,12 +490,18 @@ fn preference(
 
 /// The settings for the labels of other proxies.
 pub(crate) fn label_context(
+    labels: Option<&str>,
     needs_traefik_enable: bool,
     entry_points: Option<&str>,
 ) -> Result<Context, ConfigError> {
     let text = entry_points.unwrap_or_default();
     let expected = "a list of NAME=http, NAME=https or NAME=none";
+    let kinds = labels.map(|text| {
+        let expected = "a list of muster, traefik, nginx-proxy and caddy";
+        LabelKinds::parse(text).ok_or_else(|| invalid("labels", text, expected))
+    });
     Ok(Context {
+        labels: kinds.transpose()?.unwrap_or_default(),
         needs_traefik_enable,
         entry_points: EntryPoints::parse(text)
             .ok_or_else(|| invalid("traefik-entry-points", text, expected))?,

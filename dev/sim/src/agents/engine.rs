@@ -460,6 +460,7 @@ fn blank(id: &str, site: usize, number: u16) -> Container {
             name: "bridge".into(),
             v4: Some(Ipv4Addr::new(10, site, high, low)),
             v6: None,
+            driver: None,
         }],
         stop_signal: 15,
         stop_timeout_seconds: 10,

@@ -21,8 +21,8 @@ use transport::tls::certificate::Certificate;
 use super::absent::Absent;
 use super::inspector::{Inspector, override_store, store};
 use super::{
-    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, listeners, running_agent,
-    show,
+    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, listeners, networks,
+    running_agent, show,
 };
 use crate::observe::probe;
 use crate::rules::container::Container;
@@ -249,6 +249,9 @@ async fn trace_route(
         .iter()
         .any(|(_, status)| matches!(status, 502..=504));
     listeners::trace(trace, served, has_error);
+    if has_error {
+        Box::pin(networks::trace(trace, config, served)).await;
+    }
     if !trace.has_failed && needs_dns(&requested.host) {
         let host = &requested.host;
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a front end in DNS or /etc/hosts"));

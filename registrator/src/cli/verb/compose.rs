@@ -6,6 +6,7 @@ mod variables;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::io::ErrorKind::{IsADirectory, NotFound};
+use std::path::Path;
 
 use catalog::route::Auth;
 use serde_yaml::Value;
@@ -41,27 +42,75 @@ const GUESSES: [&str; 6] = [
 ];
 
 /// What a Compose file refers to.
-pub(super) struct Surroundings<'a> {
+pub(in crate::cli) struct Surroundings<'a> {
     /// A variable of the process.
-    pub(super) variable: &'a dyn Fn(&str) -> Option<String>,
+    pub(in crate::cli) variable: &'a dyn Fn(&str) -> Option<String>,
     /// The text of a file, by its path from the Compose file's folder.
-    pub(super) file: &'a dyn Fn(&str) -> io::Result<String>,
+    pub(in crate::cli) file: &'a dyn Fn(&str) -> io::Result<String>,
+    /// Replaces a variable that is not set, given its name.
+    pub(in crate::cli) stand_in: fn(&str) -> String,
+}
+
+impl<'a> Surroundings<'a> {
+    fn expander(&self) -> Expander<'a> {
+        let mut expander = Expander::new(self.variable);
+        expander.stand_in = self.stand_in;
+        expander
+    }
+
+    /// Keeps text that Compose would reject.
+    fn expand(&self, text: &str) -> String {
+        let expanded = self.expander().expand(text);
+        expanded.unwrap_or_else(|_| text.to_owned())
+    }
+}
+
+/// A stand-in with which most labels are valid.
+pub(in crate::cli) fn valid_stand_in(_name: &str) -> String {
+    variables::STAND_IN.to_owned()
+}
+
+/// A volume of a service.
+#[derive(Clone, Debug)]
+pub(in crate::cli) struct Mount {
+    pub(in crate::cli) source: String,
+    pub(in crate::cli) target: String,
+    /// Both, as the file has them.
+    pub(in crate::cli) written: String,
+}
+
+impl Mount {
+    fn new(volume: &Value, surroundings: &Surroundings<'_>) -> Option<Self> {
+        let long = |key: &str| volume[key].as_str().unwrap_or_default();
+        let both = format!("{}:{}", long("source"), long("target"));
+        let written = volume.as_str().map_or(both, str::to_owned);
+        let expanded = surroundings.expander().expand(&written).ok()?;
+        let mut parts = expanded.split(':').map(str::to_owned);
+        Some(Self {
+            source: parts.next()?,
+            target: parts.next()?,
+            written,
+        })
+    }
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Service {
-    pub(super) name: String,
+pub(in crate::cli) struct Service {
+    pub(in crate::cli) name: String,
     /// The service's name, unless the file sets one.
-    pub(super) container_name: String,
-    pub(super) labels: BTreeMap<String, String>,
-    pub(super) env: BTreeMap<String, String>,
-    pub(super) ports: Vec<Port>,
+    pub(in crate::cli) container_name: String,
+    /// The last part of the image's name, without its tag.
+    image: String,
+    pub(in crate::cli) mounts: Vec<Mount>,
+    pub(in crate::cli) labels: BTreeMap<String, String>,
+    pub(in crate::cli) env: BTreeMap<String, String>,
+    pub(in crate::cli) ports: Vec<Port>,
     /// The policies of the entry points in a static configuration of Traefik that it mounts.
-    pub(super) entry_points: BTreeMap<String, Policy>,
+    pub(in crate::cli) entry_points: BTreeMap<String, Policy>,
     /// What Compose would reject or change.
-    pub(super) faults: Vec<String>,
+    pub(in crate::cli) faults: Vec<String>,
     /// What could not be checked.
-    pub(super) warnings: Vec<String>,
+    pub(in crate::cli) warnings: Vec<String>,
     /// The labels and variables whose value has a variable that is not set.
     unknown: BTreeSet<(Section, String)>,
 }
@@ -82,8 +131,30 @@ impl Section {
     }
 }
 
+/// Reads all services of `text`, which is the file at `path`.
+pub(in crate::cli) fn read_at(
+    path: &Path,
+    text: &str,
+    stand_in: fn(&str) -> String,
+) -> Result<Vec<Service>, String> {
+    let folder = path.parent().unwrap_or(Path::new(""));
+    let surroundings = Surroundings {
+        variable: &|name| std::env::var(name).ok(),
+        file: &|name| read_text(&folder.join(name)),
+        stand_in,
+    };
+    read(text, &surroundings).map_err(|reason| format!("{}: {reason}", path.display()))
+}
+
+pub(in crate::cli) fn read_text(path: &Path) -> io::Result<String> {
+    Ok(syntax::textfile::decode(std::fs::read(path)?)?)
+}
+
 /// Reads all services. The process's variables win over those in `.env`.
-pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Service>, String> {
+pub(in crate::cli) fn read(
+    text: &str,
+    surroundings: &Surroundings<'_>,
+) -> Result<Vec<Service>, String> {
     let parse =
         |scalars| yaml::parse(text, &|_| scalars).map_err(|error| yaml::describe(&error, text));
     let (file, typed) = (parse(Scalars::Text)?, parse(Scalars::Typed)?);
@@ -99,7 +170,7 @@ pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Se
         |name: &str| (surroundings.variable)(name).or_else(|| defaults.get(name).cloned());
     let surroundings = Surroundings {
         variable: &variable,
-        file: surroundings.file,
+        ..*surroundings
     };
     let services = services.iter().map(|(name, settings)| {
         let exposed = strings(&settings["expose"])
@@ -111,6 +182,7 @@ pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Se
                 .or(name.as_str())
                 .unwrap_or_default()
                 .to_owned(),
+            image: image_name(&surroundings.expand(settings["image"].as_str().unwrap_or_default())),
             ports: exposed.collect(),
             ..Service::default()
         };
@@ -119,15 +191,18 @@ pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Se
             service.read_files(section, &settings[files], &surroundings);
             for (entry, value) in pairs(&settings[key]) {
                 service.check_number(section, entry, value, &typed["services"][name][key][entry]);
-                service.add(section, entry, value, &variable);
+                service.add(section, entry, value, &surroundings);
             }
         }
-        for pair in static_config::command_variables(settings) {
+        for pair in static_config::variables(&arguments(&settings["command"], &surroundings)) {
             let (name, value) = pair.split_once('=').unwrap_or_default();
-            service.add(Section::Environment, name, Some(value), &variable);
+            service.env.insert(name.to_owned(), value.to_owned());
         }
         for volume in settings["volumes"].as_sequence().into_iter().flatten() {
-            service.read_static_config(volume, &surroundings);
+            if let Some(mount) = Mount::new(volume, &surroundings) {
+                service.read_static_config(&mount, &surroundings);
+                service.mounts.push(mount);
+            }
         }
         for (key, value) in [("extends", &settings["extends"]), ("include", &file["include"])] {
             let text = format!("`{key}` is not followed; lint the output of `docker compose config` to check all labels");
@@ -139,22 +214,27 @@ pub(super) fn read(text: &str, surroundings: &Surroundings<'_>) -> Result<Vec<Se
 }
 
 impl Service {
-    pub(super) fn environment(&self) -> Vec<String> {
+    /// Whether it is a Traefik or a Caddy that muster replaces, so that its labels go away with it.
+    pub(in crate::cli) fn is_replaced_proxy(&self) -> bool {
+        let env = self.environment();
+        let is_traefik = self.image == "traefik"
+            || !self.entry_points.is_empty()
+            || self
+                .env
+                .keys()
+                .any(|name| name.starts_with(static_config::VARIABLE));
+        (is_traefik && !static_config::reads_the_store(&env))
+            || self.image.contains("caddy-docker-proxy")
+    }
+
+    pub(in crate::cli) fn environment(&self) -> Vec<String> {
         let all = self.env.iter();
         all.map(|(name, value)| format!("{name}={value}")).collect()
     }
 
     /// Reads the entry points if the volume is Traefik's static configuration, or its folder.
-    fn read_static_config(&mut self, volume: &Value, surroundings: &Surroundings<'_>) {
-        let long = |key: &str| volume[key].as_str().unwrap_or_default();
-        let both = format!("{}:{}", long("source"), long("target"));
-        let written = volume.as_str().unwrap_or(&both);
-        let expanded = Expander::new(surroundings.variable)
-            .expand(written)
-            .unwrap_or_default();
-        let [source, target, ..] = expanded.split(':').collect::<Vec<_>>()[..] else {
-            return;
-        };
+    fn read_static_config(&mut self, mount: &Mount, surroundings: &Surroundings<'_>) {
+        let (source, target, written) = (&*mount.source, &*mount.target, &mount.written);
         let name = target.rsplit('/').next().unwrap_or_default();
         let candidates = match target.trim_end_matches('/') {
             "/etc/traefik" => static_config::FILES
@@ -180,7 +260,7 @@ impl Service {
     }
 
     /// Gives each unknown value the guess with the fewest faults, so that the remaining faults are the file's own.
-    pub(super) fn guess(&mut self, count_faults: &dyn Fn(&Self) -> usize) {
+    pub(in crate::cli) fn guess(&mut self, count_faults: &dyn Fn(&Self) -> usize) {
         // A router reports only its first fault, so no single guess would reduce the count.
         for (label, value) in &mut self.labels {
             let is_unknown = self.unknown.contains(&(Section::Labels, label.clone()));
@@ -251,16 +331,16 @@ impl Service {
         section: Section,
         name: &str,
         value: Option<&str>,
-        variable: &dyn Fn(&str) -> Option<String>,
+        surroundings: &Surroundings<'_>,
     ) {
         let (_, _, kind) = section.words();
         // A variable without a value is passed through, if it is set.
         if value.is_none() && section == Section::Environment {
             self.env
-                .extend(variable(name).map(|value| (name.to_owned(), value)));
+                .extend((surroundings.variable)(name).map(|value| (name.to_owned(), value)));
             return;
         }
-        let (mut of_name, mut of_value) = (Expander::new(variable), Expander::new(variable));
+        let (mut of_name, mut of_value) = (surroundings.expander(), surroundings.expander());
         let name = of_name.expand(name).unwrap_or_else(|_| name.to_owned());
         let written = value.unwrap_or_default();
         let mut expanded = of_value.expand(written);
@@ -283,9 +363,23 @@ impl Service {
                 format!("variable {name} is not set here or in .env, so the values that use it are not checked")
             }));
         }
-        let value = expanded.unwrap_or_else(|_| variables::STAND_IN.to_owned());
+        let value = expanded.unwrap_or_else(|_| (surroundings.stand_in)(&name));
         self.entries(section).insert(name, value);
     }
+}
+
+/// `traefik` for `docker.io/library/traefik:3.7@sha256:…`.
+fn image_name(image: &str) -> String {
+    let name = image.rsplit('/').next().unwrap_or_default();
+    name.split([':', '@']).next().unwrap_or_default().to_owned()
+}
+
+/// The words of a `command`. Compose expands a line before it splits it.
+fn arguments(command: &Value, surroundings: &Surroundings<'_>) -> Vec<String> {
+    let line = surroundings.expand(command.as_str().unwrap_or_default());
+    let list = strings(command).map(|word| surroundings.expand(word));
+    let words = line.split_whitespace().map(str::to_owned).chain(list);
+    words.map(|word| word.replace(['"', '\''], "")).collect()
 }
 
 /// The entries of a mapping, or of a list of `name=value`.

@@ -1,11 +1,14 @@
 //! `registrator lint`: checks the labels of a container,
 //! or of every service in a Compose file.
 
+mod mounted;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use catalog::certificate::{self, is_private, is_public};
 use catalog::instance::is_label;
-use catalog::route::Auth;
+use catalog::route::{ANY_HOST, Auth, Route, Tls};
 use serde_json::json;
 
 use super::compose::{self, Service};
@@ -15,7 +18,7 @@ use super::{EXIT_SUCCESS, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
 use crate::rules::projects;
-use crate::rules::routes::{Claims, Context};
+use crate::rules::routes::{Claims, Context, RegisteredPort, policy};
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
 
@@ -25,14 +28,43 @@ const HAPROXY_HASH_KINDS: [&str; 2] = ["bcrypt", "sha-crypt"];
 /// Warnings about what labels do not show, such as the proxy's own settings. They do not fail the check.
 type Warnings = BTreeSet<String>;
 
+/// What is printed apart from the faults that change a route.
+#[derive(Default)]
+struct Remarks {
+    warnings: Warnings,
+    /// The faults that change neither the routes nor who may use them.
+    harmless: BTreeSet<String>,
+}
+
+/// Warns of a route that needs HTTPS, and gets a certificate neither from the local CA nor from `--acme`.
+fn missing_certificate(route: &Route) -> Option<String> {
+    let host = route.host.trim_start_matches("*.");
+    let is_ordered =
+        is_public(host, &[]) && route.options.certificate.as_deref() != Some(certificate::NONE);
+    let is_name = host != ANY_HOST && host.parse::<std::net::IpAddr>().is_err();
+    (route.options.tls == Tls::Required && is_name && !is_ordered && !is_private(host, &[])).then(|| {
+        format!(
+            "{host} requires HTTPS, and no certificate is ordered for it; for one from the local CA, set --private-domains \
+             {host}, or else run `muster certs import`"
+        )
+    })
+}
+
 /// Returns the problems in labels and environment.
 fn faults(
     labels: &BTreeMap<String, String>,
     env: &[String],
     ports: &[Port],
     claims: Claims,
-    warnings: &mut Warnings,
+    remarks: &mut Remarks,
 ) -> Vec<String> {
+    let warnings = &mut remarks.warnings;
+    warnings.extend(
+        claims
+            .routes()
+            .filter_map(|route| missing_certificate(&route)),
+    );
+    remarks.harmless.extend(claims.harmless);
     let scheme = Scheme::new(labels);
     let mut faults = scheme.faults.clone();
     for label in labels.keys().filter(|label| {
@@ -71,12 +103,23 @@ fn faults(
     faults
 }
 
-fn report(found: &BTreeMap<String, Vec<String>>, warnings: &Warnings, json: bool) -> u8 {
-    let mut text = String::new();
+/// Lists the faults, and then the settings that are only ignored. Both fail the check.
+fn report(found: &BTreeMap<String, Vec<String>>, remarks: &Remarks, json: bool) -> u8 {
+    let (mut text, mut ignored, warnings) = (String::new(), String::new(), &remarks.warnings);
     for (service, faults) in found {
         for fault in faults {
-            text.push_str(&format!("{service}: {}\n", printable(fault)));
+            let list = match remarks.harmless.contains(fault) {
+                true => &mut ignored,
+                false => &mut text,
+            };
+            list.push_str(&format!("{service}: {}\n", printable(fault)));
         }
+    }
+    if !ignored.is_empty() {
+        let only = if text.is_empty() { "only " } else { "also " };
+        text.push_str(&format!(
+            "{only}ignored settings, which change neither the routes nor who may use them:\n{ignored}"
+        ));
     }
     let clean = found.values().all(Vec::is_empty);
     if clean {
@@ -109,13 +152,13 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
         .chain(container.published.keys())
         .copied()
         .collect();
-    let mut warnings = Warnings::new();
+    let mut remarks = Remarks::default();
     let mut faults = faults(
         &container.labels,
         &container.env,
         &ports,
         claims,
-        &mut warnings,
+        &mut remarks,
     );
     let decided = inspector.evaluate_healthy(&container);
     for fault in decided.warnings.iter().chain(&decided.unsupported) {
@@ -154,52 +197,123 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
     }
     Ok(report(
         &BTreeMap::from([(container.name, faults)]),
-        &warnings,
+        &remarks,
         json,
     ))
 }
 
 /// Lints a Compose file.
 pub(super) fn file(path: &str, context: Context, json: bool) -> VerbResult {
-    let read =
-        |path: &Path| std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
-    let text = read(Path::new(path)).map_err(|error| format!("read {path}: {error}"))?;
+    let text =
+        compose::read_text(path.as_ref()).map_err(|error| format!("read {path}: {error}"))?;
+    let services = compose::read_at(path.as_ref(), &text, compose::valid_stand_in)?;
     let folder = Path::new(path).parent().unwrap_or(Path::new(""));
-    let surroundings = compose::Surroundings {
-        variable: &|name| std::env::var(name).ok(),
-        file: &|name| read(&folder.join(name)),
-    };
-    let services =
-        compose::read(&text, &surroundings).map_err(|reason| format!("{path}: {reason}"))?;
-    let mut warnings = Warnings::new();
-    let found = check_services(services, context, &mut warnings);
-    Ok(report(&found, &warnings, json))
+    let mut remarks = Remarks::default();
+    let found = check_services(services, folder, context, &mut remarks);
+    Ok(report(&found, &remarks, json))
 }
 
-/// Faults by service of a Compose file.
+/// Faults by service of a Compose file in `folder`.
 fn check_services(
-    services: Vec<Service>,
+    mut services: Vec<Service>,
+    folder: &Path,
     mut context: Context,
-    warnings: &mut Warnings,
+    remarks: &mut Remarks,
 ) -> BTreeMap<String, Vec<String>> {
     for service in &services {
         context.share(&service.name, Some(&service.labels), &service.environment());
         context.share_entry_points(&service.name, service.entry_points.clone());
     }
-    let check = |service: &Service, warnings: &mut Warnings| {
-        let env = service.environment();
-        let names = [service.name.clone(), service.container_name.clone()];
-        let claims = Claims::read(&service.labels, &env, &names, &context);
-        faults(&service.labels, &env, &service.ports, claims, warnings)
+    let check = |service: &Service, remarks: &mut Remarks| {
+        let (claims, env) = (claims_of(service, &context), service.environment());
+        faults(&service.labels, &env, &service.ports, claims, remarks)
     };
+    for service in &mut services {
+        service.guess(&|service| check(service, &mut Remarks::default()).len());
+    }
+    let claims = services.iter().map(|one| (one, claims_of(one, &context)));
+    let claims: Vec<(&Service, Claims)> = claims.collect();
+    let files = mounted::read(&claims, folder, remarks);
     let mut found = BTreeMap::new();
-    for mut service in services {
-        service.guess(&|service| check(service, &mut Warnings::new()).len());
-        let faults = check(&service, warnings);
-        warnings.extend(service.warnings);
-        found.insert(service.name, [service.faults, faults].concat());
+    for (service, claims) in &claims {
+        remarks.warnings.extend(service.warnings.iter().cloned());
+        let all = [
+            service.faults.clone(),
+            check(service, remarks),
+            mounted::faults(&files, claims, remarks),
+            departing(service, claims, &services, &context),
+        ];
+        note_login_ports(claims, &services, remarks);
+        found.insert(service.name.clone(), all.concat());
     }
     found
+}
+
+/// The claims of a service, as far as the file names its ports.
+fn claims_of(service: &Service, context: &Context) -> Claims {
+    let names = [service.name.clone(), service.container_name.clone()];
+    let mut claims = Claims::read(&service.labels, &service.environment(), &names, context);
+    let scheme = Scheme::new(&service.labels);
+    let mut ports: Vec<(Option<&str>, Port)> = scheme.ports().collect();
+    if ports.is_empty() {
+        let all = service.ports.iter().copied().chain(claims.ports());
+        ports.extend(all.map(|port| (None, port)));
+    }
+    let ports = ports.into_iter();
+    let ports = ports.map(|(name, port)| RegisteredPort { name, port });
+    claims.guard_other_kinds(&ports.collect::<Vec<_>>());
+    claims
+}
+
+/// Reports the middlewares and snippets that a service takes from the labels of the proxy that muster replaces.
+fn departing(own: &Service, claims: &Claims, all: &[Service], context: &Context) -> Vec<String> {
+    let (proxies, staying): (Vec<&Service>, Vec<&Service>) =
+        all.iter().partition(|one| one.is_replaced_proxy());
+    let kept = staying
+        .iter()
+        .flat_map(|one| policy::in_labels(&one.labels));
+    let kept: BTreeSet<String> = kept.map(|(key, ..)| key).collect();
+    let mut faults = Vec::new();
+    for proxy in proxies.iter().filter(|_| !own.is_replaced_proxy()) {
+        for (key, name, _) in policy::in_labels(&proxy.labels) {
+            if claims.references.names.contains(&key)
+                && !kept.contains(&key)
+                && !context.definitions.policies.contains_key(&name)
+            {
+                faults.push(format!(
+                    "{name} is defined in the labels of {}, so the routes that use it close when that container stops; run \
+                     `muster policy apply` on this file",
+                    proxy.name
+                ));
+            }
+        }
+    }
+    faults
+}
+
+/// Warns of a login service whose port the file does not name. Its image may expose it.
+fn note_login_ports(claims: &Claims, all: &[Service], remarks: &mut Remarks) {
+    for login in claims
+        .routes()
+        .filter_map(|route| route.options.forward_auth)
+    {
+        let (host, port) = (&login.host, login.port);
+        let has_other_ports = |one: &&Service| {
+            let scheme = Scheme::new(&one.labels);
+            let claims = Claims::new(&one.labels, &one.environment());
+            let labelled = scheme.ports().map(|(_, port)| port).chain(claims.ports());
+            let ports: Vec<Port> = labelled.chain(one.ports.iter().copied()).collect();
+            (claims.wants_route || !ports.is_empty()) && ports.iter().all(|one| one.number != port)
+        };
+        let mut named = all
+            .iter()
+            .filter(|one| one.name == *host || one.container_name == *host);
+        if named.find(has_other_ports).is_some() {
+            remarks.warnings.insert(format!(
+                "the login service {host} needs port {port}; unless its image exposes that port, add `expose: [{port}]`"
+            ));
+        }
+    }
 }
 
 #[cfg(test)]
@@ -218,12 +332,12 @@ mod tests {
                 }
                 _ => Err(std::io::ErrorKind::NotFound.into()),
             },
+            stand_in: compose::valid_stand_in,
         };
-        Ok(check_services(
-            compose::read(text, &surroundings)?,
-            Context::default(),
-            warnings,
-        ))
+        let (services, mut remarks) = (compose::read(text, &surroundings)?, Remarks::default());
+        let found = check_services(services, Path::new(""), Context::default(), &mut remarks);
+        *warnings = remarks.warnings;
+        Ok(found)
     }
 
     fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {

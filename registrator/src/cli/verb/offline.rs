@@ -14,6 +14,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn context(args: &Args) -> Result<Context, String> {
     let context = label_context(
+        args.labels.as_deref(),
         args.require_traefik_enable,
         args.traefik_entry_points.as_deref(),
     );

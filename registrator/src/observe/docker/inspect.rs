@@ -175,6 +175,7 @@ fn networks(all: impl IntoIterator<Item = (String, Endpoint)>) -> Vec<Network> {
                 v6: endpoint
                     .global_ipv6_address
                     .and_then(|text| text.parse().ok()),
+                driver: None,
             };
             (endpoint.gw_priority.unwrap_or(0), network)
         })

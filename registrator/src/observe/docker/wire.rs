@@ -143,6 +143,14 @@ pub(super) struct ImageConfig {
     pub(super) exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
 }
 
+/// An element of `GET /networks`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListedNetwork {
+    pub(super) name: Option<String>,
+    pub(super) driver: Option<String>,
+}
+
 /// `GET /info`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]

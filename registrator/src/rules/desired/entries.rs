@@ -34,7 +34,8 @@ struct TraefikRoutes<'a> {
 pub(super) fn handover(container: &Container, rules: &Rules) -> Option<(Handover, Claims)> {
     let mut kinds = rules.layouts.iter().map(Layout::kind);
     kinds.find(|kind| *kind == Kind::Traefik)?;
-    let handover = Handover::new(&container.labels)?;
+    let handover =
+        Handover::new(&container.labels).filter(|_| rules.context.labels.has_traefik())?;
     let container = Container {
         labels: handover.labels.clone(),
         ..container.clone()
@@ -88,7 +89,7 @@ impl<'a> SelectedLayouts<'a> {
             proto: record.proto,
         };
         let routes = passed.routes.get(&port).map_or(&[][..], Vec::as_slice);
-        let routes =
+        let mut routes =
             ownership::mark_lost_routes(routes, &record.name, passed.owners, &mut Vec::new());
         // The requests of a lost route must not reach the container through a router without its middlewares.
         let is_guarded = |route: &Route| {
@@ -101,6 +102,15 @@ impl<'a> SelectedLayouts<'a> {
         {
             return layout.entries_with(record, &passed.routers);
         }
+        // A route of another kind of label gets none of the settings that are passed on, so it keeps their effect.
+        routes.retain_mut(|route| {
+            if passed.routers.contains_key(&lock::name(route)) {
+                return true;
+            }
+            let mut own = record.routes.iter();
+            let own = own.find(|own| own.match_key() == route.match_key());
+            own.map(|own| route.clone_from(own)).is_some()
+        });
         let record = Record {
             routes,
             ..record.clone()

@@ -147,6 +147,7 @@ fn labels_select_the_registered_address() {
         name: "shop_back".into(),
         v4: Some([10, 9, 0, 2].into()),
         v6: Some("fd00::9".parse().unwrap()),
+        driver: None,
     });
     container
         .labels
@@ -393,6 +394,7 @@ fn the_network_label_of_another_proxy_selects_the_address() {
             name: "proxy".into(),
             v4: Some([10, 0, 1, 2].into()),
             v6: None,
+            driver: None,
         });
         container.labels = labels
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -426,4 +428,39 @@ fn consul_gets_two_named_ports_with_one_number_and_an_id_with_a_slash() {
     assert_eq!(ids(&ports), ["h1:front:80", "h1:front:80-web"]);
     assert_eq!(ids(&[("SERVICE_ID", "team/shop")]), ["team/shop"]);
     assert_eq!(ids(&[("SERVICE_ID", "team/../shop")]), [""; 0]);
+}
+
+#[test]
+fn a_container_with_a_route_is_registered_on_a_bridge_unless_another_network_is_chosen() {
+    for (label, preferred, expected) in [
+        (("muster.route", "a.test"), None, "172.18.0.2"),
+        (("muster.tags", "a"), None, "10.0.0.2"),
+        (("muster.route", "a.test"), Some("lan"), "10.0.0.2"),
+    ] {
+        let mut container = base();
+        container.exposed.insert(port("80"));
+        container.labels.insert(label.0.into(), label.1.into());
+        let networks = [
+            ("lan", "macvlan", [10, 0, 0, 2]),
+            ("web", "bridge", [172, 18, 0, 2]),
+        ];
+        let networks = networks.map(|(name, driver, v4)| Network {
+            name: name.into(),
+            v4: Some(v4.into()),
+            v6: None,
+            driver: Some(driver.into()),
+        });
+        container.networks = networks.into();
+        let mut rules = rules(&[], &[]);
+        rules.internal = true;
+        rules
+            .preference
+            .networks
+            .extend(preferred.map(str::to_owned));
+        let found = decide(&container, &rules);
+        assert!(
+            found.contains(&format!("= {expected}:80")),
+            "{label:?}: {found}"
+        );
+    }
 }

@@ -108,3 +108,13 @@ fn a_middleware_from_a_file_is_never_bypassed() {
     assert_eq!(written(&labels, &[]).0.len(), 2);
     assert_eq!(written(&labels, &[("a.test/x", "other")]).0, [""; 0]);
 }
+
+#[test]
+fn a_route_of_another_kind_does_not_bypass_a_middleware_from_a_file() {
+    let labels = "R.a.rule=Host(`a.test`); R.a.middlewares=login@file; muster.route=b.test";
+    let (routers, _) = written(labels, &[]);
+    assert_eq!(
+        routers,
+        ["basicauth Host(`b.test`)", "login@file Host(`a.test`)"]
+    );
+}

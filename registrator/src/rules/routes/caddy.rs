@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use catalog::route::{Options, Route, Tls};
 
+use super::mixed::Binds;
 use super::policy::{CHAINS_MAX, Definitions, Policy};
 use super::settings::Settings;
 use super::{Claims, host, tls};
@@ -84,7 +85,7 @@ pub(super) fn read(
     let settings = settings(labels);
     let sections = sections(&settings);
     let own = snippets(&sections);
-    let (earlier, shared) = (found.claims.len(), neighbours::shared(&sections));
+    let shared = neighbours::shared(&sections);
     for (label, addresses, directives) in sections {
         if addresses.starts_with('(') {
             continue;
@@ -99,7 +100,7 @@ pub(super) fn read(
             claim(address, addresses, &directives, &shared, &mut site);
         }
     }
-    tls::join_schemes(&mut found.claims[earlier..]);
+    tls::join_schemes(&mut found.claims);
     settings.report_unread(found);
 }
 
@@ -188,6 +189,7 @@ fn claim(
         host(if name.is_empty() { "*" } else { name }).and_then(|name| Route::new(&name, "/"));
     let covering = covering_route(address);
     let Some(root) = whole.clone().ok().or(covering.clone()) else {
+        hide(address, directives, site);
         return site
             .found
             .reject(label, format!("{address:?} must not have a port"));
@@ -216,6 +218,9 @@ fn claim(
         .iter()
         .any(|(route, _)| route.options.is_protected());
     if is_protected || !faults.is_empty() || !outcome.unserved.is_empty() {
+        if root.path == "/" {
+            hide(address, directives, site);
+        }
         site.found.restricted.extend(covering);
     }
     if !faults.is_empty() {
@@ -229,6 +234,24 @@ fn claim(
             format!("{faults}it has no reverse_proxy to this container"),
         ),
     }
+}
+
+/// Keeps other kinds of label from serving everyone in place of a site that gets no route.
+fn hide(address: &str, directives: &[Directive], site: &mut Site<'_>) {
+    let Ok(all) = Route::new("", "/") else {
+        return;
+    };
+    let mut scratch = Claims::default();
+    let mut alone = Site::new(site.label, site.names, site.definitions, &mut scratch);
+    let routes = alone.routes(&all, directives).routes;
+    let has_fault = !site.faults.is_empty() || !alone.faults.is_empty();
+    let is_protected = |(route, _): &(Route, _)| has_fault || route.options.is_protected();
+    let binds = match routes.iter().any(is_protected) {
+        true => Binds::All,
+        false => Binds::Foreign,
+    };
+    let reason = format!("the site {address} may be private");
+    site.found.hide(Vec::new(), &reason, binds);
 }
 
 /// Caddy serves a site over HTTPS and redirects to it, unless its address asks for plain HTTP (Caddy documentation,

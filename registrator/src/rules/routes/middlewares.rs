@@ -8,7 +8,7 @@ use catalog::route::{Auth, Options, add_header};
 use super::effects::Effects;
 use super::policy::{CHAINS_MAX, Definitions, Fields};
 use super::settings::Settings;
-use super::{Claims, options, pattern, redirect, static_config};
+use super::{Claims, NOT_APPLIED, options, pattern, redirect, static_config};
 use crate::rules::labels::boolean;
 
 /// Middlewares that are safe to ignore: they affect neither access nor content.
@@ -36,7 +36,6 @@ const IGNORABLE_LOGIN: [&str; 9] = [
     "tls.ca",
     "tls.insecureskipverify",
 ];
-const NOT_APPLIED: &str = "is not applied";
 
 /// Where a name without a provider is looked up.
 #[derive(Clone, Copy)]
@@ -406,7 +405,7 @@ fn header(field: &str, value: &str, all: &Fields, options: &mut Options) -> Resu
                 &*format!("max-age={}{}", value.trim(), extra.concat()),
             )
         }
-        _ => return Err("is not applied".to_owned()),
+        _ => return Err(NOT_APPLIED.to_owned()),
     };
     add_header(&mut options.response_headers, name, value).map_err(|reason| reason.to_string())
 }

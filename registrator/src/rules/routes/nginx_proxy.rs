@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use catalog::certificate::{self, NONE};
 use catalog::route::{Options, Route, Tls};
 
+use super::mixed::Binds;
 use super::settings::Settings;
-use super::{Claims, PortSelector, host, number, options, tls};
+use super::{Claims, EntryPoints, PortSelector, host, number, options, tls};
 
 /// Beginnings of the variables' names (nginx-proxy documentation, "Configuration summary").
 const VARIABLES: [&str; 12] = [
@@ -40,7 +41,12 @@ const IGNORABLE: [&str; 7] = [
 const NOTE: &str = "files in nginx-proxy's container are not read: passwords (htpasswd/), CA files for client certificates \
     (certs/*.ca.crt) and vhost.d/ do not apply. Move passwords into the label muster.route.auth";
 
-pub(super) fn read(labels: &BTreeMap<String, String>, env: &[String], found: &mut Claims) {
+pub(super) fn read(
+    labels: &BTreeMap<String, String>,
+    env: &[String],
+    public: &EntryPoints,
+    found: &mut Claims,
+) {
     let is_ours = |name: &str| {
         VARIABLES.iter().any(|start| name.starts_with(start))
             && !name.starts_with(FOREIGN_VARIABLES)
@@ -67,15 +73,18 @@ pub(super) fn read(labels: &BTreeMap<String, String>, env: &[String], found: &mu
         found.reject("VIRTUAL_HOST_MULTIPORTS", reason);
     }
     match hosts {
-        Some(hosts) => claim(hosts, &settings, found),
+        Some(hosts) => claim(hosts, &settings, public, found),
         // nginx-proxy ignores such a container too.
         None if multiports.is_none() => return,
+        None if settings.peek("NETWORK_ACCESS") == Some("internal") => {
+            found.hide(Vec::new(), "NETWORK_ACCESS is internal", Binds::All);
+        }
         None => {}
     }
     settings.report_unread(found);
 }
 
-fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
+fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut Claims) {
     found.notes.insert(NOTE.to_owned());
     let auth = restriction(settings)
         .map(|name| found.closed(name, "it is not supported and may restrict access"));
@@ -89,6 +98,7 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
         found.default_auth = auth.clone().or(found.default_auth.take());
         found.reject(name, reason);
     };
+    let own_ports = own_ports(settings, public);
     let mut parsed = match host_options(settings) {
         Ok(parsed) => parsed,
         Err((name, reason)) => return reject(found, name, reason),
@@ -98,6 +108,9 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
         parsed.options.allow = options::private_networks();
     }
     let ordered = ordered_names(hosts, settings, found);
+    if own_ports.needs_tls {
+        parsed.options.tls = Tls::Required;
+    }
     for text in hosts.split(',').filter(|text| !text.trim().is_empty()) {
         match host(text).and_then(|host| Route::new(&host, parsed.path)) {
             Ok(mut route) => {
@@ -110,11 +123,67 @@ fn claim(hosts: &str, settings: &Settings<'_>, found: &mut Claims) {
                 if parsed.strip {
                     route = route.with_strip();
                 }
-                found.claim(route, parsed.port.clone(), "VIRTUAL_HOST");
+                match &own_ports.private {
+                    Some(reason) => skip(route, reason, found),
+                    None => found.claim(route, parsed.port.clone(), "VIRTUAL_HOST"),
+                }
             }
             Err(reason) => reject(found, "VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
+}
+
+/// What `EXTERNAL_HTTP_PORT` and `EXTERNAL_HTTPS_PORT` mean for the proxy's public ports.
+struct OwnPorts {
+    /// Why the hosts get no route.
+    private: Option<String>,
+    /// Whether only HTTPS is public.
+    needs_tls: bool,
+}
+
+/// A port of the container's own may be private, like an entry point of Traefik, unless the operator has named it.
+fn own_ports(settings: &Settings<'_>, public: &EntryPoints) -> OwnPorts {
+    let own = |name: &'static str, usual: u16| {
+        let port = number(settings.peek(name)?).ok();
+        let port = port.filter(|port| *port != usual)?;
+        settings.take(name);
+        public
+            .kind(&port.to_string())
+            .is_none()
+            .then_some((name, port))
+    };
+    let (http, https) = (
+        own("EXTERNAL_HTTP_PORT", 80),
+        own("EXTERNAL_HTTPS_PORT", 443),
+    );
+    let method = settings.peek("HTTPS_METHOD").map(str::to_ascii_lowercase);
+    let has_certificate = ["ACME_HOST", "LETSENCRYPT_HOST", "CERT_NAME"]
+        .iter()
+        .any(|name| settings.peek(name).is_some_and(|value| !value.is_empty()));
+    let private = match method.as_deref() {
+        Some("nohttps") => http,
+        Some("nohttp") => https,
+        Some("noredirect") if http.is_none() => None,
+        _ => https.or(http.filter(|_| !has_certificate)),
+    };
+    OwnPorts {
+        private: private.map(|(name, port)| {
+            format!(
+                "its port {port} in {name} may be private; if it is public, set --traefik-entry-points {port}=https (or =http)"
+            )
+        }),
+        needs_tls: http.is_some(),
+    }
+}
+
+/// Leaves out the route of a private port.
+fn skip(route: Route, reason: &str, found: &mut Claims) {
+    found.reject("VIRTUAL_HOST", reason);
+    let cause = format!("{route} has a port of its own");
+    found.hide(vec![route.clone()], &cause, Binds::Foreign);
+    found
+        .restricted
+        .extend(route.options.is_protected().then_some(route));
 }
 
 /// The names for which acme-companion orders a trusted certificate that nginx-proxy serves.

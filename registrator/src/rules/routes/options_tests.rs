@@ -456,18 +456,6 @@ fn an_entry_point_protects_its_routers_from_each_form_of_static_configuration() 
             "",
         ),
         (
-            "services: {t: {command: ['--entryPoints.web_secure.http.middlewares=lan@file']}}",
-            "10.9.0.0/16",
-        ),
-        (
-            "services: {t: {command: --api --entrypoints.web.http.middlewares lan@file}}",
-            "10.9.0.0/16",
-        ),
-        (
-            "services: {t: {environment: {TRAEFIK_ENTRYPOINTS_WEB_HTTP_TLS_OPTIONS: mtls}}}",
-            "closed",
-        ),
-        (
             "tls: {options: {default: {clientAuth: {caFiles: ['{{ env \"CA\" }}']}}}}",
             "closed",
         ),

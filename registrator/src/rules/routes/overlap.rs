@@ -5,7 +5,7 @@
 use catalog::certificate;
 use catalog::route::{Auth, Route, covers};
 
-use super::{Claim, Claims, PortSelector, options};
+use super::{Claim, Claims, LabelKind, PortSelector, options};
 
 impl Claims {
     pub(super) fn resolve_overlaps(&mut self) {
@@ -42,6 +42,7 @@ impl Claims {
                     route: skipped.clone(),
                     port: PortSelector::Any,
                     label: "a protected route".to_owned(),
+                    kind: LabelKind::default(),
                 });
             }
             for mut claim in closed {

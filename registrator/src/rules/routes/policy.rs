@@ -12,7 +12,7 @@ use super::caddy::directive::Directive;
 use super::effects::Effects;
 use super::middlewares::Chain;
 use super::traefik::neighbours::Routers;
-use super::{Claims, Context, caddy, native, static_config, traefik};
+use super::{Claims, Context, caddy, login_ports, native, static_config, traefik};
 
 /// The policy `NAME` is the JSON value of this prefix and its name.
 pub const PREFIX: &str = "/muster/policies/";
@@ -63,6 +63,18 @@ pub fn read<'a>(stored: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Polic
 pub fn canonical_name(name: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     name.strip_suffix("@file").unwrap_or(&name).to_owned()
+}
+
+/// The middlewares and snippets that labels define for other containers. Each has the name under which
+/// [`References`] lists it, and the name of the policy that replaces it.
+pub(crate) fn in_labels(labels: &Fields) -> Vec<(String, String, Policy)> {
+    let all = traefik::shared(labels, false).into_iter();
+    let named = |(key, policy): (String, Policy)| {
+        let snippet = key.strip_prefix('(').and_then(|key| key.strip_suffix(')'));
+        let name = snippet.or(key.ends_with("@docker").then_some(key.as_str()))?;
+        Some((key.clone(), name.to_owned(), policy))
+    };
+    all.chain(caddy::shared(labels)).filter_map(named).collect()
 }
 
 impl Policy {
@@ -199,7 +211,8 @@ pub struct Definitions {
     pub lacks_policies: bool,
     /// Whether some of the engine's containers have not been inspected yet.
     pub lacks_containers: bool,
-    /// By container: its middlewares as `NAME@docker`, its snippets as `(NAME)`, its services, and the protections of its sites. No entry is empty.
+    /// By container: its middlewares as `NAME@docker`, its snippets as `(NAME)`, its services, the login services that it asks,
+    /// and the protections of its sites. No entry is empty.
     containers: BTreeMap<String, BTreeMap<String, Policy>>,
     /// By container: its routers, if they may keep requests from the routes of others.
     routers: BTreeMap<String, Routers>,
@@ -220,6 +233,7 @@ impl Context {
         if let Some(labels) = labels {
             shared = traefik::shared(labels, self.needs_traefik_enable);
             shared.extend(caddy::shared(labels));
+            shared.extend(login_ports::shared(labels));
         }
         let containers = &mut self.definitions.containers;
         let before = containers.remove(container).unwrap_or_default();

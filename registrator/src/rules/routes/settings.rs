@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Claims;
+use super::{Claims, NOT_APPLIED};
 
 #[derive(Debug)]
 pub(super) struct Setting<'a> {
@@ -81,7 +81,7 @@ impl<'a> Settings<'a> {
     /// Reports every unread setting. Values are left out, because they may be secrets.
     pub(super) fn report_unread(self, found: &mut Claims) {
         for (_, setting) in self.unread("") {
-            found.ignore(setting.name, "is not applied");
+            found.ignore(setting.name, NOT_APPLIED);
         }
     }
 }

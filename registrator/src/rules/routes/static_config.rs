@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_yaml::Value;
-
 use super::policy::{ENTRY_POINT, Fields, Policy};
 use super::tls;
 
@@ -16,7 +14,7 @@ pub(super) const TLS_OPTIONS: &str = "entrypoint.tls.options";
 /// Present if the entry point listens on port 80 or 443.
 const USUAL_PORT: &str = "entrypoint.port";
 
-const VARIABLE: &str = "TRAEFIK_ENTRYPOINTS_";
+pub(crate) const VARIABLE: &str = "TRAEFIK_ENTRYPOINTS_";
 /// A Traefik with this provider is a front end of muster, and applies its entry points itself.
 const ETCD_VARIABLE: &str = "TRAEFIK_PROVIDERS_ETCD";
 
@@ -62,6 +60,14 @@ pub(super) fn policy(settings: &Fields) -> Option<Policy> {
     Some(policy)
 }
 
+/// Whether the entry point redirects to HTTPS.
+pub(super) fn redirects(policy: &Policy) -> bool {
+    policy
+        .options
+        .get("tls")
+        .is_some_and(|tls| tls == "required")
+}
+
 pub(super) fn has_usual_port(policy: &Policy) -> bool {
     policy.middleware.contains_key(USUAL_PORT)
 }
@@ -86,25 +92,12 @@ pub(crate) fn variables(arguments: &[String]) -> Vec<String> {
     arguments.iter().enumerate().filter_map(variable).collect()
 }
 
-/// The same for the `command` of a Compose service.
-pub(crate) fn command_variables(service: &Value) -> Vec<String> {
-    let command = &service["command"];
-    let line = command.as_str().unwrap_or_default().split_whitespace();
-    let list = command
-        .as_sequence()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
-    let arguments = line.chain(list).map(|word| word.replace(['"', '\''], ""));
-    variables(&arguments.collect::<Vec<_>>())
-}
-
-pub(super) fn reads_the_store(env: &[String]) -> bool {
+pub(crate) fn reads_the_store(env: &[String]) -> bool {
     env.iter().any(|pair| pair.starts_with(ETCD_VARIABLE))
 }
 
 /// The policies of the entry points that an environment defines.
-pub(super) fn of_environment(env: &[String]) -> BTreeMap<String, Policy> {
+pub(crate) fn of_environment(env: &[String]) -> BTreeMap<String, Policy> {
     let mut points: BTreeMap<String, Fields> = BTreeMap::new();
     for (key, value) in env
         .iter()

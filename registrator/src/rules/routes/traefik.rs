@@ -3,6 +3,7 @@
 //! `traefik/neighbours.rs` the routers of other containers.
 
 mod entry_points;
+mod hidden;
 pub(super) mod neighbours;
 mod service;
 
@@ -13,10 +14,12 @@ use catalog::route::{ANY_HOST, Options, Route};
 use super::effects::Effects;
 use super::entry_points::Kind;
 use super::middlewares::{Chain, Scope, local_name};
+use super::mixed::Binds;
 use super::overlap::would_protect;
 use super::policy::Policy;
 use super::settings::Settings;
 use super::{Claim, Claims, Context, PortSelector, rule, tls};
+pub(super) use entry_points::guard_with_entry_points;
 use neighbours::Guard;
 
 const PREFIX: &str = "traefik.";
@@ -81,8 +84,11 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
     let settings = settings(labels);
     let routers = settings.groups("http.routers.");
     match settings.take("enable") {
-        Some(value) if FALSE.contains(&value) => return,
+        Some(value) if FALSE.contains(&value) => {
+            return found.hide(Vec::new(), "traefik.enable is false", Binds::Foreign);
+        }
         Some(value) if !TRUE.contains(&value) => {
+            found.hide(Vec::new(), "traefik.enable is not true", Binds::Foreign);
             let reason = format!("{value:?} is not true, which disables all labels for Traefik");
             return found.reject("traefik.enable", reason);
         }
@@ -94,6 +100,9 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
             );
         }
         None if context.needs_traefik_enable && !settings.below("").is_empty() => {
+            if !routers.is_empty() {
+                found.hide(Vec::new(), "traefik.enable is missing", Binds::Foreign);
+            }
             // That is how a container is left out on purpose, so it does not count as asking for a route.
             let text =
                 "no route from traefik.enable: it is missing, and --require-traefik-enable is set";
@@ -101,7 +110,6 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         }
         _ => {}
     }
-    let earlier = found.claims.len();
     let guards = neighbours::guards(labels, context, found);
     for name in &routers {
         found.notes.insert(NOTE.to_owned());
@@ -113,13 +121,13 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         };
         router.claim(&guards, found);
     }
-    tls::join_schemes(&mut found.claims[earlier..]);
+    tls::join_schemes(&mut found.claims);
     if routers.iter().all(|name| {
         settings
             .peek(&format!("http.routers.{name}.priority"))
             .is_none()
     }) {
-        rank_by_length(&mut found.claims[earlier..], &settings);
+        rank_by_length(&mut found.claims, &settings);
     }
     for key in ["swarm.network", "docker.network"] {
         if let Some(name) = settings.take(key).filter(|_| !routers.is_empty()) {
@@ -134,6 +142,11 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
             ["frontend", ..] => "it is a label of Traefik 1",
             _ => continue,
         };
+        let parts = ["auth", "whitelist"].map(|part| key.contains(&format!("frontend.{part}")));
+        if parts.contains(&true) {
+            let cause = format!("{} may restrict access", setting.name);
+            found.hide(Vec::new(), &cause, Binds::All);
+        }
         settings.take(key);
         found.reject(setting.name, reason);
     }
@@ -190,12 +203,19 @@ impl<'s> Router<'s> {
     fn claim(self, guards: &[Guard], found: &mut Claims) {
         let label = format!("{PREFIX}{}", self.key("rule"));
         let Some(rule) = self.take("rule") else {
+            if self.peek("middlewares").is_some() {
+                let cause = format!("the router {} has middlewares and no rule", self.name);
+                found.hide(Vec::new(), &cause, Binds::All);
+            }
             let reason = "it is missing, and Traefik's defaultRule is not applied";
             return found.reject(&label, reason);
         };
         let service = self.service_name();
         let own_service = service.clone().unwrap_or_default();
         let (mut effects, applied) = self.middlewares(own_service.as_deref(), found);
+        if applied.is_err() && effects.prefixes.is_empty() {
+            self.hide_stripped(found);
+        }
         let (public, priority) = (self.require_public(), self.priority(rule));
         let addresses = rule::routes(rule);
         let is_foreign = service.is_err();
@@ -207,6 +227,7 @@ impl<'s> Router<'s> {
             effects.options.auth = Some(found.closed(&label, reason));
         }
         self.read_certificates(&mut effects, found);
+        self.note_redirecting_entry_point(&effects, found);
         if let Err(reason) = self.check_missing_entry_points(&effects, found) {
             effects.options.auth = Some(found.closed(&label, reason));
         }
@@ -214,6 +235,9 @@ impl<'s> Router<'s> {
         let only_upgrades = self.only_upgrades(&effects, known, is_foreign);
         if only_upgrades && addresses.is_err() {
             return;
+        }
+        if !is_foreign {
+            self.hide(rule, public.is_ok(), addresses.is_ok(), found);
         }
         let read = public.clone().and_then(|()| {
             effects.options.priority = priority?;
@@ -243,6 +267,9 @@ impl<'s> Router<'s> {
             Err(reason) => (reason, known.to_vec()),
         };
         found.reject(&label, reason);
+        if effects.options.is_protected() && !is_foreign {
+            self.hide_stripped(found);
+        }
         // Traefik keeps these requests from the container. A router for plain HTTP does not count.
         let diverts =
             public.is_ok() && is_foreign && !self.is_only_on(Kind::Http) && self.has_service(found);

@@ -97,6 +97,10 @@ pub struct Args {
     /// Register only containers with the label muster.enable=true
     #[arg(long)]
     pub opt_in: bool,
+    /// The proxies whose labels are read beside muster's own, comma-separated: traefik, nginx-proxy, caddy; or only
+    /// muster [default: all]
+    #[arg(long, value_name = "PROXIES", env = "MUSTER_LABELS")]
+    pub labels: Option<String>,
     /// Read labels for Traefik only beside traefik.enable=true, like its exposedByDefault=false
     #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
     pub require_traefik_enable: bool,

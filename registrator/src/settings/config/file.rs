@@ -63,6 +63,7 @@ options! {
     "listen" => listen: Option<Text>,
     "explicit" => explicit: Option<bool>,
     "opt-in" => opt_in: Option<bool>,
+    "labels" => labels: Option<Text>,
     "require-traefik-enable" => require_traefik_enable: Option<bool>,
     "traefik-entry-points" => traefik_entry_points: Option<Text>,
     "filter" => filter: Option<Text>,

@@ -11,7 +11,7 @@ pub(crate) type RuleSettings = BTreeMap<String, String>;
 /// A flag's name and its field.
 type Setting<T> = (&'static str, fn(&mut Args) -> &mut T);
 
-const STRING_FLAGS: [Setting<Option<String>>; 17] = [
+const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("deregister", |a| &mut a.deregister),
     ("family", |a| &mut a.family),
     ("filter", |a| &mut a.filter),
@@ -19,6 +19,7 @@ const STRING_FLAGS: [Setting<Option<String>>; 17] = [
     ("gate-timeout", |a| &mut a.gate_timeout),
     ("interface", |a| &mut a.interface),
     ("ip", |a| &mut a.ip),
+    ("labels", |a| &mut a.labels),
     ("network", |a| &mut a.network),
     ("prefer", |a| &mut a.prefer),
     ("prefix", |a| &mut a.prefix),

@@ -12,7 +12,9 @@ const INVALID: &str =
 /// Expands `$NAME`, `${NAME}`, `$$`, and `${NAME-…}`, `${NAME+…}` and `${NAME?…}`, each also with a colon.
 pub(super) struct Expander<'a> {
     variable: &'a dyn Fn(&str) -> Option<String>,
-    /// The variables that [`STAND_IN`] has replaced.
+    /// Replaces a variable that is not set, given its name.
+    pub(super) stand_in: fn(&str) -> String,
+    /// The variables that have been replaced in that way.
     pub(super) unset: BTreeSet<String>,
 }
 
@@ -20,6 +22,7 @@ impl<'a> Expander<'a> {
     pub(super) fn new(variable: &'a dyn Fn(&str) -> Option<String>) -> Self {
         Self {
             variable,
+            stand_in: |_| STAND_IN.to_owned(),
             unset: BTreeSet::new(),
         }
     }
@@ -56,7 +59,7 @@ impl<'a> Expander<'a> {
             (None | Some(("-" | "?", _)), Some(value)) => Ok(value),
             (None | Some(("?", _)), None) => {
                 self.unset.insert(name.to_owned());
-                Ok(STAND_IN.to_owned())
+                Ok((self.stand_in)(name))
             }
             _ => Err(INVALID),
         }

@@ -11,7 +11,7 @@ use crate::rules::routes::effects::Effects;
 use crate::rules::routes::overlap::contains;
 use crate::rules::routes::policy::Definitions;
 use crate::rules::routes::redirect::target_within;
-use crate::rules::routes::{Claims, PortSelector, tls};
+use crate::rules::routes::{Claims, NOT_APPLIED, PortSelector, tls};
 
 /// Directives that are safe to ignore with everything below them: they affect neither access nor content.
 const IGNORABLE: [&str; 6] = [
@@ -29,7 +29,7 @@ const HARMLESS: [&str; 2] = ["encode", "header"];
 pub(super) struct Site<'a> {
     pub(super) label: &'a str,
     /// The names of the container.
-    names: &'a [String],
+    pub(super) names: &'a [String],
     pub(super) definitions: &'a Definitions,
     pub(super) found: &'a mut Claims,
     /// The number of policies that led here.
@@ -135,7 +135,7 @@ impl<'a> Site<'a> {
         });
         for key in std::mem::take(&mut self.ignored) {
             self.found
-                .ignore(&format!("{}.{key}", self.label), "is not applied");
+                .ignore(&format!("{}.{key}", self.label), NOT_APPLIED);
         }
         let has_routes = !block.entries.is_empty();
         let rest = block.modifiers.into_iter();

@@ -1,4 +1,4 @@
-//! Reads policies from the text of a file: muster's own YAML, a configuration of Traefik in YAML, TOML or a Compose file, or
+//! Reads policies from the text of a file: muster's own YAML, a configuration of Traefik in YAML or TOML, or
 //! the snippets of a Caddyfile. The caller reads the files and the environment.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::rules::routes::effects::Effects;
 use crate::rules::routes::{Claims, HEADER_LABELS, ROUTE_LABELS, native, static_config};
 
 /// Stands for a variable that is not set, before its name. It is valid in every kind of YAML and TOML string.
-const UNSET: &str = "muster-unset-variable-";
+pub(crate) const UNSET: &str = "muster-unset-variable-";
 const USERS_FILE: &str = "basicauth.usersfile";
 /// 100: a name is part of a key and of messages.
 const NAME_BYTES_MAX: usize = 100;
@@ -41,6 +41,8 @@ pub struct Parsed {
     pub incomplete: BTreeMap<String, String>,
     /// Whether it is a static configuration of Traefik.
     pub has_entry_points: bool,
+    /// Whether it is a Compose file. The caller reads its services, and adds their policies.
+    pub is_compose: bool,
 }
 
 pub fn parse(text: &str, format: Format, outside: &Outside<'_>) -> Result<Parsed, String> {
@@ -189,26 +191,45 @@ impl Parsed {
         Ok(())
     }
 
-    /// Reads the entry points in the flags and variables of a Compose file's Traefik.
-    fn read_services(&mut self, all: &Value) -> Result<(), String> {
-        for service in entries(all, "services")?.into_values() {
-            let mut env = static_config::command_variables(service);
-            let variables = &service["environment"];
-            let list = variables.as_sequence().into_iter().flatten();
-            env.extend(list.filter_map(Value::as_str).map(str::to_owned));
-            let mapping = variables.as_mapping().into_iter().flatten();
-            env.extend(mapping.filter_map(|(name, value)| {
-                Some(format!("{}={}", name.as_str()?, value.as_str()?))
-            }));
-            for (name, policy) in static_config::of_environment(&env) {
-                if !self.entry(&name)?.join(policy) {
-                    return Err(format!("two services define {name} differently"));
-                }
+    /// Adds the entry points in the flags and variables of a Compose file's Traefik.
+    pub(crate) fn add_entry_points(
+        &mut self,
+        env: &[String],
+        outside: &Outside<'_>,
+    ) -> Result<(), String> {
+        // A wildcard that is not known must not cost the entry point its middlewares.
+        let (unknown, env): (Vec<String>, Vec<String>) = env.iter().cloned().partition(|pair| {
+            pair.contains(UNSET) && pair.to_ascii_uppercase().contains("_HTTP_TLS_DOMAINS")
+        });
+        if !unknown.is_empty() {
+            self.unused
+                .push("TLS domains with a variable that is not set".to_owned());
+        }
+        for (name, policy) in static_config::of_environment(&env) {
+            if let Some(reason) = self.add(&name, policy, outside)? {
+                self.incomplete.insert(name.replace(UNSET, "$"), reason);
             }
         }
-        self.unused
-            .push("services, except for Traefik's entry points".to_owned());
         Ok(())
+    }
+
+    /// Adds a policy from a Compose file, or returns the variable or file that it lacks.
+    pub(crate) fn add(
+        &mut self,
+        name: &str,
+        mut policy: Policy,
+        outside: &Outside<'_>,
+    ) -> Result<Option<String>, String> {
+        if name.contains(UNSET) {
+            return Ok(Some("a variable in its name is not set".to_owned()));
+        }
+        if let Err(reason) = complete(&mut policy, outside) {
+            return Ok(Some(reason));
+        }
+        match self.entry(name)?.join(policy) {
+            true => Ok(None),
+            false => Err(format!("two services define {name} differently")),
+        }
     }
 
     fn read_document(&mut self, document: &Value) -> Result<(), String> {
@@ -225,7 +246,7 @@ impl Parsed {
                 continue;
             }
             if section == "services" && value.is_mapping() {
-                self.read_services(value)?;
+                self.is_compose = true;
                 continue;
             }
             if !["http", "tls"].contains(&section.as_str()) {

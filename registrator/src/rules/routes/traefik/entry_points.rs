@@ -1,10 +1,36 @@
 //! What a Traefik router gets from its entry points and its TLS settings: schemes, certificates and protections.
 
-use super::{FALSE, Router};
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::route::Auth;
+
+use super::{FALSE, Router, settings};
 use crate::rules::routes::effects::{BOTH_SCHEMES, Effects};
 use crate::rules::routes::entry_points::Kind;
 use crate::rules::routes::policy::{DEFAULT_TLS, ENTRY_POINT, Policy};
-use crate::rules::routes::{Claims, options, static_config, tls};
+use crate::rules::routes::{Claims, Context, options, static_config, tls};
+
+/// With `--require-traefik-enable`, the proxy's ports are Traefik's entry points, and a container without a router must
+/// not get past their protections through the labels of another proxy.
+pub(in crate::rules::routes) fn guard_with_entry_points(context: &Context, found: &mut Claims) {
+    let labels = BTreeMap::new();
+    let (all, settings) = (BTreeSet::new(), settings(&labels));
+    let everywhere = Router {
+        name: "",
+        all: &all,
+        settings: &settings,
+        context,
+    };
+    let (mut effects, mut scratch) = (Effects::default(), Claims::default());
+    let applied = everywhere
+        .apply_entry_points(&mut effects, &mut scratch)
+        .and_then(|()| everywhere.check_missing_entry_points(&effects, &mut scratch));
+    if let Err(reason) = applied {
+        effects.options.auth = Some(Auth::closed(&reason));
+    }
+    found.references.join(scratch.references);
+    found.guard_foreign(&effects.options);
+}
 
 impl Router<'_> {
     pub(super) fn schemes(self) -> &'static [&'static str] {
@@ -35,6 +61,26 @@ impl Router<'_> {
             .tls
             .certificates
             .extend(names.filter_map(tls::wildcard));
+    }
+
+    /// Warns of a router that Traefik never reaches, because its entry point redirects every request to HTTPS.
+    pub(super) fn note_redirecting_entry_point(self, effects: &Effects, found: &mut Claims) {
+        if !self.is_only_on(Kind::Http) || self.has_https_twin() || effects.upgrades {
+            return;
+        }
+        let definitions = &self.context.definitions;
+        let stored = definitions.policies.iter();
+        let stored = stored.filter_map(|(name, policy)| Some((name, policy.as_ref()?)));
+        let mut all = stored.chain(definitions.missing_entry_points(found));
+        if all.any(|(name, policy)| {
+            self.is_own_entry_point(name, Some(policy)) && static_config::redirects(policy)
+        }) {
+            found.notes.insert(format!(
+                "the router {} is only on an entry point that redirects to HTTPS, so Traefik serves it nowhere, but muster \
+                 serves it; remove it if it is not meant to be public",
+                self.name
+            ));
+        }
     }
 
     /// Fails if its TLS options may ask for a client certificate.
