@@ -167,6 +167,14 @@ fn a_bridge_is_preferred_to_macvlan_and_explain_names_a_network_without_one() {
         ])
         .expect("a network");
     let _network = Removed(&["network", "rm", &network]);
+    // As on a LAN, the host looks for the container on the parent. The route ends with that bridge.
+    let format = "--format={{(index .IPAM.Config 0).Subnet}}";
+    let subnet = engine
+        .run(&["network", "inspect", format, &network])
+        .expect("a subnet");
+    let route = ["route", "add", &subnet, "dev", &parent];
+    let status = Command::new("ip").args(route).status().expect("ip runs");
+    assert!(status.success(), "{status}");
     let host = format!("{network}.localhost");
     let spec = Spec::web(&network)
         .label("muster.route", &host)
