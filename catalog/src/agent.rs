@@ -213,6 +213,12 @@ pub struct Proxy {
     /// The HTTPS address, like `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub https: Option<SocketAddr>,
+    /// The program with its version, such as `nginx 1.22.1`, if confd started it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub program: Option<String>,
+    /// The clients to which it limits internal names; empty if it serves them to all. See [`crate::route::internal`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub private_networks: Vec<String>,
     /// The certificate of its local CA, in PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,

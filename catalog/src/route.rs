@@ -4,6 +4,7 @@
 
 pub(crate) mod auth;
 pub(crate) mod field;
+pub mod internal;
 pub mod lock;
 mod login;
 pub mod lookalike;
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::certificate;
 pub use auth::{Auth, HASH_KINDS};
 pub use login::{ForwardAuth, LoginInstances};
-pub use options::{Headers, Options, RateLimit, SameSite, Sticky, Tls, add_header};
+pub use options::{Headers, Options, RateLimit, SameSite, Sticky, Tls, add_header, parse_size};
 pub use redirect::{Keep, Redirect};
 pub use table::{Claim, RejectedClaim, ServedRoute, Table};
 

@@ -15,6 +15,7 @@ mod https;
 pub(crate) mod members;
 pub(crate) mod page;
 mod prefixes;
+mod proxies;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -186,6 +187,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     if has_majority {
         found.extend(https::check(globals).await);
     }
+    found.extend(proxies::check(globals).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(merged);
     found.extend(largest(args).await);

@@ -22,5 +22,5 @@ pub use daemon::run::{Agent, StartError};
 pub use daemon::status::Status;
 pub use settings::built_in::BuiltIn;
 pub use settings::config::{
-    Args, BackendKind, CertificateArgs, Config, ConfigError, own_sealing_key,
+    Args, BackendKind, CertificateArgs, Config, ConfigError, RouteArgs, own_sealing_key,
 };

@@ -306,6 +306,64 @@ fn a_template_reaches_a_protected_service_only_if_it_declares_auth() {
     assert!(!envoy.contains("cluster:"), "{envoy}");
 }
 
+#[test]
+fn every_switch_reads_no_and_off_as_false() {
+    for (name, case, switches) in [
+        (
+            "nginx",
+            "tls",
+            &["compress", "keepalive", "http2", "access_log"][..],
+        ),
+        (
+            "haproxy",
+            "tls",
+            &["compress", "keepalive", "tcp_probes", "skip_system_ca"],
+        ),
+        ("envoy-routes", "auth", &["basic_auth_filter"]),
+        ("traefik", "routes", &["pass_host_header"]),
+    ] {
+        let shipped = Shipped::read(name);
+        let case = std::fs::read_to_string(shipped.folder.join(format!("cases/{case}.yaml")));
+        let mut case = Case::read(&case.unwrap());
+        for switch in switches {
+            let mut text = |value: Value| {
+                case.vars.insert((*switch).to_owned(), value);
+                shipped.text(&case)
+            };
+            let on = match *switch {
+                "http2" => text("listen".into()),
+                _ => text(true.into()),
+            };
+            let off = text(false.into());
+            assert_ne!(on, off, "{name} {switch}");
+            for word in ["no", "Off", "FALSE"] {
+                assert_eq!(text(word.into()), off, "{name} {switch}: {word}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_template_without_address_lists_keeps_its_internal_routes_and_is_warned() {
+    let case = Case::read(
+        "services: [{name: web, instance: a, address: 10.0.0.1, port: 80, route: 'a.internal,a.test'}]",
+    );
+    let tera =
+        "{% for r in routes(ARGS) %}{{ r.instances | length }}:{{ r.allow | length }} {% endfor %}";
+    let go = "{{range routes ARGS}}{{len .instances}}:{{len .allow}} {{end}}";
+    for (src, text, arguments, notes) in [
+        ("t.tera", tera, "", 1),
+        ("t.tera", tera, "enforces='allow'", 0),
+        ("t.tmpl", go, "", 1),
+    ] {
+        let mut own = Shipped::read("nginx");
+        own.resource.src = src.to_owned();
+        own.sources = [(src.to_owned(), text.replace("ARGS", arguments).into())].into();
+        assert_eq!(own.text(&case), "1:9 1:0 ", "{src} {arguments}");
+        assert_eq!(own.render(&case).notes.len(), notes, "{src} {arguments}");
+    }
+}
+
 /// Runs a program that must succeed.
 fn accepts(command: &mut Command) {
     let output = command

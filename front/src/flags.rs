@@ -59,6 +59,9 @@ pub struct RequestArgs {
     /// Compress text on every route, for clients that accept gzip
     #[arg(long, env = "MUSTER_PROXY_COMPRESS", value_parser = clap::builder::BoolishValueParser::new())]
     pub proxy_compress: bool,
+    /// Open a new connection to the service for each request, so that none waits for an instance that has vanished
+    #[arg(long, env = "MUSTER_PROXY_NO_REUSE", value_parser = clap::builder::BoolishValueParser::new())]
+    pub proxy_no_reuse: bool,
 }
 
 impl FrontArgs {
@@ -141,6 +144,7 @@ impl RequestArgs {
             access_log,
             unavailable_page: page.transpose()?,
             compress: self.proxy_compress,
+            no_reuse: self.proxy_no_reuse,
         })
     }
 }

@@ -22,6 +22,14 @@ impl BuiltIn for Service {
         NAME
     }
 
+    fn program(&self) -> String {
+        let name = self.front.proxy.name();
+        match self.front.requests.nginx_version() {
+            Some([major, minor, patch]) => format!("{name} {major}.{minor}.{patch}"),
+            None => name.to_owned(),
+        }
+    }
+
     fn service(&self) -> Settings {
         self.front.process()
     }

@@ -8,8 +8,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::owner;
+
 /// File name in the state directory.
 const NAME: &str = "proxy-ports.json";
+/// A CA validates a name over HTTP at this port only (RFC 8555, section 8.3).
+pub(crate) const ACME_PORT: u16 = 80;
+pub(crate) const ACME_HINT: &str = "--acme needs port 80, unless it validates through DNS";
 
 /// An entry of `--proxy-listen`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +115,14 @@ impl Ports {
         (!self.reasons.is_empty()).then(|| self.reasons.join("; "))
     }
 
+    /// Adds what a fallback from port 80 means for the validation of certificates.
+    pub(crate) fn warn_of_acme(&mut self) {
+        if self.chosen[Scheme::Http as usize].is_some_and(|port| port != ACME_PORT) {
+            tracing::warn!("{ACME_HINT}; free that port and restart muster");
+            self.reasons.push(ACME_HINT.to_owned());
+        }
+    }
+
     /// Only a port that no flag names falls back to another. An error has the address that failed.
     pub(crate) fn choose(
         &mut self,
@@ -147,7 +160,7 @@ impl Ports {
         match default {
             Err((_, error)) => self.reasons.push(match error.kind() {
                 ErrorKind::PermissionDenied => format!("port {port} needs root's rights"),
-                ErrorKind::AddrInUse => format!("port {port} is taken"),
+                ErrorKind::AddrInUse => owner::taken(port),
                 _ => format!("port {port}: {error}"),
             }),
             Ok(_) if found.port() != port => self

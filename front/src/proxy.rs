@@ -65,7 +65,7 @@ pub struct ProxyOptions {
     pub keep: bool,
     /// Folder with certificates and their keys.
     pub certificates: Option<PathBuf>,
-    /// Opens the HTTPS port although only an HTTP address is given.
+    /// Whether certificates are ordered. That opens the HTTPS port although only an HTTP address is given.
     pub wants_https: bool,
     /// For a worker of a fleet: the proxy serves only other hosts' front ends, and has no other port and no certificates.
     pub hop_only: bool,

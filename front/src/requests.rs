@@ -41,6 +41,8 @@ pub(crate) struct RequestOptions {
     /// The content of the 503 page.
     pub(crate) unavailable_page: Option<Vec<u8>>,
     pub(crate) compress: bool,
+    /// Whether each request gets a new connection to its service.
+    pub(crate) no_reuse: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -85,6 +87,10 @@ impl Requests {
         }
     }
 
+    pub(crate) fn nginx_version(&self) -> Option<[u32; 3]> {
+        self.nginx.as_ref().map(|nginx| nginx.version)
+    }
+
     /// The name changes with the content, so that a new page changes the configuration.
     fn page(&self, folder: &Path) -> Option<(PathBuf, &[u8])> {
         let page = self.options.unavailable_page.as_deref()?;
@@ -114,6 +120,9 @@ impl Requests {
         vars["proxy_protocol_tls"] = json!(tls);
         vars["unavailable_page"] = json!(self.page(folder).map(|(file, _)| file));
         vars["compress"] = json!(self.options.compress);
+        if self.options.no_reuse {
+            vars["keepalive"] = json!(0);
+        }
         let Some(nginx) = &self.nginx else {
             // With 0, haproxy derives the number from the hard limit, which may be a billion.
             vars["maxconn"] = json!(if self.files < FILES_MAX {

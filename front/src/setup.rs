@@ -14,7 +14,8 @@ use confd::deliver::accounts;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::folder::{Folder, FolderError};
-use crate::ports::{Ports, Scheme};
+use crate::owner;
+use crate::ports::{ACME_HINT, ACME_PORT, Ports, Scheme};
 use crate::process::Process;
 use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
 use crate::requests::{Requests, build_of};
@@ -62,6 +63,16 @@ impl FrontError {
         Some(match self {
             Self::Program(name) => format!("install it, such as with apt-get install {name}"),
             Self::Folder(error) => error.hint().to_owned(),
+            Self::Listen { address, source } if source.kind() == io::ErrorKind::AddrInUse => {
+                let other = match address.port() {
+                    ACME_PORT => format!(" ({ACME_HINT})"),
+                    _ => String::new(),
+                };
+                format!(
+                    "{}; stop that program, or choose another address with --proxy-listen{other}",
+                    owner::taken(address.port())
+                )
+            }
             Self::Listen { .. } => {
                 "choose another address with --proxy-listen, or omit the flag to use a free port"
                     .to_owned()
@@ -138,6 +149,9 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         let wanted = options.requests.proxy_protocol[scheme as usize].filter(|_| is_public);
         let chosen = wanted.map(|wanted| choose(scheme, Some(wanted)));
         requests.proxy_protocol[scheme as usize] = chosen.transpose()?;
+    }
+    if options.wants_https {
+        ports.warn_of_acme();
     }
     let front = Front {
         proxy,

@@ -126,6 +126,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
     pub(crate) route_hold: Option<String>,
 
+    /// Let a wider route answer for an unprotected route during --route-hold, instead of 503
+    #[arg(long, env = "MUSTER_ROUTE_FALL_THROUGH", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) route_fall_through: bool,
+
+    #[command(flatten)]
+    pub(crate) route_defaults: confd::RouteArgs,
+
     /// HTTP address of the proxy, optionally followed by a comma and its HTTPS address [default: ports 80 and 443, else
     /// the first free ports from 8080 and 8443]
     #[arg(long, value_name = "HOST:PORT", requires = "proxy")]
@@ -397,6 +404,7 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         routes: args.routes.clone(),
         route_hold: args.route_hold.clone(),
         labels: args.labels.clone(),
+        route_fall_through: args.route_fall_through,
         require_traefik_enable: args.require_traefik_enable,
         traefik_entry_points: args.traefik_entry_points.clone(),
         // A local proxy reaches containers at their own addresses, even without published ports.
@@ -465,6 +473,7 @@ fn confd(
         listen: args.confd_listen.clone(),
         state_dir: Some(data_dir.join("confd")),
         certificates: args.certificates.clone(),
+        routes: args.route_defaults.clone(),
         ..confd::Args::default()
     };
     let mut config = flags

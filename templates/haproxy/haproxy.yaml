@@ -19,6 +19,8 @@ vars:
   # Files of your own take precedence. Each holds a certificate and its key, and haproxy loads every file in the folder.
   #   certificates: [{names: [shop.example.com, "*.shop.example.com"], file: /etc/haproxy/certs/shop.pem}]
   #   certificates_folder: /etc/haproxy/certs
+  # The ciphers of TLS 1.2, in OpenSSL's notation.
+  tls_ciphers: ECDHE+AESGCM:ECDHE+CHACHA20
   balance: roundrobin
   # 0 takes as many connections as the hard limit of open files allows.
   maxconn: 16384

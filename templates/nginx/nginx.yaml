@@ -17,6 +17,8 @@ vars:
   #   listen_tls: [0.0.0.0:443, "[::]:443"]
   # Files of your own take precedence. Each holds a certificate and its key.
   #   certificates: [{names: [shop.example.com, "*.shop.example.com"], file: /etc/ssl/private/shop.pem}]
+  # The ciphers of TLS 1.2, in OpenSSL's notation.
+  tls_ciphers: ECDHE+AESGCM:ECDHE+CHACHA20
   # How HTTP/2 is enabled: "listen", or "directive" from nginx 1.25.1, which warns of the former. Empty disables it, and gRPC.
   http2: listen
   # A request or WebSocket ends if the service is silent for this long.

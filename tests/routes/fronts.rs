@@ -148,6 +148,13 @@ impl Front {
         self.process.wait_exit(wait::LONG);
     }
 
+    /// Starts a built-in proxy again with further flags.
+    pub(super) fn restart_with(&mut self, flags: &[&str]) {
+        self.end();
+        self.command.args(flags);
+        self.start_again();
+    }
+
     pub(super) fn start_again(&mut self) {
         self.process = Process::spawn("the front end", &mut self.command);
         self.wait_for_routes();

@@ -50,6 +50,11 @@ fn a_restart_gives_503(proxy: &str) {
         1,
         &["FAILED instances", "holds"],
     );
+    fixture.prints(
+        &["routes", &format!("{host}/api"), "--json"],
+        0,
+        &["\"counts\":false", "\"ready\":false"],
+    );
     api.docker(&["start"]);
     becomes(fixture.proxy, &host, "/api/x", 401);
 
@@ -72,6 +77,30 @@ fn nginx_answers_503_while_the_only_instance_restarts() {
 #[test]
 fn haproxy_answers_503_while_the_only_instance_restarts() {
     a_restart_gives_503("haproxy");
+}
+
+#[test]
+fn only_an_unprotected_route_falls_through_on_request() {
+    let fixture = Fixture::start_with("nginx", None, &["--route-fall-through".to_owned()]);
+    let host = format!("through-{}.localhost", fixture.proxy.port());
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let beta = || Spec::web(&format!("beta-{host}")).label("muster.route", &format!("{host}/beta"));
+    let lock = format!("/muster/routes/services/{host}/beta");
+    let site = start(Spec::web(&host).label("muster.route", &host));
+    let open = start(beta());
+    fixture.answers(&host, "/beta", &open, "/beta");
+    fixture.prints(&["ctl", "get", &lock], 0, &["fall_through"]);
+    open.docker(&["kill"]);
+    fixture.answers(&host, "/beta", &site, "/beta");
+    fixture.prints(&["ctl", "get", &lock], 0, &[&format!("beta-{host}")]);
+
+    // The same service gets a protection while its lock is open.
+    let guarded = start(beta().label("muster.route.allow", "127.0.0.1"));
+    fixture.answers(&host, "/beta", &guarded, "/beta");
+    fixture.prints(&["ctl", "get", &lock], 0, &[&format!("beta-{host}\"}}")]);
+    guarded.docker(&["kill"]);
+    becomes(fixture.proxy, &host, "/beta", 503);
+    fixture.stop();
 }
 
 #[test]

@@ -113,11 +113,16 @@ impl Host {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// The id of the only pool in its proxy's configuration.
-    fn pool(&mut self) -> String {
+    /// Its proxy's configuration.
+    fn configuration(&mut self) -> String {
         let line = self.process.wait_line(".cfg  ", wait::LONG);
         let file = line.split_whitespace().find(|word| word.ends_with(".cfg"));
-        let text = std::fs::read_to_string(file.unwrap()).unwrap();
+        std::fs::read_to_string(file.unwrap()).unwrap()
+    }
+
+    /// The id of the only pool in its proxy's configuration.
+    fn pool(&mut self) -> String {
+        let text = self.configuration();
         let mut ids = text.split("pool_").filter_map(|rest| rest.get(..20));
         let id = ids.find(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()));
         id.unwrap().to_owned()
@@ -459,4 +464,30 @@ fn the_hop_works_after_a_crash_of_the_proxy_and_a_start_without_the_store() {
         TcpStream::connect(hosts[0].hop).map_err(|_| hosts[0].process.tail())
     });
     hosts[0].answers("shop.test", "a");
+}
+
+/// From 3.3, haproxy otherwise names the request's host, which no host's certificate has.
+#[test]
+fn haproxy_names_the_other_host_in_each_handshake() {
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let endpoint = store.endpoint();
+    let mut near = Host::start("haproxy", &endpoint, "near", 1);
+    let far = Host::start("nginx", &endpoint, "far", 2);
+    near.join("member");
+    far.join("member");
+    put(
+        &endpoint,
+        ("shop", "far"),
+        echo::service("shop"),
+        &json!({}),
+    );
+    near.answers("shop.test", "shop");
+    let text = near.configuration();
+    let servers = Vec::from_iter(text.lines().filter(|line| line.contains(" verifyhost ")));
+    assert_eq!(servers.len(), 2, "{text}");
+    for line in servers {
+        let mut rest = line.split(' ').skip_while(|word| *word != "verifyhost");
+        let name = rest.nth(1).unwrap();
+        assert!(line.contains(&format!(" sni str({name})")), "{line}");
+    }
 }

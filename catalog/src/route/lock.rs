@@ -27,6 +27,9 @@ pub struct Lock {
     /// Whether the route strips its path, and so matches only whole segments.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub strip: bool,
+    /// Whether a wider route gets the requests while the owner has no instance. Never set for a protected route.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub fall_through: bool,
 }
 
 /// The value of a host's mark. No reader takes it for a lock.
@@ -54,9 +57,16 @@ pub fn digest(route: &Route) -> u64 {
         .map_or(0, u64::from_be_bytes)
 }
 
-/// The route that a lock holds, with its owner; `None` if the name or the value is invalid.
+/// The route that a lock keeps from wider routes, with its owner; `None` if it lets requests fall through or is invalid.
 #[must_use]
 pub fn held(name: &str, value: &[u8]) -> Option<(Route, String)> {
+    let (route, lock) = parse(name, value)?;
+    (!lock.fall_through).then_some((route, lock.service))
+}
+
+/// A lock with its route; `None` if the name or the value is invalid.
+#[must_use]
+pub fn parse(name: &str, value: &[u8]) -> Option<(Route, Lock)> {
     let lock: Lock = serde_json::from_slice(value).ok()?;
     let address = name.trim_start_matches('=');
     let (host, path) = address.split_at(address.find('/')?);
@@ -65,7 +75,7 @@ pub fn held(name: &str, value: &[u8]) -> Option<(Route, String)> {
         strip: lock.strip,
         ..Route::new(host, path).ok()?
     };
-    route.check().ok().map(|()| (route, lock.service))
+    route.check().ok().map(|()| (route, lock))
 }
 
 /// The name of a route's lock. A leading `=` marks an exact route.

@@ -217,6 +217,25 @@ impl Sticky {
     }
 }
 
+/// `64m`, `1G`, `1000` as bytes.
+#[must_use]
+pub fn parse_size(text: &str) -> Option<u64> {
+    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic());
+    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "" | "b" => 0,
+        "k" | "kb" => 10,
+        "m" | "mb" => 20,
+        "g" | "gb" => 30,
+        _ => return None,
+    };
+    // A count below 2^33 cannot overflow with the largest suffix.
+    let count = digits
+        .parse::<u64>()
+        .ok()
+        .filter(|count| *count < 1 << 33)?;
+    Some(count << shift)
+}
+
 fn check_networks(networks: &[String]) -> Result<(), &'static str> {
     let is_canonical = |text: &String| {
         let network = text.parse::<IpNet>();

@@ -54,6 +54,8 @@ pub struct Trace {
     pub has_failed: bool,
     /// The status of the last response.
     pub status: Option<u16>,
+    /// Whether the last front end limits the route to private networks.
+    is_limited: bool,
 }
 
 impl Trace {
@@ -320,6 +322,7 @@ impl Trace {
 
     /// Whether a front end can enforce the protection of a route.
     pub fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+        self.internal_name(front_end, route);
         let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
         if asks
             && front_end
@@ -337,12 +340,28 @@ impl Trace {
         Some(())
     }
 
+    /// Reports which clients a front end admits to an internal name.
+    fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) {
+        let (name, networks) = (&front_end.name, &front_end.proxy.private_networks);
+        self.is_limited = route.is_internal() && !networks.is_empty();
+        if self.is_limited {
+            let text = format!(
+                "{name} serves this internal name only to {}; muster.route.allow or --private-networks admits others",
+                networks.join(", ")
+            );
+            self.pass("allow", text);
+        } else if route.is_internal() {
+            let text = format!("{name} serves this internal name to every client that sends it");
+            self.note("allow", text);
+        }
+    }
+
     /// Compares the status of a request without credentials with the one that the options demand.
     pub fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
         self.status = Some(status);
         let asks_login = options.forward_auth.is_some();
         match status {
-            403 if !options.allow.is_empty() => {
+            403 if !options.allow.is_empty() || self.is_limited => {
                 self.note(
                     "response",
                     format!("{text}; this host is probably not on the address list"),

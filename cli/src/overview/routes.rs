@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Unrouted, Withheld, registrator_key};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
 use catalog::record::{Record, State};
-use catalog::route::{Claim, Route, ServedRoute, Table, lock};
+use catalog::route::{Claim, Route, ServedRoute, Table, internal, lock};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, printable, render_table};
@@ -78,6 +78,31 @@ impl Routes {
         format!("\ncontainers with a missing route:\n{table}")
     }
 
+    /// The lines below the routes that say which clients get the selected internal names.
+    fn internal_lines(&self, table: &Table<'_>, front_ends: &[&FrontEnd]) -> String {
+        let mut internal = table.routes.iter().filter(|one| one.route.is_internal());
+        if !internal.any(|one| self.is_selected(&one.route.to_string(), one.service)) {
+            return String::new();
+        }
+        let kinds = [
+            (false, "only to loopback and private networks"),
+            (true, "to every client"),
+        ];
+        let lines = kinds.into_iter().filter_map(|(is_open, clients)| {
+            let all = front_ends.iter();
+            let all = all.filter(|one| one.proxy.private_networks.is_empty() == is_open);
+            let names = Vec::from_iter(all.map(|one| one.name.as_str())).join(", ");
+            (!names.is_empty()).then(|| {
+                format!(
+                    "\nroutes under {} without an address list are served {clients} by {}\n",
+                    internal::DOMAINS_TEXT,
+                    printable(&names)
+                )
+            })
+        });
+        lines.collect()
+    }
+
     fn is_selected(&self, route: &str, service: &str) -> bool {
         let mut texts = self.texts.iter();
         self.texts.is_empty() || texts.any(|text| route.contains(text) || service.contains(text))
@@ -135,6 +160,13 @@ fn instances_cell(served: &ServedRoute<'_>) -> Cell {
     }
 }
 
+/// Whether an instance takes the route's requests.
+fn is_ready(served: &ServedRoute<'_>) -> bool {
+    let mut instances = served.instances.iter();
+    !served.route.options.is_closed()
+        && instances.any(|one| one.state == State::Up && one.weight > 0)
+}
+
 fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
     if let Some(reason) = route.closed_reason() {
         return Cell::new(&format!("rejects all requests: {reason}"), Tone::Bad);
@@ -179,7 +211,12 @@ fn front_ends_text<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> String
 }
 
 fn front_ends_json<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> Value {
-    front_ends.map(|one| json!({"name": one.name, "http": one.proxy.http, "https": one.proxy.https, "failure": one.failure})).collect()
+    front_ends
+        .map(|one| {
+            json!({"name": one.name, "http": one.proxy.http, "https": one.proxy.https,
+        "private_networks": one.proxy.private_networks, "failure": one.failure})
+        })
+        .collect()
 }
 
 /// `2 up, 1 draining`.
@@ -286,7 +323,12 @@ impl View for Routes {
                 style,
             ),
         };
-        routes + self.unrouted_table(rows, style).as_str()
+        [
+            routes,
+            self.internal_lines(&table, &all),
+            self.unrouted_table(rows, style),
+        ]
+        .concat()
     }
 
     fn line(&self, row: &Row, _: i64) -> String {
@@ -332,7 +374,7 @@ impl View for Routes {
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
-                "service": served.service, "counts": true, "auth": served.route.options.auth.is_some(),
+                "service": served.service, "counts": !served.instances.is_empty(), "auth": served.route.options.auth.is_some(),
                 "closed": served.route.closed_reason(), "priority": served.route.options.priority, "front_ends": front_ends_json(front_ends(rows))});
             value["instances"] = instances.collect();
             let options = &served.route.options;
@@ -342,6 +384,11 @@ impl View for Routes {
             value["redirect"] = json!(options.redirect);
             value["rate_limit"] = json!(options.rate_limit);
             value["held"] = served.instances.is_empty().into();
+            if served.instances.is_empty() {
+                value["why"] = "the owner has no instance".into();
+            }
+            value["ready"] = is_ready(served).into();
+            value["internal"] = served.route.is_internal().into();
             value["warning"] = served.shared_by_projects().into();
             value["left_out"] = json!(left_out_by(&all, served.route));
             (served.route.to_string(), served.service, value)
@@ -517,6 +564,18 @@ shop.test      thief    1 up              does not count: service web had it bef
         );
         assert_eq!(list[0]["left_out"], json!({"n1/a": "no"}));
         assert_eq!(view(&["wiki"]).list(&rows(), 0)[0]["held"], true);
+        for (text, counts, ready) in [
+            ("wiki", false, false),
+            ("api", true, false),
+            ("web", true, true),
+        ] {
+            let route = &view(&[text]).list(&rows(), 0)[0];
+            assert_eq!(
+                [&route["counts"], &route["ready"]],
+                [&json!(counts), &json!(ready)],
+                "{text}"
+            );
+        }
         let change = view(&[]).line(&rows()[&b"/services/api/d"[..]], 0);
         assert_eq!(change, "shop.test/api api down d");
     }

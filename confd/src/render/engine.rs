@@ -23,6 +23,7 @@ pub use self::host::{EmptyHost, Host, SrvRecord};
 pub use self::limits::Timer;
 pub(crate) use self::quote::encoded_forms;
 pub use self::quote::shell_quote;
+pub use self::routes::RouteDefaults;
 pub use self::tera::Tera;
 use crate::render::left_out::LeftOut;
 use crate::render::reads::ReadSet;
@@ -93,6 +94,7 @@ pub struct Globals {
     pub host: Arc<dyn Host>,
     /// The routes that the resource's proxy rejects.
     pub left_out: Arc<LeftOut>,
+    pub route_defaults: Arc<RouteDefaults>,
     /// Limits the time of each render; `None` for no limit.
     pub timer: Option<Arc<dyn Timer>>,
 }
@@ -106,6 +108,7 @@ impl Default for Globals {
             now: ZonedDateTime::default(),
             host: Arc::new(EmptyHost),
             left_out: Arc::default(),
+            route_defaults: Arc::default(),
             timer: None,
         }
     }

@@ -94,6 +94,8 @@ pub struct RoutesRead {
     pub drained_elsewhere: BTreeSet<SocketAddr>,
     /// See [`catalog::agent::Proxy::unreachable`].
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
+    /// See [`catalog::agent::Proxy::private_networks`].
+    pub private_networks: Vec<String>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
     /// Whether the certificates in the store were read.

@@ -327,6 +327,10 @@ impl Reader {
         !is_left_out
     }
 
+    pub(crate) fn record_private_networks(&mut self, networks: &[String]) {
+        self.reads.routes.get_or_insert_default().private_networks = networks.to_vec();
+    }
+
     pub(crate) fn record_https(&mut self, https: HttpsRead) {
         self.reads.routes.get_or_insert_default().https = Some(Arc::new(https));
     }

@@ -19,6 +19,9 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
     /// The name of its resource.
     fn name(&self) -> &'static str;
 
+    /// The name of its program, with the version if that is known.
+    fn program(&self) -> String;
+
     /// How to start and stop its process.
     fn service(&self) -> Settings;
 

@@ -12,6 +12,7 @@ mod reload;
 mod report;
 mod request;
 mod resources;
+mod routes;
 mod schema;
 
 use std::collections::BTreeMap;
@@ -33,11 +34,13 @@ pub(crate) use self::file::accepts_key;
 pub use self::reload::Origin;
 pub use self::request::{Request, Verb};
 use self::resources::duration;
+pub use self::routes::RouteArgs;
 pub(crate) use self::schema::schema;
 pub use crate::backends::BackendKind;
 use crate::backends::Files;
 use crate::decide::defaults::Defaults;
 use crate::decide::resource;
+use crate::render::engine::RouteDefaults;
 use crate::render::glob::Glob;
 use crate::render::hash::ContentHash;
 use crate::settings::built_in::BuiltIn;
@@ -175,6 +178,9 @@ pub struct Args {
     /// Certificates for proxies
     #[command(flatten)]
     pub certificates: CertificateArgs,
+    /// Defaults for routes
+    #[command(flatten)]
+    pub routes: RouteArgs,
     /// The supervised service
     #[command(flatten)]
     pub exec: Exec,
@@ -221,6 +227,7 @@ pub struct Config {
     pub is_sealing_key_given: bool,
     /// The domains of the local CA besides [`catalog::certificate::PRIVATE_DOMAINS`].
     pub private_domains: Vec<String>,
+    pub route_defaults: Arc<RouteDefaults>,
     /// The data folder of `muster up`. With it, templates follow the table of a fleet's hosts.
     pub fleet_data: Option<PathBuf>,
     /// Run one pass per resource, then exit.
@@ -286,6 +293,7 @@ impl Config {
             sealing_key: None,
             is_sealing_key_given: false,
             private_domains: Vec::new(),
+            route_defaults: Arc::default(),
             fleet_data: None,
             onetime: false,
             noop: false,
@@ -378,6 +386,7 @@ impl Args {
             sealing_key: self.certificates.key()?,
             is_sealing_key_given: self.certificates.key_file().is_some(),
             private_domains: self.certificates.domains()?,
+            route_defaults: Arc::new(self.routes.defaults()?),
             fleet_data: None,
             onetime: self.onetime || file.flag("onetime")?,
             noop: self.noop || file.flag("noop")?,

@@ -212,8 +212,8 @@ impl<'a> Rights<'a> {
     /// A free lock may still belong to a service: its registrator takes it after the record is written, and its marks
     /// outlast a restart.
     fn check_lock(&self, name: &str, value: &[u8], stored: &Stored) -> Result<(), String> {
-        let held = lock::held(name, value).filter(|(route, _)| lock::name(route) == name);
-        let (route, service) = held.ok_or("it is not the lock of a route")?;
+        let held = lock::parse(name, value).filter(|(route, _)| lock::name(route) == name);
+        let (route, lock::Lock { service, .. }) = held.ok_or("it is not the lock of a route")?;
         self.check_limits(&service, std::slice::from_ref(&route))?;
         let records = stored.records(&[&route.host]);
         let claims = |record: &&Record| {

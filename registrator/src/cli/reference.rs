@@ -173,6 +173,7 @@ fn setting(key: &str) -> String {
         | "opt-in"
         | "require-traefik-enable"
         | "allow-scripts"
+        | "route-fall-through"
         | "publish-status" => {
             return format!("{{\"{key}\":true}}");
         }

@@ -253,7 +253,7 @@ async fn run(
         RouteOwners::new(
             layout.clone(),
             id,
-            config.route_hold,
+            (config.route_hold, config.route_fall_through),
             publish.subscribe(),
             latest_owners.clone(),
         )

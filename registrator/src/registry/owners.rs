@@ -31,6 +31,8 @@ pub(crate) struct RouteOwners {
     pub(super) node_id: String,
     /// How long a route stays with an owner that has no instance.
     pub(super) hold: Duration,
+    /// Whether wider routes get the requests of an unprotected route during the hold.
+    pub(super) falls_through: bool,
     pub(super) status: watch::Receiver<Status>,
     /// The agent needs only the latest owners, so they have no queue.
     latest: watch::Sender<Owners>,
@@ -51,7 +53,7 @@ impl RouteOwners {
     pub(crate) fn new(
         layout: Layout,
         node_id: &str,
-        hold: Duration,
+        (hold, falls_through): (Duration, bool),
         status: watch::Receiver<Status>,
         latest: watch::Sender<Owners>,
     ) -> Self {
@@ -59,6 +61,7 @@ impl RouteOwners {
             layout,
             node_id: node_id.to_owned(),
             hold,
+            falls_through,
             status,
             latest,
             started_at: Instant::now(),

@@ -177,6 +177,7 @@ impl Evaluation {
             lock: lock::name(route),
             service: record.name.clone(),
             strip: route.strip,
+            is_protected: true,
             is_withheld: true,
         }));
     }

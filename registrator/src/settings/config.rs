@@ -76,6 +76,8 @@ pub struct Config {
     pub go_tags: Option<GoTags>,
     /// How long a service keeps a route after its last instance has left.
     pub route_hold: Duration,
+    /// Whether wider routes get the requests of an unprotected route in that time.
+    pub route_fall_through: bool,
     /// File with static services.
     pub services: Option<PathBuf>,
     /// File to keep for Prometheus' `file_sd`.
@@ -143,6 +145,7 @@ impl Config {
             interface: None,
             go_tags: None,
             route_hold: ROUTE_HOLD_DEFAULT,
+            route_fall_through: false,
             services: None,
             file_sd: None,
             takeover: false,
@@ -350,6 +353,7 @@ impl Config {
                 .filter(|hold| (5..=86_400).contains(&hold.as_secs()))
                 .ok_or_else(|| invalid("route-hold", &text, "a duration from 5s to 24h"))?;
         }
+        config.route_fall_through = args.route_fall_through;
         config.services = args.services;
         config.file_sd = args.file_sd;
         config.rules.keep_failed_ms = match args.deregister.as_deref() {

@@ -44,6 +44,7 @@ impl Proxies {
         let proxy = Proxy {
             http: Some(reachable_address(http)),
             https: https.map(reachable_address),
+            program: Some(built_in.program()),
             ..Proxy::default()
         };
         Self {
@@ -65,6 +66,9 @@ impl Proxies {
                 });
             proxy.registry.clone_from(&routing.read.registry);
             proxy.unreachable.clone_from(&routing.read.unreachable);
+            proxy
+                .private_networks
+                .clone_from(&routing.read.private_networks);
             let signs = routing.read.https.as_ref().is_some_and(|one| one.signs);
             let is_built_in = proxy.http.is_some();
             proxy.authority = self.authority.clone().filter(|_| signs || is_built_in);

@@ -29,6 +29,7 @@ pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) ->
                 .map(|data| (hostname(config), data)),
             ..host::OsHost::default()
         }),
+        route_defaults: Arc::clone(&config.route_defaults),
         timer: Some(time_limit()),
         ..Globals::default()
     }

@@ -6,11 +6,14 @@
     reason = "Tera passes arguments by value"
 )]
 
+mod lists;
+
 use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
+use self::lists::{certificates, fixed_routes};
 use super::host::{SrvRecord, sorted_services, srv_name};
-use super::routes::{self, AuthSupport, Certificate, FixedRoute, Format, Selection, Setup};
+use super::routes::{self, AuthSupport, FixedRoute, Format, Selection, Setup};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 
@@ -44,6 +47,7 @@ pub(super) const NAMES: &[&str] = &[
     "services",
     "service_names",
     "routes",
+    "route_allow",
     "route_certificates",
     "route_hop",
     "range",
@@ -73,6 +77,7 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_function("services", services);
     tera.register_function("service_names", service_names);
     tera.register_function("routes", routes);
+    tera.register_function("route_allow", route_allow);
     tera.register_function("route_certificates", route_certificates);
     tera.register_function("route_hop", route_hop);
 }
@@ -491,7 +496,13 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             supply,
         });
         let selection = Selection { https, ..selection };
-        let (found, certificates, hop) = routes::routes(&mut frame.reader, root, selection, &auth);
+        let (found, certificates, hop) = routes::routes(
+            &mut frame.reader,
+            root,
+            selection,
+            &auth,
+            &frame.globals.route_defaults,
+        );
         (frame.certificates, frame.hop) = (Some(certificates), hop);
         Ok(found)
     })?;
@@ -508,6 +519,13 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     found.map(Value::from)
 }
 
+/// The clients of a host that a template serves without `routes()`; empty for all.
+fn route_allow(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
+    check("route_allow", &kwargs, &["host"])?;
+    let host = FixedRoute::new(kwargs.must_get("host")?, "", "").host;
+    with_frame(|frame| Value::try_from_serializable(&frame.globals.route_defaults.allow(&host)))
+}
+
 /// The files that the last call of `routes()` chose for the HTTPS port as a whole: `default` and `list`.
 fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("route_certificates", &kwargs, &[])?;
@@ -520,41 +538,4 @@ fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 fn route_hop(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("route_hop", &kwargs, &[])?;
     Value::try_from_serializable(&with_frame(|frame| Ok(frame.hop.clone()))?)
-}
-
-/// Parses a list of maps with `names` and `file`.
-fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
-    let all = given.iter().map(|one| {
-        let one = serde_json::to_value(one).unwrap_or_default();
-        let names = one["names"].as_array().into_iter().flatten();
-        let names: Vec<String> = names
-            .filter_map(|name| Some(name.as_str()?.to_ascii_lowercase()))
-            .collect();
-        match one["file"].as_str().filter(|_| !names.is_empty()) {
-            Some(file) => Ok(Certificate {
-                names,
-                file: file.to_owned(),
-            }),
-            None => Err(error_with_hint(
-                format!("the certificate {one} has no names or no file"),
-                "each certificate needs `names`, a list of hosts, and `file`, which holds the certificate and its key",
-            )),
-        }
-    });
-    all.collect()
-}
-
-fn fixed_routes(given: &[Value]) -> TeraResult<Vec<FixedRoute>> {
-    let routes = given.iter().map(|route| {
-        let route = serde_json::to_value(route).unwrap_or_default();
-        let text = |name: &str| route[name].as_str().unwrap_or_default();
-        match text("service") {
-            "" => Err(error_with_hint(
-                format!("the route {route} has no service"),
-                "a route has the fields host, path and service",
-            )),
-            service => Ok(FixedRoute::new(text("host"), text("path"), service)),
-        }
-    });
-    routes.collect()
 }

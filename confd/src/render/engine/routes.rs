@@ -1,6 +1,7 @@
 //! Pure: Builds the route list for both engines from the template's fixed routes and the routes that records claim.
 //! Each rejected claim becomes a note of the render.
 
+mod defaults;
 mod hop;
 mod hosts;
 mod https;
@@ -13,6 +14,7 @@ use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Route, Table};
 use serde_json::{Map, Value, json};
 
+pub use self::defaults::RouteDefaults;
 use self::hop::{Group, Hop};
 pub(super) use self::hosts::Certificate;
 use self::https::Https;
@@ -107,6 +109,7 @@ pub(super) fn routes(
     root: &str,
     selection: Selection<'_>,
     support: &AuthSupport,
+    defaults: &RouteDefaults,
 ) -> (Vec<TemplateRoute>, Value, Option<Value>) {
     let Selection {
         fixed,
@@ -156,18 +159,21 @@ pub(super) fn routes(
         ));
     }
     let folder = |service: &str| format!("{}/{service}/", root.trim_end_matches('/'));
-    let fixed_routes = fixed.iter().map(|route| {
+    let upstreams = defaults.upstreams(&fixed);
+    let fixed_routes = fixed.iter().zip(upstreams).map(|(route, upstream)| {
         let folder = folder(&route.service);
         let instances = direct.iter().filter(|one| one.key.starts_with(&folder));
         let location = json!({"path": route.path, "exact": false});
+        let mut fields = fields(
+            &route.host,
+            &route.path,
+            &route.service,
+            &upstream,
+            &[location],
+        );
+        defaults.apply(&mut fields, &route.host);
         TemplateRoute {
-            fields: fields(
-                &route.host,
-                &route.path,
-                &route.service,
-                &route.service,
-                &[location],
-            ),
+            fields,
             instances: instances.map(|one| (*one).clone()).collect(),
             relays: Vec::new(),
         }
@@ -217,6 +223,7 @@ pub(super) fn routes(
             fields["service"] = route.upstream().into();
         }
         add_options(&mut fields, route);
+        defaults.apply(&mut fields, &route.host);
         fields["log_name"] = log_name(host, &route.path, served.service).into();
         if let Some(login) = Login::find(served, &records, &table, fleet.as_deref()) {
             fields["forward_auth"] = login.fields(served, hop.as_mut(), reader);
@@ -233,6 +240,7 @@ pub(super) fn routes(
         Some(template_route)
     });
     let mut all: Vec<TemplateRoute> = fixed_routes.chain(claimed).collect();
+    support.report_internal(&all, defaults, reader);
     let certificates = https.apply(reader, &mut all, per_host);
     hosts::add_path_rules(&mut all);
     let map = map_folder.map(|folder| (folder, hosts::map_text(&all)));
@@ -301,6 +309,12 @@ fn log_name(host: &str, path: &str, service: &str) -> String {
     format!("{} {}", word(&format!("{host}{path}")), word(service))
 }
 
+fn id_of(text: &str) -> String {
+    let mut id = ContentHash::of(text.as_bytes()).to_string();
+    id.truncate(ID_CHARS);
+    id
+}
+
 fn fields(
     host: &str,
     path: &str,
@@ -309,15 +323,14 @@ fn fields(
     locations: &[Value],
 ) -> Map<String, Value> {
     let any_host = host == ANY_HOST;
-    let mut id = ContentHash::of(upstream.as_bytes()).to_string();
-    id.truncate(ID_CHARS);
+    let id = id_of(upstream);
     let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
         "places": locations, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
         "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0,
         "held": false, "by_path": false, "lookalikes": [], "id": id, "log_name": log_name(host, path, service),
         "protected": false, "allow": [], "forward_auth": null, "redirect": null, "rate_limit": null, "compress": false,
         "sticky": null, "http2": false, "map": null, "certificates": [], "own_certificate": false, "certified": [],
-        "thumbprint": null});
+        "thumbprint": null, "internal": false});
     match value {
         Value::Object(fields) => fields,
         // Unreachable: the literal above is an object.

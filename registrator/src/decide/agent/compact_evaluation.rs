@@ -64,8 +64,8 @@ pub(super) struct CompactRecord {
     pub(super) state: State,
     /// The Compose project, if the service has its default name.
     unnamed_in: Option<Box<str>>,
-    /// Names of the locks of its routes, each with whether the route strips its path.
-    pub(super) locks: Box<[(String, bool)]>,
+    /// Names of the locks of its routes, each with whether the route strips its path and whether it is protected.
+    pub(super) locks: Box<[(String, bool, bool)]>,
     /// The record's JSON form.
     pub(super) record: Arc<[u8]>,
 }
@@ -154,7 +154,11 @@ impl CompactRecord {
             locks: record
                 .routes
                 .iter()
-                .map(|route| (lock::name(route), route.strip))
+                .map(|route| {
+                    let options = &route.options;
+                    let is_protected = options.is_protected() || !options.closed_parts.is_empty();
+                    (lock::name(route), route.strip, is_protected)
+                })
                 .collect(),
             record: shared.unwrap_or_else(|| json.into_bytes().into()),
         }
@@ -192,13 +196,12 @@ impl CompactEvaluation {
             .filter_map(|registered| Some((&*registered.name, registered.unnamed_in.as_deref()?)))
     }
 
-    /// The lock of each route, the service that claims it, and whether the route strips its path.
-    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str, bool)> {
+    /// The lock of each route, the service that claims it, whether the route strips its path and whether it is protected.
+    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str, bool, bool)> {
         self.records().flat_map(|registered| {
-            registered
-                .locks
-                .iter()
-                .map(|(lock, strip)| (lock.as_str(), &*registered.name, *strip))
+            registered.locks.iter().map(|(lock, strip, is_protected)| {
+                (lock.as_str(), &*registered.name, *strip, *is_protected)
+            })
         })
     }
 

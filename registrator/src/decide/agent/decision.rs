@@ -35,7 +35,7 @@ impl Agent {
         let before = std::mem::replace(&mut self.rules.owners, owners);
         self.ledger.owners_changed(&self.rules.owners);
         let differs =
-            |(lock, ..): (&str, &str, bool)| before.get(lock) != self.rules.owners.get(lock);
+            |(lock, ..): (&str, &str, bool, bool)| before.get(lock) != self.rules.owners.get(lock);
         let all = self.containers.iter();
         let affected = all.filter(|(_, tracked)| tracked.evaluation.claimed_locks().any(differs));
         for id in affected.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {

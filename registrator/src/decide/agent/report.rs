@@ -129,12 +129,14 @@ impl Agent {
                 .inspected
                 .as_ref()
                 .and_then(|inspected| inspected.started_nanos);
-            let claimant = |(lock, service, strip): (&str, &str, bool)| Claimant {
-                lock: lock.to_owned(),
-                service: service.to_owned(),
-                strip,
-                is_withheld: false,
-            };
+            let claimant =
+                |(lock, service, strip, is_protected): (&str, &str, bool, bool)| Claimant {
+                    lock: lock.to_owned(),
+                    service: service.to_owned(),
+                    strip,
+                    is_protected,
+                    is_withheld: false,
+                };
             let registered = tracked.evaluation.claimed_locks().map(claimant);
             let claims = registered.chain(tracked.evaluation.reserved.iter().cloned());
             all.extend(claims.map(|claim| (claim.is_withheld, started, claim)));

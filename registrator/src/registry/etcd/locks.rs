@@ -19,7 +19,7 @@ use super::host_marks::HostMarks;
 use super::override_store::EtcdOverrides;
 use crate::decide::succession::{Successor, Tenure};
 use crate::registry::{OverrideStore as _, RegistryError, RouteOwners};
-use crate::rules::routes::ownership::{Claimant, acquisitions};
+use crate::rules::routes::ownership::{Claimant, acquisitions, unprotected};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
 const RENEWAL_MAX: Duration = Duration::from_secs(20);
@@ -219,6 +219,8 @@ impl LockKeeper {
         let (mut written, mut has_news) = (0, false);
         // Locks that this agent did not get. It tries again when one changes hands, or at the next renewal.
         let mut missed = BTreeSet::new();
+        // The locks that this agent has tried to open since their claims changed.
+        let mut opened = BTreeSet::new();
         let mut status = self.0.status.clone();
         loop {
             let other_claims = async {
@@ -244,6 +246,7 @@ impl LockKeeper {
                     let changed = Vec::from_iter(old.symmetric_difference(&new).copied());
                     // A worker gets a lock only once it has a record.
                     missed.retain(|name| changed.iter().all(|one| one.lock != *name));
+                    opened.retain(|name| changed.iter().all(|one| one.lock != *name));
                     table.renew(client, changed).await?;
                     (claimants, tenure) = (now, new_tenure);
                     marks.set(client, &tenure.present).await?;
@@ -261,12 +264,14 @@ impl LockKeeper {
                 let is_locked = |name: &str| table.locks.contains_key(name);
                 for claimant in acquisitions(&claimants, is_locked, &self.0.observed()) {
                     if !missed.contains(&claimant.lock) {
-                        match self.acquire(client, &table, claimant, 0).await? {
+                        match self.acquire(client, &table, claimant, (0, false)).await? {
                             Some(revision) => written = revision,
                             None => drop(missed.insert(claimant.lock.clone())),
                         }
                     }
                 }
+                let marked = self.mark(client, &mut table, &claimants, &mut opened);
+                written = marked.await?.unwrap_or(written);
                 for successor in &tenure.successors {
                     // A container that has not passed its health gate is no successor yet.
                     let claimant = claimants
@@ -283,6 +288,36 @@ impl LockKeeper {
                 }
             }
         }
+    }
+
+    /// Keeps [`Lock::fall_through`] true to this host's claims, and returns the revision of the last write. A host always
+    /// clears the mark but sets it only once, so a protection on any host wins.
+    async fn mark(
+        &self,
+        client: &Client,
+        table: &mut LockTable,
+        claimants: &[Claimant],
+        opened: &mut BTreeSet<String>,
+    ) -> Result<Option<i64>, RegistryError> {
+        let mut written = None;
+        for (claimant, is_open) in unprotected(claimants) {
+            let (name, service) = (&claimant.lock, &claimant.service);
+            let stored = table.locks.get(name);
+            let Some(stored) = stored.filter(|stored| stored.lock.service == *service) else {
+                opened.remove(name);
+                continue;
+            };
+            let (guard, wanted) = (stored.revision, is_open && self.0.falls_through);
+            let is_due = !wanted || opened.insert(name.clone());
+            if is_due
+                && stored.lock.fall_through != wanted
+                && table.lease(client, name, service).await?.is_some()
+            {
+                let revision = self.acquire(client, table, claimant, (guard, wanted));
+                written = revision.await?.or(written);
+            }
+        }
+        Ok(written)
     }
 
     /// Takes the lock from a removed owner, unless it is permanent or the owner exists elsewhere.
@@ -307,7 +342,9 @@ impl LockKeeper {
             return Ok(None);
         }
         let guard = table.locks.get(name).map_or(0, |stored| stored.revision);
-        let written = self.acquire(client, table, claimant, guard).await?;
+        let written = self
+            .acquire(client, table, claimant, (guard, false))
+            .await?;
         if written.is_some() {
             tracing::info!(
                 "route {name} passes from the removed service {owner} to {}",
@@ -350,7 +387,7 @@ impl LockKeeper {
         client: &Client,
         table: &LockTable,
         claimant: &Claimant,
-        guard: i64,
+        (guard, fall_through): (i64, bool),
     ) -> Result<Option<i64>, RegistryError> {
         let seconds = i64::try_from(self.0.hold.as_secs()).unwrap_or(i64::MAX);
         let lease = call(client.lease_client().grant(seconds, None)).await?.id();
@@ -360,6 +397,7 @@ impl LockKeeper {
         let value = serde_json::to_vec(&Lock {
             service,
             strip: claimant.strip,
+            fall_through,
         })
         .unwrap_or_default();
         let txn = Txn::new()

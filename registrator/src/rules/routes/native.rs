@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use catalog::route::{Auth, Keep, Options, Redirect, Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
+use catalog::route::{
+    Auth, Keep, Options, Redirect, Route, TIMEOUT_SECONDS_MAX, Tls, add_header, parse_size,
+};
 
 use super::effects::{BOTH_SCHEMES, Effects};
 use super::policy::{Definitions, Fields};
@@ -281,7 +283,7 @@ fn apply_plain(fields: &BTreeMap<String, String>, effects: &mut Effects) -> Resu
     if let Some(text) = option("body-max") {
         let expected = "a size such as 64m, or 0 for no limit";
         effects.body_bytes_max =
-            Some(size(text).ok_or_else(|| invalid("body-max", text, expected))?);
+            Some(parse_size(text).ok_or_else(|| invalid("body-max", text, expected))?);
     }
     let options = &mut effects.options;
     if let Some(text) = option("priority") {
@@ -333,22 +335,4 @@ fn apply_plain(fields: &BTreeMap<String, String>, effects: &mut Effects) -> Resu
         }
     }
     Ok(())
-}
-
-/// `64m`, `1G`, `1000` as bytes.
-fn size(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" => 10,
-        "m" | "mb" => 20,
-        "g" | "gb" => 30,
-        _ => return None,
-    };
-    // A count below 2^33 cannot overflow with the largest suffix.
-    let count = digits
-        .parse::<u64>()
-        .ok()
-        .filter(|count| *count < 1 << 33)?;
-    Some(count << shift)
 }

@@ -17,6 +17,8 @@ pub struct Claimant {
     pub service: String,
     /// See [`lock::Lock::strip`].
     pub strip: bool,
+    /// Whether the route refuses some clients, so that no wider route may get its requests.
+    pub is_protected: bool,
     /// Its check keeps it out of the registry.
     pub is_withheld: bool,
 }
@@ -122,6 +124,18 @@ pub(crate) fn mark_lost_routes(
     routes
 }
 
+/// The first claimant of each lock and service, and whether all of them are unprotected.
+pub(crate) fn unprotected(claimants: &[Claimant]) -> Vec<(&Claimant, bool)> {
+    let mut found = BTreeMap::new();
+    for one in claimants {
+        let (_, is_open) = found
+            .entry((&one.lock, &one.service))
+            .or_insert((one, true));
+        *is_open &= !one.is_protected;
+    }
+    found.into_values().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,6 +146,7 @@ mod tests {
             lock: "x.test/".into(),
             service: service.into(),
             strip: false,
+            is_protected: false,
             is_withheld: false,
         });
         let of = |service: &str| Owners::from([("x.test/".into(), service.into())]);

@@ -150,6 +150,9 @@ pub struct Args {
     /// How long a service keeps its routes against waiting claims after its last instance has left [default: 5m]
     #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
     pub route_hold: Option<String>,
+    /// Let a wider route answer for an unprotected route during --route-hold, instead of 503
+    #[arg(long, env = "MUSTER_ROUTE_FALL_THROUGH", value_parser = clap::builder::BoolishValueParser::new())]
+    pub route_fall_through: bool,
     /// YAML file with static services, reloaded at every --resync
     #[arg(long, value_name = "FILE")]
     pub services: Option<PathBuf>,

@@ -9,8 +9,9 @@ use syntax::yaml::{self, Scalars};
 use super::{Args, ConfigError};
 
 /// The options that are booleans or numbers.
-const TYPED: [&str; 7] = [
+const TYPED: [&str; 8] = [
     "internal",
+    "route-fall-through",
     "explicit",
     "opt-in",
     "allow-scripts",
@@ -80,6 +81,7 @@ options! {
     "file-sd" => file_sd: Option<PathBuf>,
     "routes" => routes: Option<Text>,
     "route-hold" => route_hold: Option<Text>,
+    "route-fall-through" => route_fall_through: Option<bool>,
     "services" => services: Option<PathBuf>,
     "layout-template" => layout_template: Vec<String>,
     "publish-status" => publish_status: Option<bool>,

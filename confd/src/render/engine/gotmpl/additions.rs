@@ -143,8 +143,16 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let enforces = args.text_or_none(3)?;
         let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref(), enforces.as_deref())
             .map_err(Failure::new)?;
-        let found =
-            with_frame(|frame| routes(&mut frame.reader, root, Selection::default(), &auth));
+        let found = with_frame(|frame| {
+            let defaults = &frame.globals.route_defaults;
+            routes(
+                &mut frame.reader,
+                root,
+                Selection::default(),
+                &auth,
+                defaults,
+            )
+        });
         let (found, ..) = found.ok_or_else(no_frame_error)?;
         Ok(json::from_json(
             found.iter().map(TemplateRoute::to_json).collect(),

@@ -25,9 +25,8 @@ use serde_json::{Value, json};
 
 use self::tunnels::Tunnels;
 use super::protection::Login;
-use super::{ID_CHARS, add_side_file};
+use super::{add_side_file, id_of};
 use crate::render::fleet::Fleet;
-use crate::render::hash::ContentHash;
 use crate::render::interest::Interest;
 use crate::render::reads::SideFileKind;
 use crate::render::tree::Reader;
@@ -245,12 +244,6 @@ fn pool(id: &str, records: &[&Record], group: &Group<'_>) -> Value {
         json!({"hostport": hostport(one), "weight": one.weight.max(1), "tunnel": http2.then(|| tunnels::label(id, one))})
     });
     json!({"id": id, "https": https, "timed": group.is_timed, "servers": servers.collect::<Value>()})
-}
-
-fn id_of(text: &str) -> String {
-    let mut id = ContentHash::of(text.as_bytes()).to_string();
-    id.truncate(ID_CHARS);
-    id
 }
 
 fn takes_requests(record: &Record) -> bool {

@@ -12,6 +12,7 @@ use crate::render::reads::SideFileKind;
 
 /// haproxy reads at most 64 KiB in a line, which holds 200 names of any length.
 const LINE_NAMES_MAX: usize = 200;
+const LOCALHOST: &str = "localhost";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Format {
@@ -86,7 +87,8 @@ pub(super) fn is_plain(host: &str) -> bool {
     host != ANY_HOST && name.split('.').all(is_label)
 }
 
-/// `default` is presented for unknown names; without it, the stand-in is.
+/// `default` is presented for unknown names; without it, the stand-in is. A client that names no host then gets the leaf of
+/// `localhost`, for which Java sends no name. haproxy treats an unknown name like none.
 pub(super) fn files(
     format: Format,
     folder: &str,
@@ -112,10 +114,13 @@ pub(super) fn files(
         }
     }
     let groups = Vec::from_iter(by_id.into_values());
+    let localhost = choices.get(LOCALHOST).and_then(|one| one.bundles().first());
     let list = match format {
         Format::Nginx => stand_in.map(|stand_in| nginx_maps(&groups, stand_in)),
         Format::Haproxy => {
-            let first = default.map_or(stand_in, |choice| choice.bundles().first().copied());
+            let first = default.map_or(localhost.copied().or(stand_in), |choice| {
+                choice.bundles().first().copied()
+            });
             first.into_iter().for_each(&mut write);
             let first = first.map(|first| format!("{} !*\n", path(folder, first)));
             let lines = groups
@@ -140,6 +145,9 @@ fn nginx_maps(groups: &[(&Bundle, Vec<&str>)], stand_in: &Bundle) -> String {
     let (mut names, mut chains) = (String::new(), String::new());
     for (at, (bundle, hosts)) in groups.iter().enumerate() {
         names.extend(hosts.iter().map(|host| format!("    {host} {at};\n")));
+        if hosts.contains(&LOCALHOST) {
+            names.extend([format!("    \"\" {at};\n")]);
+        }
         chains.extend([format!("    {at} \"{}\";\n", bundle.chain)]);
     }
     let (secret, chain) = (stand_in.to_secret_pem(), &stand_in.chain);

@@ -8,6 +8,7 @@ use catalog::record::{Record, State};
 use catalog::route::{Auth, ForwardAuth, HASH_KINDS, Route, ServedRoute, Table};
 use serde_json::{Value, json};
 
+use super::defaults::{RouteDefaults, unenforced_note};
 use super::hop::{Group, Hop};
 use super::{TemplateRoute, add_side_file, folder_name};
 use crate::render::fleet::Fleet;
@@ -97,6 +98,20 @@ impl AuthSupport {
             .map(|(name, hash)| json!({"name": name, "hash": hash}));
         template_route.fields["auth"] =
             json!({"users": users.collect::<Value>(), "htpasswd": htpasswd, "file": file});
+    }
+
+    /// Records the clients to which the proxy limits internal names, or notes that it cannot.
+    pub(super) fn report_internal(
+        &self,
+        all: &[TemplateRoute],
+        defaults: &RouteDefaults,
+        reader: &mut Reader,
+    ) {
+        if self.enforces.iter().any(|one| one == ALLOW) {
+            reader.record_private_networks(&defaults.private_networks);
+        } else if all.iter().any(|route| route.fields["internal"] == true) {
+            reader.note(unenforced_note());
+        }
     }
 
     /// The users whose hashes the proxy can check. Reports the others.

@@ -1,0 +1,104 @@
+//! Checks the built-in proxies: the version of each, and whether one on this machine still runs on replaced libraries.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use store_ctl::connect::connect;
+use store_ctl::flags::Globals;
+
+use super::finding::Finding;
+use crate::certificates::PREFIX_DEFAULT;
+use crate::overview::fleet::range;
+
+const CHECK: &str = "proxy";
+/// The first nginx that does not take the status 103 for the response.
+const EARLY_HINTS: [u32; 2] = [1, 29];
+
+/// Reports nothing without permission to read the status of front ends.
+pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
+    let Ok(connection) = connect(globals).await else {
+        return Vec::new();
+    };
+    let listed = range(CONFD_PREFIX, true, &connection, globals).await;
+    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let registry = format!("{PREFIX_DEFAULT}/");
+    let all = pairs.iter();
+    let all = Vec::from_iter(all.flat_map(|pair| FrontEnd::from_status(&pair.value, &registry)));
+    // Hosts may use the same path.
+    let files = BTreeSet::from_iter(all.iter().map(|one| one.dest.as_str()));
+    let versions = all.iter().filter_map(version);
+    versions
+        .chain(files.into_iter().filter_map(libraries))
+        .collect()
+}
+
+fn version(front_end: &FrontEnd) -> Option<Finding> {
+    let program = front_end.proxy.program.as_ref()?;
+    let is_old = program.strip_prefix("nginx ").is_some_and(|version| {
+        let numbers = version.split('.').map_while(|one| one.parse::<u32>().ok());
+        numbers.lt(EARLY_HINTS)
+    });
+    let limit = match is_old {
+        true => "; pages of a service that sends 103 Early Hints need nginx 1.29 or haproxy",
+        false => "",
+    };
+    let detail = format!("{} runs {program}{limit}", front_end.name);
+    Some(Finding::ok(CHECK, detail.replace(char::is_control, "?")))
+}
+
+/// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.
+fn libraries(file: &str) -> Option<Finding> {
+    let pid = std::fs::read_to_string(Path::new(file).with_file_name("master.pid")).ok()?;
+    let pid: u32 = pid.trim().parse().ok()?;
+    let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
+    read("cmdline").filter(|line| line.contains(file))?;
+    let maps = read("maps")?;
+    let replaced = Vec::from_iter(replaced_code(&maps)).join(", ");
+    (!replaced.is_empty()).then(|| {
+        Finding::warning(
+            CHECK,
+            format!("the proxy on this machine (pid {pid}) still uses the replaced {replaced}"),
+            "a restart with --proxy-keep adopts it: stop muster, run its command with --proxy-stop, and start it again",
+        )
+    })
+}
+
+/// The names of the deleted files that are mapped as code (proc_pid_maps(5)). Shared memory counts as deleted too, but
+/// is not private and executable.
+fn replaced_code(maps: &str) -> BTreeSet<&str> {
+    let code = maps.lines().filter(|line| line.contains(" r-xp "));
+    let paths = code.filter_map(|line| line.strip_suffix(" (deleted)"));
+    let names = paths.filter_map(|path| path.rsplit('/').next());
+    names.filter(|name| !name.starts_with("memfd:")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_old_nginx_is_said_to_lack_early_hints() {
+        for (program, expected) in [
+            ("nginx 1.22.1", true),
+            ("nginx 1.28.3", true),
+            ("nginx 1.29.0", false),
+            ("nginx 2.0.0", false),
+            ("haproxy", false),
+        ] {
+            let mut front_end = FrontEnd::default();
+            front_end.proxy.program = Some(program.to_owned());
+            let detail = version(&front_end).unwrap().detail;
+            assert_eq!(detail.contains("103"), expected, "{detail}");
+        }
+    }
+
+    #[test]
+    fn shared_memory_is_no_replaced_library() {
+        let maps = "1-2 r-xp 0 8:1 7 /usr/lib/libssl.so.3 (deleted)\n\
+                    2-3 rw-s 0 0:1 8 /dev/zero (deleted)\n\
+                    3-4 r-xp 0 0:1 9 /memfd:jit (deleted)\n\
+                    4-5 r-xp 0 8:1 6 /usr/lib/libc.so.6\n";
+        assert_eq!(Vec::from_iter(replaced_code(maps)), ["libssl.so.3"]);
+    }
+}

@@ -1,0 +1,77 @@
+//! Pure: The options that a route gets from the front end if it sets none: the address list of an internal name, the
+//! timeout and the body limit. Templates find them in the route's own fields, so they need no rule of their own.
+
+use std::collections::BTreeSet;
+
+use catalog::route::internal::{self, DOMAINS_TEXT};
+use serde_json::{Map, Value, json};
+
+use super::{FixedRoute, id_of};
+
+/// The settings of a front end for all its routes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouteDefaults {
+    /// The clients of internal names; empty for all.
+    pub private_networks: Vec<String>,
+    pub timeout_seconds: Option<u32>,
+    pub body_bytes_max: Option<u64>,
+}
+
+impl Default for RouteDefaults {
+    fn default() -> Self {
+        Self {
+            private_networks: internal::networks(&[]),
+            timeout_seconds: None,
+            body_bytes_max: None,
+        }
+    }
+}
+
+impl RouteDefaults {
+    /// The clients of a host without an address list; empty for all.
+    pub(in super::super) fn allow(&self, host: &str) -> &[String] {
+        match internal::is_internal(host) {
+            true => &self.private_networks,
+            false => &[],
+        }
+    }
+
+    /// Fills the fields that a route leaves open. `host` is the route's own, also where it is repeated for another one.
+    pub(super) fn apply(&self, fields: &mut Map<String, Value>, host: &str) {
+        let allow = self.allow(host);
+        if !allow.is_empty() && fields["allow"] == json!([]) {
+            fields["allow"] = json!(allow);
+            fields["internal"] = true.into();
+        }
+        if fields["timeout"].is_null() {
+            fields["timeout"] = self.timeout_seconds.into();
+        }
+        if fields["body_max"].is_null() {
+            fields["body_max"] = self.body_bytes_max.into();
+        }
+    }
+
+    /// The upstream of each fixed route. Templates attach an address list to the upstream, so a service with internal and
+    /// public names needs two.
+    pub(super) fn upstreams(&self, fixed: &[FixedRoute]) -> Vec<String> {
+        let is_public = |route: &&FixedRoute| self.allow(&route.host).is_empty();
+        let public = BTreeSet::from_iter(fixed.iter().filter(is_public).map(|one| &one.service));
+        let upstreams = fixed.iter().map(|route| {
+            let service = &route.service;
+            match !is_public(&route) && public.contains(service) {
+                true => format!("{service}_internal_{}", id_of(service)),
+                false => service.clone(),
+            }
+        });
+        upstreams.collect()
+    }
+}
+
+/// The note for a template that has internal names and enforces no address list. Closing them would stop every site
+/// under `.localhost`.
+pub(super) fn unenforced_note() -> String {
+    format!(
+        "routes under {DOMAINS_TEXT} answer every client, because the template does not declare enforces=\"allow\"; \
+         apply the field `allow`, or accept that with --private-networks all"
+    )
+}
