@@ -2,7 +2,7 @@
 //! with or without TLS.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,14 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpSocket, UnixStream, lookup_host};
+use tokio::task::JoinSet;
 use tokio_rustls::{TlsConnector, TlsStream, rustls};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::stream::{Socket, Stream};
+
+/// How long an address is tried alone before the next one starts (RFC 8305, section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,31 +144,62 @@ pub async fn plain(
         Destination::Host(host, port) => (host, *port),
         Destination::File(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),
     };
-    let options = options.unwrap_or_default();
+    let addresses = lookup_host((host.as_str(), port)).await?;
+    race(alternate(addresses.collect()), options.unwrap_or_default()).await
+}
+
+/// Lets the address families take turns, beginning with the resolver's choice (RFC 8305, section 4).
+fn alternate(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let mut counts = [0_usize; 2];
+    let mut turns = Vec::from_iter(addresses.into_iter().map(|address| {
+        let count = &mut counts[usize::from(address.is_ipv4())];
+        *count += 1;
+        (*count, address)
+    }));
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, address)| address).collect()
+}
+
+/// Returns the first connection that opens. The next address starts when an attempt fails, or after [`ATTEMPT_DELAY`].
+async fn race(addresses: Vec<SocketAddr>, options: SocketOptions) -> io::Result<Socket> {
+    if let [only] = addresses[..] {
+        return connect(only, options).await;
+    }
+    let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
     let mut last = io::ErrorKind::NotFound.into();
-    for address in lookup_host((host.as_str(), port)).await? {
-        let socket = if address.is_ipv4() {
-            TcpSocket::new_v4()?
-        } else {
-            TcpSocket::new_v6()?
-        };
-        if let Some(bytes) = options.send_buffer_bytes {
-            socket.set_send_buffer_size(bytes)?;
+    loop {
+        if let Some(address) = waiting.next() {
+            attempts.spawn(connect(address, options));
         }
-        if let Some(own) = options.address
-            && own.is_ipv4() == address.is_ipv4()
-        {
-            // The OS picks the source port.
-            socket.bind((own, 0).into())?;
-        }
-        // Messages are written whole, so Nagle's algorithm would only add latency.
-        socket.set_nodelay(true)?;
-        match socket.connect(address).await {
-            Ok(stream) => return Ok(Socket::Tcp(stream)),
-            Err(error) => last = error,
+        match tokio::time::timeout(ATTEMPT_DELAY, attempts.join_next()).await {
+            Ok(Some(ended)) => match ended? {
+                Ok(socket) => return Ok(socket),
+                Err(error) => last = error,
+            },
+            Ok(None) => return Err(last),
+            Err(_) => {}
         }
     }
-    Err(last)
+}
+
+async fn connect(address: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
+    if let Some(bytes) = options.send_buffer_bytes {
+        socket.set_send_buffer_size(bytes)?;
+    }
+    if let Some(own) = options.address
+        && own.is_ipv4() == address.is_ipv4()
+    {
+        // The OS picks the source port.
+        socket.bind((own, 0).into())?;
+    }
+    // Messages are written whole, so Nagle's algorithm would only add latency.
+    socket.set_nodelay(true)?;
+    socket.connect(address).await.map(Socket::Tcp)
 }
 
 /// Opens a TLS connection. `name` overrides the host name that the server's certificate must match.
@@ -180,9 +215,17 @@ pub async fn secure(
         // A Unix socket has no host name. etcd's certificates use "localhost" for it.
         (None, Destination::File(_)) => "localhost",
     };
+    handshake(plain(destination, options).await?, name, config).await
+}
+
+/// Starts TLS on an open connection. The server's certificate must match `name`.
+pub async fn handshake(
+    socket: Socket,
+    name: &str,
+    config: Arc<rustls::ClientConfig>,
+) -> io::Result<Stream> {
     let name = ServerName::try_from(name.to_owned())
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let socket = plain(destination, options).await?;
     let session = TlsConnector::from(config).connect(name, socket).await?;
     Ok(Stream::Tls(Box::new(TlsStream::Client(session))))
 }
@@ -210,6 +253,38 @@ mod tests {
             let (_, from) = listener.accept().await.unwrap();
             assert_eq!(from.ip().to_string(), seen, "{own:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_address_that_drops_or_refuses_connections_does_not_hide_the_next() {
+        let bound = || {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            (socket.local_addr().unwrap(), socket)
+        };
+        let [(silent, full), (refusing, _closed), (good, open)] = [(); 3].map(|()| bound());
+        let _listeners = [full.listen(0).unwrap(), open.listen(8).unwrap()];
+        // Linux drops further attempts while this connection fills the queue.
+        let _queued = connect(silent, SocketOptions::default()).await.unwrap();
+        let started = std::time::Instant::now();
+        let first = race(vec![silent, refusing, good], SocketOptions::default());
+        let first = tokio::time::timeout(Duration::from_secs(20), first).await;
+        let Socket::Tcp(stream) = first.unwrap().unwrap() else {
+            panic!("not TCP");
+        };
+        assert_eq!(stream.peer_addr().unwrap(), good);
+        assert!(started.elapsed() >= ATTEMPT_DELAY);
+        let failed = race(vec![refusing, refusing], SocketOptions::default()).await;
+        assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn the_address_families_take_turns() {
+        let parse = |text: &str| Vec::from_iter(text.split(' ').map(|one| one.parse().unwrap()));
+        assert_eq!(
+            alternate(parse("[::1]:1 [::1]:2 [::1]:3 127.0.0.1:4 127.0.0.1:5")),
+            parse("[::1]:1 127.0.0.1:4 [::1]:2 127.0.0.1:5 [::1]:3")
+        );
     }
 
     #[test]
