@@ -46,7 +46,9 @@ fn tls_in_ten_lines() {
     let lines = blocks(&text, Some("TLS in ten lines"));
     let lines = lines.iter().map(|block| block.commands.lines().count());
     assert!(lines.sum::<usize>() <= 10);
-    walk("TLS in ten lines", "https", "");
+    // Python 3.13 verifies as strictly.
+    let strict = "```sh ask\nopenssl verify -x509_strict -CAfile ca.pem store.pem\n```\n```text\nstore.pem: OK\n```";
+    walk("TLS in ten lines", "https", strict);
 }
 
 #[test]
