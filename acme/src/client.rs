@@ -26,7 +26,7 @@ tokio::task_local! {
 enum Outage {
     #[error("{0}")]
     Unreachable(String),
-    /// A 429 or 5xx, whose body need not be a problem document.
+    /// A 404, 429 or 5xx, whose body need not be a problem document.
     #[error("status {}", .0.status)]
     Status(http_client::Response),
 }
@@ -54,7 +54,7 @@ impl HttpClient for Transport {
             // Opening the account polls nothing, and has no such variable.
             let _ =
                 RETRY_AFTER.try_with(|last| last.set(http_client::retry_after(&response.headers)));
-            if response.status == 429 || response.status >= 500 {
+            if matches!(response.status, 404 | 429 | 500..) {
                 return Err(outage(Outage::Status(response)));
             }
             let mut answer = http::Response::builder()
@@ -168,11 +168,22 @@ pub(crate) fn fault(name: &str, error: &Error) -> Fault {
             fault
         }
         None => Fault::new(
-            Scope::Order,
+            Scope::Doubt,
             "the CA's answer is not understood",
             &error.to_string(),
         ),
     }
+}
+
+/// Why a validation failed.
+pub(crate) fn from_challenge(name: &str, problem: &Problem, is_by_dns: bool) -> Fault {
+    let [kind, detail] =
+        [&problem.r#type, &problem.detail].map(|text| text.as_deref().unwrap_or_default());
+    let general = from_problem(name, problem, problem.status.unwrap_or(400));
+    let is_about_record = is_by_dns && general.scope == Scope::Order;
+    Fault::from_txt_problem(kind, detail)
+        .filter(|_| is_about_record)
+        .unwrap_or(general)
 }
 
 pub(crate) fn from_problem(name: &str, problem: &Problem, status: u16) -> Fault {

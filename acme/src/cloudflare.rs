@@ -61,7 +61,7 @@ impl Cloudflare {
         })
     }
 
-    /// Returns whether the account has a zone for the record. Does nothing if the record exists.
+    /// Returns whether the account has an active zone for the record. Does nothing if the record exists.
     pub(crate) async fn present(&self, record: &str, value: &str) -> Result<bool, String> {
         let Some(path) = self.records_path(record).await? else {
             return Ok(false);
@@ -90,7 +90,7 @@ impl Cloudflare {
         Ok(())
     }
 
-    /// The path of the records of the nearest zone.
+    /// The path of the records of the nearest active zone. The domain's name servers do not serve a pending or moved one.
     async fn records_path(&self, record: &str) -> Result<Option<String>, String> {
         let parents = record.match_indices('.').map(|(at, _)| &record[at + 1..]);
         for zone in parents.filter(|zone| zone.contains('.')) {
@@ -102,7 +102,13 @@ impl Cloudflare {
                     String::new(),
                 )
                 .await?;
-            if let Some(id) = found[0]["id"].as_str() {
+            let is_active = |one: &&Value| {
+                one["status"]
+                    .as_str()
+                    .is_none_or(|status| status == "active")
+            };
+            let active = found.as_array().into_iter().flatten().find(is_active);
+            if let Some(id) = active.and_then(|one| one["id"].as_str()) {
                 return Ok(Some(format!("/zones/{id}/dns_records")));
             }
         }

@@ -7,6 +7,8 @@ use std::time::Duration;
 use agent::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use catalog::certificate::is_public;
+use catalog::route::{ANY_HOST, Route};
 use certs::SealingKey;
 use instant_acme::{ExternalAccountKey, LetsEncrypt};
 use store_client::connect;
@@ -17,6 +19,8 @@ use crate::https::Https;
 
 /// The usual providers reach all their name servers in a few seconds.
 const DNS_WAIT_DEFAULT: Duration = Duration::from_secs(30);
+/// Let's Encrypt refuses contact addresses in these domains, and in those that are not public.
+const EXAMPLE_DOMAINS: [&str; 3] = ["example.com", "example.net", "example.org"];
 
 /// Flags for certificates from a public CA.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -31,6 +35,9 @@ pub struct Args {
     /// CA certificates that verify the ACME server [default: the system's]
     #[arg(long, value_name = "FILE", env = "MUSTER_ACME_CA")]
     acme_ca: Option<PathBuf>,
+    /// Also order the names in these domains, such as corp,lan,internal; for a CA of your own
+    #[arg(long, value_name = "DOMAINS", env = "MUSTER_ACME_DOMAINS")]
+    acme_domains: Option<String>,
     /// External account binding, for CAs that require it
     #[arg(
         long,
@@ -56,6 +63,8 @@ pub struct Options {
     pub(crate) email: String,
     pub(crate) directory: String,
     pub(crate) ca_file: Option<PathBuf>,
+    /// Domains that the CA serves although they are not public.
+    pub(crate) domains: Vec<String>,
     pub(crate) binding: Option<ExternalAccountKey>,
     pub(crate) profile: Option<String>,
     pub(crate) dns: Option<Provider>,
@@ -83,6 +92,7 @@ impl Args {
         let Some(email) = given(self.acme.as_deref()) else {
             let others = [
                 &self.acme_directory,
+                &self.acme_domains,
                 &self.acme_eab,
                 &self.acme_profile,
                 &self.acme_dns,
@@ -102,7 +112,7 @@ impl Args {
         if !is_address || email.contains([' ', ',']) {
             return Err(
                 Failure::usage(format!("--acme {email:?} is not an email address"))
-                    .hint("write --acme you@example.com"),
+                    .hint("give your own, as NAME@DOMAIN"),
             );
         }
         let dns_wait = given(self.acme_dns_wait.as_deref()).map(|text| {
@@ -112,10 +122,17 @@ impl Args {
             };
             syntax::duration::parse_setting(text).ok_or_else(invalid)
         });
+        let directory = directory(given(self.acme_directory.as_deref()), ca_file.clone())?;
+        let domains = domains(self.acme_domains.as_deref().unwrap_or_default())?;
+        if [LetsEncrypt::Production.url(), LetsEncrypt::Staging.url()].contains(&directory.as_str())
+        {
+            check_for_lets_encrypt(email, &domains)?;
+        }
         Ok(Some(Options {
             email: email.to_owned(),
-            directory: directory(given(self.acme_directory.as_deref()), ca_file.clone())?,
+            directory,
             ca_file,
+            domains,
             binding: given(self.acme_eab.as_deref()).map(binding).transpose()?,
             profile: given(self.acme_profile.as_deref()).map(str::to_owned),
             dns: given(self.acme_dns.as_deref()).map(provider).transpose()?,
@@ -155,6 +172,42 @@ fn directory(given: Option<&str>, ca_file: Option<PathBuf>) -> Result<String, Fa
             .hint("install the system's CA certificates, or name a PEM file with --acme-ca")
     })?;
     Ok(text.to_owned())
+}
+
+fn domains(text: &str) -> Result<Vec<String>, Failure> {
+    let words = text.split(|char: char| char == ',' || char.is_whitespace());
+    let domain = |word: &str| {
+        let name = word.trim_start_matches("*.").trim_start_matches('.');
+        let host = Route::new(name, "/").ok().map(|route| route.host);
+        let is_address = |host: &str| host.chars().all(|one| one == '.' || one.is_numeric());
+        host.filter(|host| host != ANY_HOST && !is_address(host))
+            .ok_or_else(|| {
+                Failure::usage(format!("--acme-domains {word:?} is not a domain"))
+                    .hint("write it like lan,corp.example.com")
+            })
+    };
+    words.filter(|word| !word.is_empty()).map(domain).collect()
+}
+
+/// Refuses what Let's Encrypt would refuse later.
+fn check_for_lets_encrypt(email: &str, domains: &[String]) -> Result<(), Failure> {
+    let domain = email.rsplit('@').next().unwrap_or_default().to_lowercase();
+    if EXAMPLE_DOMAINS.contains(&domain.as_str()) || !is_public(&domain, &[]) {
+        return Err(Failure::usage(format!(
+            "--acme {email:?}: Let's Encrypt refuses addresses at {domain}"
+        ))
+        .hint("give your own email address"));
+    }
+    match domains
+        .iter()
+        .find(|domain| !is_public(&format!("any.{domain}"), &[]))
+    {
+        Some(domain) => Err(Failure::usage(format!(
+            "--acme-domains: Let's Encrypt issues no certificates below {domain}"
+        ))
+        .hint("name your own CA with --acme-directory, or use --private-domains")),
+        None => Ok(()),
+    }
 }
 
 fn binding(text: &str) -> Result<ExternalAccountKey, Failure> {

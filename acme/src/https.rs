@@ -9,6 +9,9 @@ use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue, Request};
 use http_client::{Client, Response, TlsFiles};
+use transport::dial::Destination;
+
+use crate::forward_proxy::ForwardProxy;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A CA uses one or two servers. Beyond this many, the pools start over.
@@ -18,6 +21,7 @@ const AGENT: &str = concat!("muster/", env!("CARGO_PKG_VERSION"));
 
 pub(crate) struct Https {
     files: TlsFiles,
+    proxy: Option<ForwardProxy>,
     clients: Mutex<BTreeMap<String, Arc<Client>>>,
 }
 
@@ -29,6 +33,8 @@ impl Https {
                 ca_file,
                 identity: None,
             },
+            // The orderer reports a bad value once.
+            proxy: ForwardProxy::from_environment().ok().flatten(),
             clients: Mutex::default(),
         }
     }
@@ -64,7 +70,11 @@ impl Https {
             http_client::target(&server, scheme, port).map_err(|error| error.to_string())?;
         // A CA compares the signed URL with the `Host` header, so the default port must not appear there.
         authority.clone_into(&mut target.authority);
-        let client = Arc::new(Client::new(target, &self.files, HeaderMap::new())?);
+        let tunnel = match (&self.proxy, &target.destination) {
+            (Some(proxy), Destination::Host(host, port)) => proxy.tunnel(host, *port),
+            _ => None,
+        };
+        let client = Arc::new(Client::new(target, &self.files, HeaderMap::new())?.through(tunnel));
         if clients.len() >= SERVERS_MAX {
             clients.clear();
         }

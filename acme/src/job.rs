@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use catalog::agent::FrontEnd;
 use catalog::certificate::order::{ORDER_PREFIX, Order, Pending, REQUEST_PREFIX};
-use catalog::certificate::{ORDERED_PREFIX, Stored};
+use catalog::certificate::{ORDERED_PREFIX, Stored, untrusted_key};
 use certs::{Bundle, Leaf};
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType,
@@ -32,6 +32,10 @@ use crate::view::validity;
 const POLLING_MAX: Duration = Duration::from_secs(90);
 const POLL_FIRST: Duration = Duration::from_millis(25);
 const POLL_MAX: Duration = Duration::from_secs(5);
+/// The longest `Retry-After` that is followed while polling. It is a hint and no limit, and ZeroSSL sends a whole day.
+const POLL_HINT_MAX: Duration = Duration::from_secs(10);
+/// The waits for a replica of the CA that lags, before that counts as a failure.
+const DOUBT_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(2)];
 
 /// What the jobs of one term share.
 pub(crate) struct Context {
@@ -47,6 +51,8 @@ pub(crate) struct Job {
     pub(crate) order: Order,
     /// The name's certificate from this CA.
     pub(crate) own: Option<Leaf>,
+    /// Its certificate from another CA.
+    pub(crate) foreign: Option<Leaf>,
 }
 
 #[derive(Debug)]
@@ -74,7 +80,7 @@ impl Job {
             Step::Ask => self.ask().await,
             _ => {
                 RETRY_AFTER
-                    .scope(Cell::new(None), Box::pin(self.obtain(step)))
+                    .scope(Cell::new(None), Box::pin(self.insist(step)))
                     .await
             }
         };
@@ -86,7 +92,8 @@ impl Job {
         if matches!(fault.scope, Scope::Authority | Scope::Account) {
             return Ok(Some(fault));
         }
-        if fault.scope == Scope::Order {
+        let (own, now) = (self.own.as_ref().map(validity), now());
+        if schedule::is_lost(&self.order, &fault, own, now) {
             self.remove_record().await;
         }
         if !fault.repeats(self.order.error.as_deref()) {
@@ -96,12 +103,7 @@ impl Job {
                 fault.text
             );
         }
-        schedule::record_failure(
-            &mut self.order,
-            &fault,
-            self.own.as_ref().map(validity),
-            now(),
-        );
+        schedule::record_failure(&mut self.order, &fault, own, now);
         self.save(Vec::new()).await.map(|()| None)
     }
 
@@ -156,42 +158,83 @@ impl Job {
         Ok(self.save(Vec::new()).await?)
     }
 
+    async fn insist(&mut self, mut step: Step) -> Result<(), Stop> {
+        let mut pauses = DOUBT_PAUSES.into_iter();
+        loop {
+            match (Box::pin(self.obtain(step)).await, pauses.next()) {
+                (Err(Stop::Fault(fault)), Some(pause)) if fault.scope == Scope::Doubt => {
+                    sleep(pause).await
+                }
+                (result, _) => return result,
+            }
+            step = Step::Continue;
+        }
+    }
+
+    /// Once the CA may have issued, only the status `invalid` ends the order at once.
     async fn obtain(&mut self, step: Step) -> Result<(), Stop> {
-        let (name, config) = (self.name.clone(), self.context.config.clone());
-        let fault = |error: instant_acme::Error| client::fault(&name, &error);
+        let name = self.name.clone();
+        let doubt = |error: instant_acme::Error| client::fault(&name, &error).doubted();
         let key = self.begin(step).await?;
         let mut order = match self.pending().url.clone() {
-            Some(url) => self.account.order(url).await.map_err(fault)?,
+            Some(url) => self.account.order(url).await.map_err(doubt)?,
             None => {
                 let order = self.create().await?;
                 self.pending().url = Some(order.url().to_owned());
+                self.pending().account = Some(self.account.id().to_owned());
                 self.save(Vec::new()).await?;
                 order
             }
         };
         if order.state().status == OrderStatus::Pending {
             self.prove(&mut order).await?;
-            poll(&name, &mut order, OrderStatus::Pending).await?;
+            poll(&name, self.pending(), &mut order, OrderStatus::Pending).await?;
         }
         self.remove_record().await;
-        if order.state().status == OrderStatus::Ready {
-            order
-                .finalize_csr(&request(&name, &key)?)
-                .await
-                .map_err(fault)?;
+        self.finalize(&mut order, &key).await?;
+        poll(&name, self.pending(), &mut order, OrderStatus::Processing).await?;
+        match order.state().status {
+            OrderStatus::Valid => {}
+            OrderStatus::Invalid => return Err(rejection(&name, &mut order).await.into()),
+            _ => {
+                let summary = "the CA contradicts its status of the order";
+                return Err(Fault::new(Scope::Doubt, summary, order.url()).into());
+            }
         }
-        poll(&name, &mut order, OrderStatus::Processing).await?;
-        if order.state().status != OrderStatus::Valid {
-            return Err(rejection(&name, &mut order).await.into());
+        let chain = order.certificate().await.map_err(doubt)?;
+        self.store(&chain.unwrap_or_default(), &key).await
+    }
+
+    /// Stores that a certificate may exist, and asks for it unless an earlier attempt has.
+    async fn finalize(
+        &mut self,
+        order: &mut instant_acme::Order,
+        key: &KeyPair,
+    ) -> Result<(), Stop> {
+        let (status, is_repeated) = (order.state().status, self.pending().finalized_at.is_some());
+        if status == OrderStatus::Ready || (status != OrderStatus::Invalid && !is_repeated) {
+            schedule::record_finalize(self.pending(), now());
+            self.save(Vec::new()).await?;
         }
-        let chain = order
-            .certificate()
-            .await
-            .map_err(fault)?
-            .unwrap_or_default();
+        if status == OrderStatus::Ready
+            && let Err(error) = order.finalize_csr(&request(&self.name, key)?).await
+        {
+            let fault = client::fault(&self.name, &error);
+            // The earlier request may have succeeded.
+            return Err(Stop::Fault(if is_repeated {
+                fault.doubted()
+            } else {
+                fault
+            }));
+        }
+        Ok(())
+    }
+
+    async fn store(&mut self, chain: &str, key: &KeyPair) -> Result<(), Stop> {
+        let (name, config) = (self.name.clone(), self.context.config.clone());
         let unusable =
-            |detail: &str| Fault::new(Scope::Order, "the CA sent an unusable certificate", detail);
-        let bundle = Bundle::from_pem(&chain, &key.serialize_pem(), &name)
+            |detail: &str| Fault::new(Scope::Doubt, "the CA sent an unusable certificate", detail);
+        let bundle = Bundle::from_pem(chain, &key.serialize_pem(), &name)
             .map_err(|error| unusable(&error.to_string()))?;
         if !bundle.leaf.covers(&name) {
             return Err(unusable("it is for another name").into());
@@ -200,15 +243,20 @@ impl Job {
             directory: Some(config.options.directory.clone()),
             ..bundle
                 .seal(&config.key)
-                .map_err(|error| key_fault(&error))?
+                .map_err(|error| key_fault(&error).doubted())?
         };
         schedule::record_certificate(&mut self.order, validity(&bundle.leaf), now());
-        self.save(vec![ledger::put(
-            &format!("{ORDERED_PREFIX}{name}"),
-            &stored,
-            0,
-        )])
-        .await?;
+        let is_better = |held: &Leaf| held.may_be_trusted() && now() <= held.not_after;
+        let writes =
+            match !bundle.leaf.may_be_trusted() && self.foreign.as_ref().is_some_and(is_better) {
+                // Front ends prefer the trusted one while it is valid.
+                true => vec![ledger::put(&untrusted_key(&name), &stored, 0)],
+                false => vec![
+                    ledger::put(&format!("{ORDERED_PREFIX}{name}"), &stored, 0),
+                    ops::delete(untrusted_key(&name)),
+                ],
+            };
+        self.save(writes).await?;
         match &self.order.error {
             Some(error) => tracing::warn!("got a certificate for {name}, but {error}"),
             None => tracing::info!("got a certificate for {name} from {}", bundle.leaf.issuer),
@@ -223,7 +271,14 @@ impl Job {
             .order
             .pending
             .as_ref()
-            .filter(|_| step == Step::Continue);
+            .filter(|_| step == Step::Continue)
+            // An order of an earlier account cannot be continued.
+            .filter(|pending| {
+                pending
+                    .account
+                    .as_ref()
+                    .is_none_or(|id| id == self.account.id())
+            });
         let earlier =
             pending.and_then(|pending| KeyPair::from_pem(&sealing.open(&pending.key).ok()?).ok());
         let key = match earlier {
@@ -250,7 +305,14 @@ impl Job {
             Some(profile) => NewOrder::new(&identifiers).profile(profile),
             None => NewOrder::new(&identifiers),
         };
-        let fault = |error| client::fault(&self.name, &error);
+        let fault = |error| match client::fault(&self.name, &error) {
+            // There is no order to keep yet.
+            fault if fault.scope == Scope::Doubt => Fault {
+                scope: Scope::Order,
+                ..fault
+            },
+            fault => fault,
+        };
         if let Some(replaced) = self.identifier() {
             match self
                 .account
@@ -306,9 +368,15 @@ impl Job {
             } else {
                 continue;
             }
-            return Ok(challenge.set_ready().await.map_err(fault)?);
+            return Ok(challenge.set_ready().await.map_err(|error| match error {
+                // Some CAs validate before they answer.
+                instant_acme::Error::Api(problem) => {
+                    client::from_challenge(&name, &problem, kind == ChallengeType::Dns01)
+                }
+                error => fault(error),
+            })?);
         }
-        let detail = "it needs a zone at the provider of --acme-dns";
+        let detail = "it needs an active zone at the provider of --acme-dns";
         Err(Fault::new(
             Scope::Order,
             "the CA validates this name only by DNS",
@@ -352,47 +420,50 @@ fn request(name: &str, key: &KeyPair) -> Result<Vec<u8>, Fault> {
 /// Polls while the order has this status, as often as the CA allows.
 async fn poll(
     name: &str,
+    pending: &Pending,
     order: &mut instant_acme::Order,
     status: OrderStatus,
 ) -> Result<(), Fault> {
     let (started, mut pause) = (Instant::now(), POLL_FIRST);
     while order.state().status == status {
         let asked = RETRY_AFTER.with(Cell::take);
-        let wait = asked.unwrap_or_default().max(pause);
+        let wait = asked.unwrap_or_default().clamp(pause, POLL_HINT_MAX);
         if started.elapsed().saturating_add(wait) > POLLING_MAX {
-            return Err(Fault {
-                retry_after: asked,
-                ..Fault::new(
-                    Scope::Step,
-                    "the CA has not finished the order",
-                    order.url(),
-                )
-            });
+            let scope = if schedule::is_overdue(pending, now()) {
+                Scope::Order
+            } else {
+                Scope::Step
+            };
+            return Err(Fault::new(
+                scope,
+                "the CA has not finished the order",
+                order.url(),
+            ));
         }
         sleep(wait).await;
         pause = (pause * 2).min(POLL_MAX);
         order
             .refresh()
             .await
-            .map_err(|error| client::fault(name, &error))?;
+            .map_err(|error| client::fault(name, &error).doubted())?;
     }
     Ok(())
 }
 
 /// Why an order is invalid. Its challenge has the more exact reason.
 async fn rejection(name: &str, order: &mut instant_acme::Order) -> Fault {
-    let mut problem = order.state().error.clone();
+    let mut problem = order.state().error.clone().map(|problem| (problem, false));
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
         && let Ok(state) = authorization.refresh().await
     {
         problem = state
             .challenges
             .iter()
-            .find_map(|one| one.error.clone())
+            .find_map(|one| Some((one.error.clone()?, one.r#type == ChallengeType::Dns01)))
             .or(problem);
     }
     let fault = match problem {
-        Some(problem) => client::from_problem(name, &problem, 400),
+        Some((problem, is_by_dns)) => client::from_challenge(name, &problem, is_by_dns),
         None => Fault::new(
             Scope::Order,
             "the CA refused",

@@ -1,13 +1,14 @@
 //! Orders and renews certificates by ACME (RFC 8555). One elected process orders for all front ends, which get the result
 //! from the store. `schedule.rs` decides for one name, and `plan.rs` among names.
 //!
-//! Each module imports only from those before it: `fault`, `schedule`, `names`, `plan`, `view`, `https`, `cloudflare`, `dns`, `flags`, `ledger`, `client`, `self_check`, `job`, `orderer`.
+//! Each module imports only from those before it: `fault`, `schedule`, `names`, `plan`, `view`, `forward_proxy`, `https`, `cloudflare`, `dns`, `flags`, `ledger`, `client`, `self_check`, `job`, `orderer`.
 
 mod client;
 mod cloudflare;
 mod dns;
 mod fault;
 mod flags;
+mod forward_proxy;
 mod https;
 mod job;
 mod ledger;

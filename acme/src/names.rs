@@ -2,25 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use catalog::certificate::{covers, is_managed, is_public};
+use catalog::certificate::{covers, is_managed, is_orderable};
 use catalog::route::Table;
 
 /// The service that claims each name. A label's wildcard replaces its host only if it can be validated.
 pub(crate) fn wanted(
     table: &Table<'_>,
     private: &[String],
+    domains: &[String],
     has_dns: bool,
 ) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
     for served in table
         .routes
         .iter()
-        .filter(|served| is_managed(served.route, private))
+        .filter(|served| is_managed(served.route, private, domains))
     {
         let host = &served.route.host;
         let wildcard = served.route.options.certificate.as_ref();
-        let wildcard =
-            wildcard.filter(|name| has_dns && covers(name, host) && is_public(name, private));
+        let wildcard = wildcard
+            .filter(|name| has_dns && covers(name, host) && is_orderable(name, private, domains));
         // The host stays: it is ordered itself if the wildcard fails.
         for name in wildcard.into_iter().chain([host]) {
             names

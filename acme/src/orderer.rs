@@ -9,7 +9,9 @@ use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{
     ACCOUNT_PREFIX, Account, ELECTION, ORDER_PREFIX, Order, REQUEST_PREFIX,
 };
-use catalog::certificate::{CHALLENGE_KEY, Challenge, ORDERED_PREFIX, PREFIX, VERSION};
+use catalog::certificate::{
+    CHALLENGE_KEY, Challenge, ORDERED_PREFIX, PREFIX, VERSION, untrusted_key,
+};
 use catalog::hash::fnv_1a;
 use certs::sealing::SealError;
 use futures::FutureExt as _;
@@ -27,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use crate::client;
 use crate::fault::{Fault, Scope};
 use crate::flags::Config;
+use crate::forward_proxy::ForwardProxy;
 use crate::job::{Context, Job};
 use crate::ledger::{self, Ledger, now};
 use crate::plan::{Plan, State};
@@ -66,6 +69,9 @@ impl Orderer {
 }
 
 async fn run(config: Arc<Config>, mut stopped: oneshot::Receiver<()>) {
+    if let Err(error) = ForwardProxy::from_environment() {
+        tracing::warn!("connecting to the CA without a proxy: {error}");
+    }
     let mut reported = None;
     loop {
         let mut session = None;
@@ -121,6 +127,7 @@ async fn campaign(
         registry: &config.registry,
         directory: &config.options.directory,
         private_domains: &config.private_domains,
+        domains: &config.options.domains,
         key: &config.key,
     };
     let settings = State {
@@ -294,6 +301,7 @@ impl Term<'_> {
         let challenge = Challenge {
             version: VERSION,
             thumbprint: client.key_thumbprint().to_owned(),
+            domains: self.context.config.options.domains.clone(),
         };
         let stored = self.snapshot.get(CHALLENGE_KEY.as_bytes());
         if !acquired.adopted
@@ -338,12 +346,10 @@ impl Term<'_> {
     async fn open_account(&mut self) -> Result<(), Error> {
         let config = &self.context.config;
         let before = self.account.clone();
-        match client::open(&config.options, &config.key, before.credentials.as_deref()).await {
+        match client::open(&config.options, &config.key, schedule::credentials(&before)).await {
             Ok((client, credentials)) => {
                 self.client = Some(client);
-                self.account.credentials = Some(credentials);
-                // `failures` stays until an order succeeds, so that an account that is always refused is registered rarely.
-                (self.account.error, self.account.retry_at) = (None, 0);
+                schedule::record_account(&mut self.account, credentials);
             }
             Err(fault) => self.record_outage(&fault),
         }
@@ -361,7 +367,7 @@ impl Term<'_> {
         }
         if fault.scope == Scope::Account {
             self.client = None;
-            // They would discard the next account too.
+            // Their refusals would count against the account too, or against the next one.
             self.jobs = JoinSet::new();
             let written = self.context.ledger.written();
             self.running
@@ -412,16 +418,13 @@ impl Term<'_> {
             .iter()
             .filter(|name| !self.running.contains_key(*name))
         {
-            let prefixes = [ORDER_PREFIX, ORDERED_PREFIX];
+            let mut keys = vec![format!("{ORDER_PREFIX}{name}"), untrusted_key(name)];
             // Another CA's certificate has no history here, and may still be valid.
-            let count = if self.view.is_foreign(name) { 1 } else { 2 };
+            if self.view.foreign(name).is_none() {
+                keys.push(format!("{ORDERED_PREFIX}{name}"));
+            }
             ledger
-                .write(
-                    prefixes[..count]
-                        .iter()
-                        .map(|prefix| ops::delete(format!("{prefix}{name}")))
-                        .collect(),
-                )
+                .write(keys.into_iter().map(ops::delete).collect())
                 .await?;
         }
         for (name, step) in plan.start {
@@ -436,6 +439,7 @@ impl Term<'_> {
                     ..self.order(&name)
                 },
                 own: self.view.of(&name).1.cloned(),
+                foreign: self.view.foreign(&name).cloned(),
                 name: name.clone(),
             };
             self.running.insert(name.clone(), None);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use catalog::certificate::order::Account;
+use catalog::certificate::order::{Account, Order};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -329,4 +329,51 @@ fn a_name_that_has_lost_its_second_certificate_is_ordered_at_once() {
         world.run(1);
         assert_eq!(world.issued[SHOP].len(), count);
     }
+}
+
+#[test]
+fn a_denied_order_is_kept_for_minutes_and_for_a_day_if_it_may_have_a_certificate() {
+    for (is_finalized, kept) in [(false, 2 * 60..5 * 60), (true, DAY..DAY + HOUR + 1)] {
+        let (mut order, mut now) = (Order::default(), START);
+        schedule::record_start(&mut order, String::new(), now);
+        if is_finalized {
+            schedule::record_finalize(order.pending.as_mut().unwrap(), now);
+        }
+        while order.pending.is_some() {
+            assert!(order.failed_at.is_empty());
+            now = now.max(order.retry_at);
+            schedule::record_failure(
+                &mut order,
+                &Fault::new(Scope::Doubt, "not found", ""),
+                None,
+                now,
+            );
+        }
+        assert!(kept.contains(&(now - START)), "{}", now - START);
+    }
+}
+
+#[test]
+fn an_accepted_order_is_continued_after_days_without_an_orderer() {
+    let mut world = World::new(90 * DAY, &[SHOP]);
+    let order = world.state.orders.entry(SHOP.to_owned()).or_default();
+    schedule::record_start(order, String::new(), START);
+    order.pending.as_mut().unwrap().url = Some("https://ca.test/order/1".to_owned());
+    for (days, step) in [(3, Step::Continue), (8, Step::Create)] {
+        let plan = world
+            .state
+            .plan(&world.account, &BTreeSet::new(), START + days * DAY);
+        assert_eq!(plan.start, [(SHOP.to_owned(), step)]);
+    }
+}
+
+#[test]
+fn a_limit_without_retry_after_waits_an_hour_or_until_a_request() {
+    let mut world = World::new(90 * DAY, &[SHOP]);
+    world.fault = Some(Fault::from_problem(SHOP, "rateLimited", SHOP, 429));
+    world.run(HOUR - 60);
+    assert_eq!(world.attempts[SHOP].len(), 1);
+    world.state.requests.insert(SHOP.to_owned());
+    world.run(1);
+    assert_eq!(world.issued[SHOP].len(), 1);
 }

@@ -35,6 +35,11 @@ const HISTORY_MAX: usize = 5;
 const WAIT_MAX: i64 = WEEK;
 /// A certificate that lasts less is renewed at half of its lifetime instead of two thirds.
 const SHORT_LIFETIME: i64 = 10 * DAY;
+/// How long the CA may deny an order that has no certificate yet. Its replicas lag by seconds.
+const DOUBT_MAX: i64 = 2 * MINUTE;
+/// Refusals in a row, over 12 s or more, after which another account is registered. It cannot continue the orders of this
+/// one, and an external binding may be valid only once.
+const REFUSALS_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Validity {
@@ -86,7 +91,10 @@ pub(crate) enum Step {
 pub(crate) fn next(order: &Order, facts: Facts<'_>, now: i64) -> (Step, i64) {
     let forced = limit(order, facts.is_lets_encrypt, now);
     let step = match &order.pending {
-        // Orders expire after some days.
+        // Orders expire within a week. One that the CA has accepted may have a certificate by now.
+        Some(pending) if pending.url.is_some() && (now - pending.since).abs() < WEEK => {
+            Step::Continue
+        }
         Some(pending) if (now - pending.since).abs() < DAY => Step::Continue,
         _ => Step::Create,
     };
@@ -155,6 +163,39 @@ pub(crate) fn record_start(order: &mut Order, sealed_key: String, now: i64) {
     });
 }
 
+/// Stored before the CA is asked to issue.
+pub(crate) fn record_finalize(pending: &mut Pending, now: i64) {
+    if pending.finalized_at.replace(now).is_none() {
+        pending.doubted_since = None;
+    }
+}
+
+/// Whether an order that the CA has not finished is given up.
+pub(crate) fn is_overdue(pending: &Pending, now: i64) -> bool {
+    now - pending.finalized_at.unwrap_or(pending.since) >= DAY
+}
+
+/// Whether a failure ends the order in progress. One that may have a certificate outlasts long doubts.
+pub(crate) fn is_lost(order: &Order, fault: &Fault, own: Option<Validity>, now: i64) -> bool {
+    match (fault.scope, &order.pending) {
+        (Scope::Doubt, Some(pending)) => {
+            let span = pending
+                .finalized_at
+                .map_or(DOUBT_MAX, |_| patience(own, now));
+            pending
+                .doubted_since
+                .is_some_and(|since| now - since >= span)
+        }
+        (scope, _) => scope == Scope::Order,
+    }
+}
+
+/// The longest wait of our own. A certificate that is about to end shortens it.
+fn patience(own: Option<Validity>, now: i64) -> i64 {
+    let left = own.map(|own| own.not_after - now).filter(|left| *left > 0);
+    left.map_or(DAY, |left| (left / 8).clamp(30 * MINUTE, DAY))
+}
+
 pub(crate) fn record_certificate(order: &mut Order, validity: Validity, now: i64) {
     let is_plausible = validity.is_plausible(now);
     push(&mut order.issued_at, now);
@@ -176,16 +217,21 @@ pub(crate) fn record_failure(order: &mut Order, fault: &Fault, own: Option<Valid
     order.error = Some(fault.text.clone());
     order.limited_until = retry_after(fault, now).unwrap_or(0);
     let count = order.failures as usize;
-    let wait = if fault.scope == Scope::Step {
-        nth(&STEP_RETRIES, count)
-    } else {
+    let wait = if is_lost(order, fault, own, now) {
         order.pending = None;
         push(&mut order.failed_at, now);
-        // A certificate that is about to end gets more attempts.
-        let left = own.map(|own| own.not_after - now).filter(|left| *left > 0);
-        nth(&ORDER_RETRIES, count).min(left.map_or(DAY, |left| (left / 8).max(30 * MINUTE)))
+        nth(&ORDER_RETRIES, count).min(patience(own, now))
+    } else {
+        if let Some(pending) = &mut order.pending {
+            let since = pending.doubted_since.unwrap_or(now).min(now);
+            pending.doubted_since = (fault.scope == Scope::Doubt).then_some(since);
+        }
+        nth(&STEP_RETRIES, count)
     };
-    order.retry_at = now + wait;
+    let rest = fault
+        .retry_after
+        .map_or(fault.rest.as_secs().cast_signed(), |_| 0);
+    order.retry_at = now + wait.max(rest);
 }
 
 /// `window` is `None` if the CA gave none. A window in which the certificate would end is ignored.
@@ -218,16 +264,35 @@ pub(crate) fn record_outage(account: &mut Account, fault: &Fault, now: i64) {
         account.retry_at = account.retry_at.max(until);
         account.is_limited = true;
     }
-    if fault.scope == Scope::Account {
-        account.credentials = None;
-    }
+    account.refusals = match fault.scope {
+        Scope::Account => account.refusals.saturating_add(1),
+        // If a registration has failed, the stored account gets the next attempt.
+        _ => account.refusals.min(REFUSALS_MAX - 1),
+    };
     account.error = Some(fault.text.clone());
+}
+
+/// The credentials to use; `None` to register. Refused ones stay stored until others exist.
+pub(crate) fn credentials(account: &Account) -> Option<&str> {
+    account
+        .credentials
+        .as_deref()
+        .filter(|_| account.refusals < REFUSALS_MAX)
+}
+
+/// The account is open. `failures` stays until the CA answers an order, so that an account that is always refused is
+/// registered rarely.
+pub(crate) fn record_account(account: &mut Account, credentials: String) {
+    if account.credentials.as_ref() != Some(&credentials) {
+        (account.credentials, account.refusals) = (Some(credentials), 0);
+    }
+    (account.error, account.retry_at) = (None, 0);
 }
 
 /// The CA has answered. That ends no pause that another order has caused meanwhile.
 pub(crate) fn record_answer(account: &mut Account, now: i64) {
     if pause(account, true, now) <= now {
-        (account.error, account.failures) = (None, 0);
+        (account.error, account.failures, account.refusals) = (None, 0, 0);
         (account.retry_at, account.is_limited) = (0, false);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{ORDER_PREFIX, Order, REQUEST_PREFIX};
-use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, Stored};
+use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, Stored, untrusted_key};
 use catalog::record::Record;
 use catalog::route::{Claim, Table};
 use certs::sealing::SealError;
@@ -20,6 +20,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) registry: &'a str,
     pub(crate) directory: &'a str,
     pub(crate) private_domains: &'a [String],
+    /// Those of `--acme-domains`.
+    pub(crate) domains: &'a [String],
     pub(crate) key: &'a SealingKey,
 }
 
@@ -32,7 +34,7 @@ pub(crate) struct View<'a> {
     stored: BTreeMap<String, Leaf>,
     files: Vec<Leaf>,
     front_ends: BTreeMap<String, Vec<FrontEnd>>,
-    /// The certificates from this CA, by name.
+    /// The certificates from this CA, by key.
     own: BTreeMap<String, Leaf>,
     /// Why the last unusable certificate is, until that is reported.
     pub(crate) unusable: Option<SealError>,
@@ -107,10 +109,17 @@ impl<'a> View<'a> {
         };
         self.are_others_stale |= other.is_some() || self.stored.contains_key(key);
         set(&mut self.stored, key, other);
-        if let Some(name) = key.strip_prefix(ORDERED_PREFIX) {
-            set(&mut self.state.own, name, own.as_ref().map(validity));
-            set(&mut self.own, name, own);
+        if let Some(rest) = key.strip_prefix(ORDERED_PREFIX) {
+            set(&mut self.own, key, own);
+            let name = rest.split_once('/').map_or(rest, |(name, _)| name);
+            let current = self.own(name).map(validity);
+            set(&mut self.state.own, name, current);
         }
+    }
+
+    fn own(&self, name: &str) -> Option<&Leaf> {
+        let usual = self.own.get(&format!("{ORDERED_PREFIX}{name}"));
+        usual.or_else(|| self.own.get(&untrusted_key(name)))
     }
 
     /// Sets the certificates of `--proxy-certs`.
@@ -127,6 +136,7 @@ impl<'a> View<'a> {
             self.state.wanted = names::wanted(
                 &Table::new(claims),
                 self.scope.private_domains,
+                self.scope.domains,
                 self.state.has_dns,
             );
         }
@@ -145,12 +155,12 @@ impl<'a> View<'a> {
 
     /// The history and the certificate of a name.
     pub(crate) fn of(&self, name: &str) -> (Option<&Order>, Option<&Leaf>) {
-        (self.state.orders.get(name), self.own.get(name))
+        (self.state.orders.get(name), self.own(name))
     }
 
-    /// Whether the name's certificate came from another CA.
-    pub(crate) fn is_foreign(&self, name: &str) -> bool {
-        self.stored.contains_key(&format!("{ORDERED_PREFIX}{name}"))
+    /// The name's certificate from another CA.
+    pub(crate) fn foreign(&self, name: &str) -> Option<&Leaf> {
+        self.stored.get(&format!("{ORDERED_PREFIX}{name}"))
     }
 
     pub(crate) fn front_ends(&self) -> Vec<FrontEnd> {

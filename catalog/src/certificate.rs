@@ -68,6 +68,9 @@ pub struct Stored {
 pub struct Challenge {
     pub version: u32,
     pub thumbprint: String,
+    /// The domains of `--acme-domains`, whose names are ordered although they are not public.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub domains: Vec<String>,
 }
 
 impl Challenge {
@@ -79,6 +82,12 @@ impl Challenge {
             (1..=128).contains(&found.thumbprint.len()) && found.thumbprint.bytes().all(is_plain)
         })
     }
+}
+
+/// The key of an ordered certificate that no client trusts, while the name's usual key holds a trusted one.
+#[must_use]
+pub fn untrusted_key(name: &str) -> String {
+    format!("{ORDERED_PREFIX}{name}/untrusted")
 }
 
 /// Whether a certificate's name is valid for a host. Unlike a route's wildcard, a certificate's covers one label.
@@ -127,10 +136,18 @@ pub fn is_public(host: &str, further_private: &[String]) -> bool {
         && !is_private(name, further_private)
 }
 
+/// Whether the CA may issue a certificate for a canonical host: a public one, or one within the CA's own `domains`.
+#[must_use]
+pub fn is_orderable(host: &str, further_private: &[String], domains: &[String]) -> bool {
+    is_public(host, further_private)
+        || (!host.contains('_') && domains.iter().any(|domain| is_within(host, domain)))
+}
+
 /// Whether ACME, if it is in use, orders a certificate for this route. Front ends answer HTTP-01 for such hosts only.
 #[must_use]
-pub fn is_managed(route: &Route, further_private: &[String]) -> bool {
-    route.options.certificate.as_deref() != Some(NONE) && is_public(&route.host, further_private)
+pub fn is_managed(route: &Route, further_private: &[String], domains: &[String]) -> bool {
+    route.options.certificate.as_deref() != Some(NONE)
+        && is_orderable(&route.host, further_private, domains)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX};
+use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, untrusted_key};
 use catalog::route::Route;
 use serde_json::Value;
 use store_client::link::{Link, Retry};
@@ -158,9 +158,9 @@ async fn delete(link: &Link, prefix: &str, name: &str) -> Result<(), Failure> {
         format!("{IMPORTED_PREFIX}{name}/"),
     );
     let stored = Survey::read(link, prefix).await?.facts.stored;
-    let keys = stored
-        .keys()
-        .filter(|key| **key == ordered || key.starts_with(&imported));
+    let keys = stored.keys().filter(|key| {
+        **key == ordered || **key == untrusted_key(name) || key.starts_with(&imported)
+    });
     let deletions: Vec<_> = keys.map(ops::delete).collect();
     if deletions.is_empty() {
         return Err(

@@ -29,7 +29,7 @@ Examples:
   muster up                                  everything, data in the default folder
   muster up --internal                       containers are reached at their own addresses, not at published ports
   muster up --proxy                          containers with a label muster.route=NAME are reached at http://NAME/
-  muster up --proxy --acme you@example.com   and public names at https://NAME/, with certificates from Let's Encrypt
+  muster up --proxy --acme YOUR_EMAIL        and public names at https://NAME/, with certificates from Let's Encrypt
   muster up --proxy --join TOKEN             as a further host; `muster invite` on the first prints the token
   muster up --without confd                  store and registrator only
   muster up --endpoints http://10.0.0.5:2379 registrator and confd for an external store

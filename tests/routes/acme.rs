@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod authorities;
+mod boulder;
 mod commands;
 mod dns;
 mod faults;

@@ -52,6 +52,12 @@ pub struct Pending {
     pub url: Option<String>,
     /// The value of a TXT record that may exist and must be removed.
     pub txt: Option<String>,
+    /// The URL of the account that owns the order.
+    pub account: Option<String>,
+    /// When the CA was last asked to issue. From then on, a certificate for `key` may exist.
+    pub finalized_at: Option<i64>,
+    /// Since when the CA has denied the order or garbled its answers, without a break.
+    pub doubted_since: Option<i64>,
 }
 
 /// The account at one CA, and the state that concerns all names.
@@ -62,6 +68,8 @@ pub struct Account {
     pub directory: String,
     /// Sealed JSON with the account's URL and private key.
     pub credentials: Option<String>,
+    /// How often in a row the CA has refused `credentials`.
+    pub refusals: u32,
     /// Why the CA cannot be used, in plain words.
     pub error: Option<String>,
     pub failures: u32,

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order, REQUEST_PREFIX};
-use catalog::certificate::{ORDERED_PREFIX, PREFIX, Stored};
+use catalog::certificate::{ORDERED_PREFIX, PREFIX, Stored, untrusted_key};
 use certs::Leaf;
 use store_client::link::{Link, Retry};
 use store_client::mirror::{Follow, KeyRange, Snapshot};
 use store_client::ops;
 use store_ctl::failure::Failure;
 
-use super::rows::date;
+use super::rows::{UNTRUSTED, date};
 use super::survey::{account_key, list};
 use crate::overview::screen::write;
 
@@ -43,6 +43,9 @@ pub(super) async fn run(link: &Link, name: &str) -> Result<(), Failure> {
     let leaf = tokio::time::timeout(WAIT_MAX, result)
         .await
         .map_err(late)??;
+    if !leaf.may_be_trusted() {
+        eprintln!("note: {UNTRUSTED}; it is served only while the name has no trusted one");
+    }
     write(&format!(
         "{name}: new certificate from {}, ends {}\n",
         leaf.issuer,
@@ -66,7 +69,15 @@ fn outcome(
         return Some(Err(refusal));
     }
     if order.pending.is_none() && order.failures == 0 {
-        let stored: Stored = serde_json::from_slice(&get(ORDERED_PREFIX)?.value).ok()?;
+        let both = [
+            get(ORDERED_PREFIX),
+            snapshot.get(untrusted_key(name).as_bytes()),
+        ];
+        let newest = both
+            .into_iter()
+            .flatten()
+            .max_by_key(|one| one.mod_revision)?;
+        let stored: Stored = serde_json::from_slice(&newest.value).ok()?;
         return Leaf::from_pem(&stored.chain).map(Ok);
     }
     // An attempt begins by clearing `retry_at`.

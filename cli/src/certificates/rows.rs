@@ -13,6 +13,7 @@ use crate::overview::table::{Cell, Style, Tone, format_seconds, render_table};
 
 /// Renewal starts with a third of the lifetime left. With less than this share, it is overdue.
 const OVERDUE_DIVISOR: i64 = 4;
+pub(super) const UNTRUSTED: &str = "it comes from a test CA, which clients do not trust";
 
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
@@ -183,6 +184,9 @@ impl Facts {
             _ if row.leaf.as_ref().is_some_and(|leaf| leaf.not_before > now) => {
                 Some("it is not valid yet".to_owned())
             }
+            "acme" if row.leaf.as_ref().is_some_and(|leaf| !leaf.may_be_trusted()) => Some(
+                format!("{UNTRUSTED}; change --acme-directory to replace it"),
+            ),
             _ if !is_overdue => None,
             _ if row.has_expired => Some("it has expired".to_owned()),
             "acme" if self.account.is_none() => {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use catalog::agent::{CERTIFICATE_FILES_MAX, CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
 use catalog::certificate::{
-    IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed, is_within, names_for,
+    CHALLENGE_KEY, Challenge, IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed,
+    is_within, names_for,
 };
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Table, Tls, lock};
@@ -100,6 +101,11 @@ impl Survey {
                 .filter_map(|pem| Leaf::from_pem(pem)?.permitted_domains())
                 .flatten(),
         );
+        let challenge = stored
+            .iter()
+            .find(|pair| pair.key == CHALLENGE_KEY.as_bytes());
+        let challenge = challenge.and_then(|pair| Challenge::from_json(&pair.value));
+        let domains = challenge.map(|one| one.domains).unwrap_or_default();
         survey.facts.has_built_in = survey.front_ends.iter().any(|one| one.proxy.http.is_some());
         for served in table
             .routes
@@ -117,7 +123,7 @@ impl Survey {
             // A held route has lost its options, so it may never have wanted a certificate.
             if service.is_none()
                 && !served.instances.is_empty()
-                && is_managed(served.route, &private)
+                && is_managed(served.route, &private, &domains)
             {
                 *service = Some(served.service.to_owned());
             }

@@ -20,10 +20,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const ELSEWHERE: &str = "
 Restart running browsers. For other programs and machines, save the CA with `muster certs trust --print > muster.crt`, then:
-  Java     keytool -importcert -cacerts -alias muster -file muster.crt
   Node     export NODE_EXTRA_CA_CERTS=$PWD/muster.crt
   macOS    sudo security add-trusted-cert -d -k /Library/Keychains/System.keychain muster.crt
   Windows  certutil -addstore -user Root muster.crt
+  Java     keytool -importcert -cacerts -alias muster -file muster.crt
+Warning: Java ignores the CA's limit to these domains. It then accepts any name from anyone who has the sealing key.
 ";
 
 /// Reads the store until a front end announces a CA, or [`ANNOUNCEMENT_TIMEOUT`] has passed.
@@ -44,10 +45,6 @@ pub(super) fn add(
     is_print_only: bool,
 ) -> Result<ExitCode, Failure> {
     let (authority, domains) = authority(survey)?;
-    if is_print_only {
-        write(&authority.to_pem())?;
-        return Ok(ExitCode::SUCCESS);
-    }
     let further = Vec::from_iter(
         further
             .iter()
@@ -59,8 +56,17 @@ pub(super) fn add(
             .filter(|domain| !is_private(domain, &further))
             .map(String::as_str),
     );
+    let others = others.join(",").replace(char::is_control, "?");
+    if is_print_only {
+        if !others.is_empty() {
+            eprintln!(
+                "warning: the CA may also sign for {others:?}; trust it only if these are yours"
+            );
+        }
+        write(&authority.to_pem())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if !others.is_empty() {
-        let others = others.join(",").replace(char::is_control, "?");
         return Err(
             Failure::error(format!("the CA may also sign for {others:?}")).hint(format!(
                 "if these are yours, add --private-domains {others:?}"

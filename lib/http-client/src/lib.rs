@@ -1,6 +1,8 @@
 //! The HTTP/1.1 client: plain TCP, TLS or a Unix socket, with a pool of idle connections.
 //! Callers interpret the status and follow redirects.
 
+mod tunnel;
+
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -17,6 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use transport::dial::{self, Destination, Target};
 use transport::tls::rustls::ClientConfig;
 use transport::tls::{CertificateFiles, Material, Settings};
+
+pub use self::tunnel::Tunnel;
 
 /// 8 idle connections, one for each blocking query that confd sends to Consul. Others are closed after their request.
 const IDLE_MAX: usize = 8;
@@ -151,6 +155,7 @@ async fn sender(
 pub struct Client {
     target: Target,
     tls: Option<Arc<ClientConfig>>,
+    tunnel: Option<Tunnel>,
     /// Sent with every request.
     headers: HeaderMap,
     idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
@@ -187,9 +192,16 @@ impl Client {
         Self {
             target,
             tls,
+            tunnel: None,
             headers: HeaderMap::new(),
             idle: Mutex::default(),
         }
+    }
+
+    /// Sends TLS connections to a host through this proxy.
+    #[must_use]
+    pub fn through(self, tunnel: Option<Tunnel>) -> Self {
+        Self { tunnel, ..self }
     }
 
     /// Sends a GET. The timeout includes connecting.
@@ -285,7 +297,14 @@ impl Client {
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
-        let stream = dial::open(&self.target.destination, self.tls.clone()).await?;
+        let stream = match (&self.tunnel, &self.target.destination, self.tls.clone()) {
+            // Boxed, so that the futures of all other callers stay small.
+            (Some(tunnel), Destination::Host(host, port), Some(tls)) => {
+                let socket = Box::pin(tunnel.open(host, *port)).await?;
+                Box::pin(dial::handshake(socket, host, tls)).await?
+            }
+            (_, destination, tls) => dial::open(destination, tls).await?,
+        };
         Ok(sender(stream).await?)
     }
 

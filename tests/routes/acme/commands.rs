@@ -67,6 +67,7 @@ visit() {
     echo "$1: Firefox has $(certutil -L -d sql:.mozilla/firefox/a.default | grep -c muster)"
 }
 "$0" certs trust >said; "$0" certs trust >said; visit trusted
+grep -q 'Warning: Java ignores' said
 "$0" certs untrust >said; visit untrusted
 "#;
 
@@ -123,6 +124,11 @@ fn a_ca_that_is_not_limited_to_private_names_is_not_trusted() {
         String::from_utf8(output.stderr).unwrap()
     };
     assert!(trust().contains("the CA may also sign for \"bank.example.com\""));
+    let (status, text) = host.certs(&["trust", "--print"]);
+    assert!(
+        status == 0 && text.contains("warning: the CA may also sign for \"bank.example.com\""),
+        "{text}"
+    );
     let (key, status) = host
         .client()
         .pairs("/muster/status/confd/")
@@ -158,6 +164,22 @@ fn invalid_acme_flags_are_refused_at_the_start() {
     for (flags, text) in [
         (&["--acme=ann", DIRECTORY][..], "is not an email address"),
         (&[DIRECTORY], "no effect without --acme"),
+        (
+            &["--acme=you@Example.com"],
+            "refuses addresses at example.com",
+        ),
+        (
+            &["--acme=root@nas.lan", "--acme-directory=staging"],
+            "refuses addresses at nas.lan",
+        ),
+        (
+            &["--acme=a@mail.example.com", "--acme-domains=corp"],
+            "no certificates below corp",
+        ),
+        (
+            &["--acme=a@example.com", DIRECTORY, "--acme-domains=10.0.0.1"],
+            "is not a domain",
+        ),
         (
             &[
                 "--acme=a@example.com",

@@ -57,7 +57,20 @@ curl -sf --noproxy '*' -d "{{\"host\": \"$2\", \"value\": \"$3\"}}" http://{dns}
     );
 }
 
-/// Cloudflare's calls "List Zones", and "List", "Create" and "Delete DNS Record", for an account with `example.com`.
+#[test]
+fn a_txt_record_that_the_ca_does_not_see_is_named_as_the_cause() {
+    let host = Host::started(&json!({}), &["--acme-dns=/bin/true", "--acme-dns-wait=0s"]);
+    claim(&host.store, "shop", &[SHOP]);
+    let row = host.row(SHOP, |row| row["problem"].is_string());
+    let problem = row["problem"].as_str().unwrap();
+    assert!(
+        problem.contains("did not find the TXT record") && problem.contains("--acme-dns-wait"),
+        "{problem}"
+    );
+}
+
+/// Cloudflare's calls "List Zones", and "List", "Create" and "Delete DNS Record", for an account with `example.com` and a
+/// pending `example.org`.
 fn cloudflare(dns: SocketAddr, records: Arc<Mutex<BTreeMap<String, Value>>>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -70,9 +83,12 @@ fn cloudflare(dns: SocketAddr, records: Arc<Mutex<BTreeMap<String, Value>>>) -> 
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut records = records.lock().unwrap();
         match (method, path) {
-            ("GET", "/client/v4/zones") if query == "name=example.com" => {
-                Ok(json!([{"id": ZONE.split('/').nth(4), "name": "example.com"}]))
-            }
+            ("GET", "/client/v4/zones") if query == "name=example.com" => Ok(
+                json!([{"id": ZONE.split('/').nth(4), "name": "example.com", "status": "active"}]),
+            ),
+            ("GET", "/client/v4/zones") if query == "name=example.org" => Ok(
+                json!([{"id": "9a7806061c88ada191ed06f989cc3dac", "name": "example.org", "status": "pending"}]),
+            ),
             ("GET", "/client/v4/zones") => Ok(json!([])),
             ("GET", ZONE) => {
                 let is_asked = |one: &&Value| {
@@ -126,7 +142,7 @@ fn cloudflare(dns: SocketAddr, records: Arc<Mutex<BTreeMap<String, Value>>>) -> 
 }
 
 #[test]
-fn cloudflare_validates_its_zones_and_other_names_use_http() {
+fn cloudflare_validates_its_active_zones_and_other_names_use_http() {
     let mut host = Host::prepare(Release::Distribution, &json!({}));
     let foreign = json!({"id": "foreign", "type": "TXT", "name": "_acme-challenge.apps.example.com", "content": "\"other\""});
     let records = Arc::new(Mutex::new(BTreeMap::from([(

@@ -5,8 +5,8 @@ use end_to_end::pebble::Release;
 use end_to_end::{http, process, wait};
 use serde_json::json;
 
-use super::gate::{Fault, Gate};
-use super::{Host, SHOP, acme_flags, claim, part, prints};
+use super::gate::{Fault, Gate, page};
+use super::{Host, SHOP, acme_flags, boulder, claim, part, prints};
 
 /// The paths of an order's requests, in their order.
 const STEPS: [&str; 6] = [
@@ -18,7 +18,7 @@ const STEPS: [&str; 6] = [
     "/certZ",
 ];
 
-fn behind_gate() -> (Host, Gate) {
+pub(super) fn behind_gate() -> (Host, Gate) {
     let host = Host::prepare(Release::Distribution, &json!({}));
     let gate = Gate::start(&host.pebble);
     (host, gate)
@@ -27,14 +27,14 @@ fn behind_gate() -> (Host, Gate) {
 #[test]
 fn an_order_continues_after_a_server_error_at_every_step() {
     let (mut host, gate) = behind_gate();
-    gate.set("/sign-me-up", Fault::Answer("502 Bad Gateway", "<html>"));
+    gate.set("/sign-me-up", Fault::Answer(page("502 Bad Gateway")));
     host.start(&mut host.with_acme(&gate.directory));
     wait::until("the registration", wait::LONG, || {
         gate.has_struck().then_some(()).ok_or_else(String::new)
     });
     for (at, step) in STEPS.into_iter().enumerate() {
         let name = format!("n{at}.example.com");
-        gate.set(step, Fault::Answer("500 Internal Server Error", "<html>"));
+        gate.set(step, Fault::Answer(page("500 Internal Server Error")));
         claim(&host.store, &format!("n{at}"), &[&name]);
         host.serves(&name);
         assert!(gate.has_struck(), "{step}");
@@ -80,18 +80,16 @@ fn another_process_continues_an_order_after_a_kill_at_every_step() {
 
 #[test]
 fn retry_after_outlives_a_restart_and_a_request() {
-    const LIMIT: &str = r#"{"type": "urn:ietf:params:acme:error:rateLimited", "status": 429,
-        "detail": "too many new orders (300) from this account in the last 3h0m0s"}"#;
     let (mut host, gate) = behind_gate();
     gate.set(
         STEPS[0],
-        Fault::Answer("429 Too Many Requests\r\nRetry-After: 86400", LIMIT),
+        Fault::Answer(boulder::limit("new orders (300) from this account", 86_400)),
     );
     host.start(&mut host.with_acme(&gate.directory));
     claim(&host.store, "shop", &[SHOP]);
     let row = host.problem(SHOP, "a limit of the CA is reached: too many new orders");
     assert_eq!(host.running().lines_with("too many new orders"), 1);
-    let requests = gate.requests();
+    let requests = gate.requests("/");
     host.start(&mut host.with_acme(&gate.directory));
     prints(&host.store, &["certs"], 0, &["(next attempt in 2"]);
     let (status, text) = host.certs(&["renew", SHOP]);
@@ -100,25 +98,18 @@ fn retry_after_outlives_a_restart_and_a_request() {
         host.problem(SHOP, "limit")["next_attempt"],
         row["next_attempt"]
     );
-    assert_eq!(gate.requests(), requests);
+    assert_eq!(gate.requests("/"), requests);
 }
 
 #[test]
 fn a_limit_of_one_name_is_waited_out_and_delays_no_other() {
-    const LIMIT: &str = r#"{"type": "urn:ietf:params:acme:error:rateLimited", "status": 429,
-        "detail": "too many certificates (5) already issued for this exact set of identifiers"}"#;
+    const LIMIT: &str = "certificates (5) already issued for this exact set of identifiers";
     let (mut host, gate) = behind_gate();
     host.start(&mut host.with_acme(&gate.directory));
-    gate.set(
-        STEPS[0],
-        Fault::Answer("429 Too Many Requests\r\nRetry-After: 3600", LIMIT),
-    );
+    gate.set(STEPS[0], Fault::Answer(boulder::limit(LIMIT, 3600)));
     claim(&host.store, "shop", &[SHOP]);
     host.problem(SHOP, "exact set");
-    gate.set(
-        STEPS[0],
-        Fault::Answer("429 Too Many Requests\r\nRetry-After: 3", LIMIT),
-    );
+    gate.set(STEPS[0], Fault::Answer(boulder::limit(LIMIT, 3)));
     claim(&host.store, "blog", &["blog.example.com"]);
     host.serves("blog.example.com");
     assert_eq!(host.pebble.counts(), (1, 1));

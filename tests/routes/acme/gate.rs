@@ -1,9 +1,10 @@
 //! A server in front of Pebble that can answer a request itself, or lose its response.
 
 use std::io::{BufRead as _, BufReader, Read, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
+use end_to_end::authority::Pair;
 use end_to_end::pebble::Pebble;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -11,34 +12,58 @@ use rustls::{
     ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
 };
 
+use super::boulder::Answer;
+
 pub(super) enum Fault {
-    /// The status line's end with any headers, and the body.
-    Answer(&'static str, &'static str),
+    Answer(Answer),
+    /// Answers every such request until [`Gate::clear`].
+    Always(Answer),
     /// Pebble gets the request, and this runs instead of a response.
     After(Box<dyn FnOnce() + Send>),
+    /// Changes Pebble's whole response.
+    Edit(Box<dyn FnOnce(String) -> String + Send>),
 }
 
 #[derive(Default)]
 struct State {
-    /// For the next request whose path starts so.
-    fault: Option<(&'static str, Fault)>,
+    /// Each is for the next request whose path starts so.
+    faults: Vec<(&'static str, Fault)>,
     paths: Vec<String>,
 }
 
+impl State {
+    fn take(&mut self, path: &str) -> Option<Fault> {
+        let at = self
+            .faults
+            .iter()
+            .position(|(start, _)| path.starts_with(*start))?;
+        match &self.faults[at].1 {
+            Fault::Always(answer) => Some(Fault::Always(answer.clone())),
+            _ => Some(self.faults.remove(at).1),
+        }
+    }
+}
+
 pub(super) struct Gate {
+    pub(super) address: SocketAddr,
     pub(super) directory: String,
     state: Arc<Mutex<State>>,
 }
 
 impl Gate {
     pub(super) fn start(pebble: &Pebble) -> Self {
+        Self::with_identity(pebble, &pebble.identity)
+    }
+
+    pub(super) fn with_identity(pebble: &Pebble, identity: &Pair) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let gate = Self {
+            address: listener.local_addr().unwrap(),
             directory: format!("https://{}/dir", listener.local_addr().unwrap()),
             state: Arc::default(),
         };
-        let chain = vec![CertificateDer::from_pem_file(&pebble.identity.certificate).unwrap()];
-        let key = PrivateKeyDer::from_pem_file(&pebble.identity.key).unwrap();
+        let chain = vec![CertificateDer::from_pem_file(&identity.certificate).unwrap()];
+        let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();
         let server = Arc::new(
             ServerConfig::builder()
                 .with_no_client_auth()
@@ -70,12 +95,17 @@ impl Gate {
             let path = head.split(' ').nth(1)?;
             let mut state = state.lock().unwrap();
             state.paths.push(path.to_owned());
-            let fault = state.fault.take_if(|(start, _)| path.starts_with(*start));
+            let fault = state.take(path);
             let request = format!("{head}Connection: close\r\n\r\n{body}");
             let response = match fault {
                 None => forward(&request)?,
-                Some((_, Fault::Answer(status, body))) => response(status, body).into_bytes(),
-                Some((_, Fault::After(action))) => return forward(&request).map(|_| action()),
+                Some(Fault::Answer((status, body)) | Fault::Always((status, body))) => {
+                    response(&status, &body).into_bytes()
+                }
+                Some(Fault::Edit(edit)) => {
+                    edit(String::from_utf8(forward(&request)?).ok()?).into_bytes()
+                }
+                Some(Fault::After(action)) => return forward(&request).map(|_| action()),
             };
             stream
                 .write_all(&response)
@@ -92,16 +122,35 @@ impl Gate {
     }
 
     pub(super) fn set(&self, path: &'static str, fault: Fault) {
-        self.state.lock().unwrap().fault = Some((path, fault));
+        self.state.lock().unwrap().faults.push((path, fault));
+    }
+
+    /// Ends the lasting faults.
+    pub(super) fn clear(&self) {
+        let mut state = self.state.lock().unwrap();
+        state
+            .faults
+            .retain(|(_, fault)| !matches!(fault, Fault::Always(_)));
     }
 
     pub(super) fn has_struck(&self) -> bool {
-        self.state.lock().unwrap().fault.is_none()
+        self.state.lock().unwrap().faults.is_empty()
     }
 
-    pub(super) fn requests(&self) -> usize {
-        self.state.lock().unwrap().paths.len()
+    /// Counts the requests whose path starts so.
+    pub(super) fn requests(&self, start: &str) -> usize {
+        let state = self.state.lock().unwrap();
+        state
+            .paths
+            .iter()
+            .filter(|path| path.starts_with(start))
+            .count()
     }
+}
+
+/// The answer of a server in front of the CA.
+pub(super) fn page(status: &str) -> Answer {
+    (status.to_owned(), "<html>".to_owned())
 }
 
 /// The head without its empty line, and the body.

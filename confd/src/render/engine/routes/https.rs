@@ -61,12 +61,17 @@ impl<'a> Https<'a> {
         let routes = table.routes.iter().map(|served| served.route);
         if let Some((_, value)) = entries.as_ref().and_then(|(found, _)| found.first()) {
             let further = setup.supply.private_domains();
-            let managed = routes.clone().filter(|route| is_managed(route, further));
-            // A CA validates a wildcard only through DNS.
-            let hosts = managed.map(|route| route.host.clone());
-            let hosts = hosts.filter(|host| !is_pattern(host));
-            https.challenge =
-                Challenge::from_json(value).map(|one| (hosts.collect(), one.thumbprint));
+            https.challenge = Challenge::from_json(value).map(|one| {
+                let managed = routes
+                    .clone()
+                    .filter(|route| is_managed(route, further, &one.domains));
+                // A CA validates a wildcard only through DNS.
+                let hosts = managed.map(|route| route.host.clone());
+                (
+                    hosts.filter(|host| !is_pattern(host)).collect(),
+                    one.thumbprint,
+                )
+            });
             if https.challenge.is_none() {
                 reader.note(format!("{CHALLENGE_KEY} left out: its value is damaged"));
             }
