@@ -3,7 +3,7 @@
 
 mod answers;
 mod neighbours;
-mod pressure;
+pub(super) mod pressure;
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -12,6 +12,7 @@ mod patroni;
 mod refusals;
 mod restarts;
 mod secrets;
+mod slow_link;
 mod snapshot;
 mod tls;
 mod v2;

@@ -37,9 +37,11 @@ use crate::namespace::Namespace;
 
 /// Time a client has to finish a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Unread bytes per call, in either direction. All calls share one connection to a member, so each must take little.
+/// Unread response bytes per call. All calls share one connection to a member, so each must take little.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
-/// Room for 16,384 stalled calls, so that those do not block the others on their connection.
+/// Unread request bytes per call. A request of the default maximum size fits, so its upload takes one round trip.
+const UPLOAD_WINDOW_BYTES: u32 = 2 << 20;
+/// Room for 16,384 stalled responses, so that those do not block the others on their connection.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// As in the store: large tokens fit.
 const HEADER_BYTES_MAX: u32 = 128 << 10;
@@ -251,7 +253,7 @@ async fn serve(stream: Stream, proxy: Arc<Proxy>, limits: Limits) {
         .http2()
         .timer(TokioTimer::new())
         .auto_date_header(false)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_stream_window_size(UPLOAD_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
         .max_header_list_size(HEADER_BYTES_MAX)

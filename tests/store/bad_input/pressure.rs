@@ -21,14 +21,14 @@ use tonic::codegen::http::Request;
 
 use super::{GROWTH_KIB_MAX, PREFACE, answer, connect, frame, headers, muster, post, read_frame};
 
-pub(super) fn start(options: &[&str]) -> Store {
+pub(crate) fn start(options: &[&str]) -> Store {
     let store = Store::prepare(muster());
     let mut store = options.iter().copied().fold(store, Store::with_option);
     store.restart();
     store
 }
 
-pub(super) fn address(store: &Store) -> SocketAddr {
+pub(crate) fn address(store: &Store) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], store.port()))
 }
 
@@ -40,7 +40,7 @@ fn directly_and_proxied(check: impl Fn(SocketAddr)) {
     check(address);
 }
 
-fn proxy(store: &Store) -> (Process, SocketAddr) {
+pub(crate) fn proxy(store: &Store) -> (Process, SocketAddr) {
     let StoreKind::Muster(program) = muster() else {
         unreachable!("these tests run muster");
     };
@@ -144,6 +144,59 @@ fn a_burst_of_large_puts_waits_and_small_calls_pass_it() {
         assert!(small < last, "the small put came last");
         Ok(())
     });
+}
+
+#[test]
+fn an_upload_that_ignores_its_window_is_slowed_down_and_stored() {
+    let store = start(&[]);
+    let mut bytes = [PREFACE, &headers(PUT, 1)].concat();
+    let mut stream = connect(store.port());
+    stream.write_all(&bytes).expect("the write succeeds");
+    // The client respects the connection's window, which the first update opens.
+    while read_frame(&mut stream).expect("a frame").0 != 8 {}
+    bytes = frame(4, 1, 0, b"");
+    for part in wire::framed(&wire::put("k", 1_400_000)).chunks(16_000) {
+        bytes.extend(frame(0, 0, 1, part));
+    }
+    bytes.extend(frame(0, 1, 1, b""));
+    stream.write_all(&bytes).expect("the write succeeds");
+    loop {
+        match read_frame(&mut stream).expect("the connection stays") {
+            (0, ..) => break,
+            (kind @ (3 | 7), _, payload) => panic!("frame {kind}: {payload:x?}"),
+            _ => {}
+        }
+    }
+    let stored = store.client().value("k").expect("a response");
+    assert_eq!(stored.map(|value| value.len()), Some(1_400_000));
+}
+
+#[test]
+fn uploads_that_wait_for_memory_keep_their_small_window() {
+    let _place = processor::busy();
+    let mut store = start(&["--max-range-bytes=16777216"]);
+    let address = address(&store);
+    let before = store.process().resident_kib();
+    store.process().reset_peak();
+    succeeds(async {
+        let connection = Connection::open(address).await?;
+        // Each lacks its last byte, so the first few keep the memory and the others wait with 140 MB to send.
+        let put = wire::framed(&wire::put("k", 1_400_000));
+        let put = put.slice(..put.len() - 1);
+        let calls = (0..100).map(|_| connection.request(wire::grpc(PUT), put.clone(), false));
+        let _unfinished = try_join_all(calls).await?;
+        // The client sends for all calls in turn, so each of these gives the uploads time to use their windows.
+        for _ in 0..200 {
+            connection.call::<()>(PUT, &wire::put("small", 1)).await?;
+        }
+        Ok(())
+    });
+    let peak = store.process().peak_kib();
+    println!("{before} KiB before, {peak} KiB at most");
+    assert!(
+        peak <= before + GROWTH_KIB_MAX / 2,
+        "{before} KiB became {peak}"
+    );
 }
 
 /// The head of a request that is not a gRPC call.

@@ -20,7 +20,7 @@ pub(crate) const UNRESERVED_BYTES_MAX: usize = 4 << 10;
 /// Messages up to this size never queue behind larger ones.
 pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The HTTP/2 window of one call, which is the most that a waiting upload has sent.
+/// The HTTP/2 window of a call before its admission, which is the most that a waiting upload has sent.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
 /// The most that the waiting calls of one connection may hold. Further calls are refused.

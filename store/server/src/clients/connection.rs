@@ -7,6 +7,8 @@ mod executor;
 mod protocol;
 mod socket;
 mod stats;
+mod widened;
+mod windows;
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -38,6 +40,7 @@ use self::executor::StreamExecutor;
 use self::protocol::{METADATA_BYTES_MAX, Protocol};
 use self::socket::{ClientSocket, ROUND_BYTES};
 pub(crate) use self::stats::ConnectionStats;
+use self::widened::Widened;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::caller::Caller;
@@ -303,6 +306,7 @@ pub(crate) async fn serve(
     });
     let stream = AuthorityFilter::new(stream, settings.handshake_timeout);
     let stream = ClientSocket::new(stream, Arc::clone(&account));
+    let stream = Widened::new(stream, Arc::clone(&account));
     let executor = StreamExecutor::new(Arc::clone(&account));
     let builder = settings.protocol.builder(executor.clone());
     let connection = builder

@@ -16,7 +16,7 @@ use crate::config::Config;
 const CONNECTION_WINDOW_BYTES: u32 = WAITING_BYTES_MAX / 2 * 3;
 
 /// The protocol's default, which `AuthorityFilter` relies on. Larger frames would delay the calls beside an upload.
-const FRAME_BYTES_MAX: u32 = 16 << 10;
+pub(super) const FRAME_BYTES_MAX: u32 = 16 << 10;
 
 /// Response bytes that the library takes ahead per call. It copies them to the socket
 /// without waiting for the network, so more would only hide a stall.
@@ -57,7 +57,7 @@ impl Protocol {
             .timer(TokioTimer::new())
             // gRPC clients ignore the date, which would cost a clock read and a header per response.
             .auto_date_header(false)
-            // The budget relies on fixed windows.
+            // The budget relies on fixed windows. `windows.rs` widens that of an admitted upload.
             .adaptive_window(false)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
