@@ -67,6 +67,10 @@ fn main() -> io::Result<()> {
     };
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=MUSTER_COMMIT={commit}");
+    if std::env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|library| library == "gnu") {
+        // See src/name_service.rs.
+        println!("cargo::rustc-link-arg-bins=-Wl,--wrap=getaddrinfo");
+    }
     Ok(())
 }
 

@@ -11,6 +11,8 @@ mod help;
 mod logging;
 mod manual;
 mod name;
+#[cfg(target_env = "gnu")]
+mod name_service;
 mod orderer;
 mod pause;
 mod policy;
@@ -115,6 +117,8 @@ struct RawArgs {
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_env = "gnu")]
+    name_service::exclude_modules();
     broken_pipe::install_hook();
     store_server::process::version::set_build(BUILD);
     let args: Vec<OsString> = std::env::args_os().collect();

@@ -11,6 +11,7 @@ mod images;
 mod kubernetes;
 mod machine;
 mod monitoring;
+mod name_service;
 mod package;
 mod pods;
 mod project;

@@ -11,7 +11,9 @@ const GROUP: &str = "/etc/group";
 
 #[derive(Debug, thiserror::Error)]
 pub enum AccountError {
-    #[error("{kind} {name:?} does not exist in {file}")]
+    #[error(
+        "{kind} {name:?} does not exist in {file} (give an account of a directory service by its id)"
+    )]
     Unknown {
         kind: &'static str,
         name: String,
@@ -74,7 +76,7 @@ mod tests {
         let error = group(&Account::Name("no such group".to_owned())).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "group \"no such group\" does not exist in /etc/group"
+            "group \"no such group\" does not exist in /etc/group (give an account of a directory service by its id)"
         );
     }
 }
