@@ -70,6 +70,7 @@ mkdir "$doc/deploy"
 cp -R README.md ARCHITECTURE.md CONTRIBUTING.md UPGRADING.md docs "$doc/"
 scripts/notices.sh >"$doc/THIRD-PARTY-NOTICES"
 cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$doc/deploy/"
+scripts/name-images.sh "$doc"
 
 gzip --no-name --best --stdout CHANGELOG.md >"$doc/changelog.gz"
 gzip --no-name --best >"$doc/changelog.Debian.gz" <<END

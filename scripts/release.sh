@@ -4,6 +4,8 @@
 #
 #   scripts/release.sh             builds the program first, see scripts/dist.sh; everything must be committed
 #   scripts/release.sh --binary FILE --out FOLDER    builds only the archive, from an existing binary
+#
+# With MUSTER_REPOSITORY, the Compose files name the published images; see scripts/name-images.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -53,6 +55,7 @@ done
 cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT README.md UPGRADING.md docs templates "$folder/"
 scripts/notices.sh >"$folder/THIRD-PARTY-NOTICES"
 cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$folder/deploy/"
+scripts/name-images.sh "$folder"
 chmod -R u=rwX,go=rX "$folder"
 chmod 755 "$folder/muster"
 tar --directory "$work" --create --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" \

@@ -38,6 +38,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: make release
+        env:
+          MUSTER_REPOSITORY: ghcr.io/${{ github.repository }}
       - run: make image image-nginx
       - name: push the images of this architecture
         env:

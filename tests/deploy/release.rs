@@ -63,6 +63,35 @@ fn the_release_workflow_builds_only_after_the_tag_check_and_the_tests() {
     assert_eq!(jobs["publish"]["needs"][1], "build");
 }
 
+#[test]
+fn the_files_of_a_release_name_the_images_that_the_workflow_publishes() {
+    let workflow = programs::source().join(".github/workflows/release.yml");
+    let workflow = std::fs::read_to_string(workflow).unwrap();
+    for text in [
+        "MUSTER_REPOSITORY: ghcr.io/${{ github.repository }}",
+        "image=ghcr.io/${GITHUB_REPOSITORY,,}\n",
+        "--tag \"$image:$GITHUB_REF_NAME$1\"",
+        "publish -nginx nginx",
+    ] {
+        assert!(workflow.contains(text), "{text}");
+    }
+    let work = tempfile::tempdir().unwrap();
+    let script = programs::source().join("scripts/release.sh");
+    // A stub with the program's output, which is quick to pack.
+    let line = format!(
+        r#"printf '#!/bin/sh\nexec {MUSTER} "$@"\n' >program; chmod +x program
+        MUSTER_REPOSITORY=ghcr.io/Ann/muster {} --binary "$PWD/program" --out "$PWD/out" >/dev/null
+        tar -xzf out/*.tar.gz; cd muster-*/
+        grep -rh 'image: .*muster:' deploy/compose deploy/kubernetes docs/install.md"#,
+        script.display()
+    );
+    let images = shell(work.path(), &line);
+    let image = format!("ghcr.io/ann/muster:v{}", env!("CARGO_PKG_VERSION"));
+    assert!(images.lines().all(|line| line.contains(&image)), "{images}");
+    let with_nginx = format!("${{MUSTER_NGINX_IMAGE:-{image}-nginx}}");
+    assert_eq!(images.matches(&with_nginx).count(), 2, "{images}");
+}
+
 /// The compiled `build.rs`.
 struct BuildScript(PathBuf);
 

@@ -105,6 +105,29 @@ fn the_install_guide_shows_the_shipped_compose_file() {
 }
 
 #[test]
+fn the_compose_file_passes_on_every_setting_for_certificates() {
+    let help = output_of(Command::new(MUSTER).args(["up", "--help"]));
+    let words = help.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
+    let mut names = Vec::from_iter(words.filter(|word| word.starts_with("MUSTER_ACME")));
+    assert!(names.contains(&"MUSTER_ACME_DIRECTORY"), "{help}");
+    names.extend(["CF_DNS_API_TOKEN", "CF_ZONE_API_TOKEN"]);
+    names.extend(["CF_API_EMAIL", "CF_API_KEY", "MUSTER_JOIN"]);
+    let folder = tempfile::tempdir().unwrap();
+    let lines = String::from_iter(names.iter().map(|name| format!("{name}=given\n")));
+    std::fs::write(folder.path().join(".env"), lines).unwrap();
+    std::fs::copy(shipped("compose/up.yml"), folder.path().join("compose.yml")).unwrap();
+    let mut compose = Command::new(programs::system("docker-compose"));
+    compose.args(["-f", "compose.yml", "config"]);
+    let config = output_of(compose.current_dir(folder.path()));
+    for name in names {
+        assert!(
+            config.contains(&format!(" {name}: given")),
+            "{name}\n{config}"
+        );
+    }
+}
+
+#[test]
 #[ignore = "run by `make long`"]
 fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     let host = Host::new();
