@@ -79,6 +79,10 @@ release: ## build archives, package, SBOM and checksums of this version: target/
 	@scripts/deps.sh --for build
 	scripts/release.sh
 
+.PHONY: systems
+systems: deps ## run the packaged program on Debian 11 and 13, with their nginx, haproxy and name service modules (MUSTER=PROGRAM, SUITES=sid)
+	@scripts/systems.sh $(SUITES)
+
 .PHONY: reproduce
 reproduce: ## rebuild the release in a separate clone and compare the checksums; takes half an hour
 	scripts/reproduce.sh

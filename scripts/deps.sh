@@ -186,6 +186,7 @@ find_missing_for_tests() {
     resolved_installed || missing+=("systemd-resolved (unpacked, not installed)")
     { have chromium && have chromedriver; } || need "headless Chromium" chromium chromium-driver
     have dpkg-deb || need "dpkg-deb" dpkg
+    have debootstrap || need "debootstrap" debootstrap
     have lintian || need "lintian" lintian
     have deb-systemd-helper || need "deb-systemd-helper" init-system-helpers
     have node || need "Node.js" nodejs
