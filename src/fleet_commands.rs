@@ -275,7 +275,7 @@ pub(crate) async fn hosts(args: HostsArgs) -> Result<ExitCode, Failure> {
         } => println!("removed {name}"),
         Outcome::Removed { name, .. } => {
             println!(
-                "removed {name}\nAn open invitation could let it join again: see `muster invite --list`."
+                "removed {name}\nAn open invitation could let it join again under another name: see `muster invite --list`."
             );
         }
         Outcome::Voters(settings) => {

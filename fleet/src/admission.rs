@@ -108,6 +108,8 @@ pub struct Context<'a> {
     pub certificate: &'a str,
     /// The one with the secret's id.
     pub invitation: Option<&'a Invitation>,
+    /// The ids of the invitations that existed when a host with the applicant's name was removed.
+    pub before_removal: &'a [String],
     pub hosts: &'a [Host],
     pub key: &'a [u8],
     pub own_address: IpAddr,
@@ -135,6 +137,8 @@ pub enum Refusal {
     Expired(String),
     #[error("the token has been used as often as it allows")]
     UsedUp,
+    #[error("{0} was removed from the fleet after this token was made")]
+    Removed(String),
     #[error("the fleet runs muster {fleet}, and this host {own}")]
     Version { fleet: String, own: String },
     #[error("this host's clock is {seconds} s {direction} the fleet's")]
@@ -160,7 +164,7 @@ impl Refusal {
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
-            Self::Unknown | Self::Expired(_) | Self::UsedUp => {
+            Self::Unknown | Self::Expired(_) | Self::UsedUp | Self::Removed(_) => {
                 "run `muster invite` on a member for a new token".to_owned()
             }
             Self::Version { .. } => {
@@ -206,6 +210,10 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
     }
     if invitation.is_used_up() {
         return Err(Refusal::UsedUp);
+    }
+    // An unused invitation to replace a host is meant for its successor.
+    if terms.replace.is_none() && context.before_removal.contains(&invitation.id) {
+        return Err(Refusal::Removed(application.name.clone()));
     }
     check_host(application, context)?;
     let is_named = |name: &str| name.eq_ignore_ascii_case(&application.name);

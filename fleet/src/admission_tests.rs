@@ -9,6 +9,7 @@ const NOW: u64 = 1_000_000_000;
 struct Case {
     application: Application,
     invitation: Option<Invitation>,
+    before_removal: Vec<String>,
     hosts: Vec<Host>,
     id: &'static str,
     now_ms: u64,
@@ -34,6 +35,7 @@ impl Case {
                 now_ms: NOW,
             },
             invitation: Some(Invitation::new("secret", terms(), Some(2), KEY)),
+            before_removal: Vec::new(),
             hosts: Vec::new(),
             id: "one",
             now_ms: NOW,
@@ -53,6 +55,7 @@ impl Case {
             id: self.id,
             certificate: "",
             invitation: self.invitation.as_ref(),
+            before_removal: &self.before_removal,
             hosts: &self.hosts,
             key: KEY,
             own_address: "10.0.0.1".parse().unwrap(),
@@ -175,4 +178,15 @@ fn a_replacement_takes_the_name_and_may_keep_the_address() {
         (&*host.name, &*host.id, &*replaces.unwrap().id),
         ("h1", "two", "one")
     );
+}
+
+#[test]
+fn a_removed_host_needs_a_later_invitation_or_one_to_replace_it() {
+    let mut case = Case::new();
+    case.before_removal = vec![invitation_id("another secret")];
+    assert!(matches!(case.decide(), Ok(Decision::Admit { .. })));
+    case.before_removal.push(invitation_id("secret"));
+    assert_eq!(case.decide(), Err(Refusal::Removed("h2".to_owned())));
+    case.replace("h2");
+    assert!(matches!(case.decide(), Ok(Decision::Admit { .. })));
 }

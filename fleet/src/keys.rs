@@ -19,6 +19,7 @@ use store_server::replica::handle::{Consistency, Failure, Handle};
 
 use crate::admission::Invitation;
 use crate::message::Problem;
+use crate::removal::{self, Removal};
 use crate::worker::Leases;
 pub(crate) use crate::worker::below;
 
@@ -29,6 +30,8 @@ pub(crate) struct Stored {
     pub(crate) hosts: Vec<Host>,
     pub(crate) statuses: BTreeMap<String, HostStatus>,
     pub(crate) invitations: Vec<Invitation>,
+    /// By key.
+    pub(crate) removals: BTreeMap<String, Removal>,
     pub(crate) settings: Settings,
     /// The revision of each key's last change.
     changed: BTreeMap<String, i64>,
@@ -64,6 +67,9 @@ impl Stored {
                 stored
                     .invitations
                     .extend(serde_json::from_slice(&pair.value));
+            } else if key.starts_with(removal::PREFIX) {
+                let removal = serde_json::from_slice(&pair.value).ok();
+                stored.removals.extend(Some(key.clone()).zip(removal));
             } else if key == SETTINGS_KEY {
                 let settings = serde_json::from_slice(&pair.value).ok();
                 let damaged = || {
@@ -79,12 +85,17 @@ impl Stored {
         Ok(stored)
     }
 
+    /// The revision of a key's last change; 0 if it is absent.
+    pub(crate) fn changed_at(&self, key: &str) -> i64 {
+        self.changed.get(key).copied().unwrap_or(0)
+    }
+
     /// The condition that a key is as it was read, or still absent.
     pub(crate) fn unchanged(&self, key: &str) -> Compare {
         Compare {
             keys: single(key),
             relation: Relation::Equal,
-            target: CompareTarget::Mod(self.changed.get(key).copied().unwrap_or(0)),
+            target: CompareTarget::Mod(self.changed_at(key)),
         }
     }
 

@@ -19,6 +19,7 @@ use crate::copy::adopt_stored;
 use crate::keys::{self, Stored};
 use crate::message::{Listed, Order, Problem, Report};
 use crate::node::{Node, lock, now_ms};
+use crate::removal;
 use crate::table::{id_in, peer_url};
 use crate::voters::{Candidate, Change, Contact, StoreMember, View};
 
@@ -308,9 +309,7 @@ impl Leader {
             let unchanged = vec![stored.unchanged(&host.key())];
             if host.leaving && member.is_none() {
                 keys::revoke_records(&self.handle, host).await?;
-                let deletes = [host.key(), keys::status_key(&host.name)]
-                    .map(|key| keys::delete(keys::single(&key)));
-                keys::write(&self.handle, unchanged, deletes.into()).await?;
+                keys::write(&self.handle, unchanged, removal::writes(stored, host)).await?;
                 continue;
             }
             if let Ok((report, socket)) = answer {

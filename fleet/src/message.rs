@@ -198,7 +198,7 @@ pub enum Outcome {
     },
     Invitations(Vec<Invitation>),
     Revoked,
-    /// `open_invitations` could let the host join again.
+    /// `open_invitations` could let the host join again under another name.
     Removed {
         name: String,
         open_invitations: usize,

@@ -18,7 +18,7 @@ use crate::keys::{self, Stored};
 use crate::message::{Problem, Reply};
 use crate::node::{Node, PROGRAM, lock, now_ms};
 use crate::token::invitation_id;
-use crate::wire;
+use crate::{removal, wire};
 
 /// Wrong tokens from one address that cost no wait. Each further one doubles it, from a second up to a minute.
 const FREE_ATTEMPTS: u32 = 3;
@@ -69,6 +69,7 @@ impl Welcome {
                 id: &caller.id,
                 certificate: &certificate,
                 invitation: stored.invitations.iter().find(|one| one.id == id),
+                before_removal: removal::older_invitations(stored, &application.name),
                 hosts: &stored.hosts,
                 key: &key,
                 own_address: node.state().socket.ip(),

@@ -222,3 +222,29 @@ fn the_table_is_written_again_after_all_keys_were_deleted() {
     h1.await_votes("h1=voter h2=copy");
     assert_eq!(h2.names(), ["h1", "h2"]);
 }
+
+#[test]
+fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
+    let [h1] = fleet_of();
+    let (used, unused, mut h2) = (h1.invite(&[]), h1.invite(&[]), Host::new("h2"));
+    h2.join(&used);
+    h1.ask(&["hosts", "remove", "h2"]);
+    h2.ends_as_removed();
+    // As its last message advises.
+    fs::remove_dir_all(h2.data()).unwrap();
+    let reason = "was removed from the fleet after this token was made";
+    assert_refused(&h1, &h2, &used, reason);
+    // The invitation still admits others, and their removal does not end the refusal.
+    let mut h3 = Host::new("h3");
+    h3.join(&used);
+    h1.ask(&["hosts", "remove", "h3"]);
+    assert_refused(&h1, &Host::new("H2"), &unused, reason);
+
+    let later = h1.invite(&[]);
+    h2.join(&later);
+    for token in [&used, &unused, &later] {
+        h1.ask(&["invite", "--revoke", token]);
+    }
+    h1.ask(&["hosts", "remove", "h2"]);
+    assert_eq!(h1.entries("removed").unwrap().len(), 0);
+}
