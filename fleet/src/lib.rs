@@ -1,9 +1,10 @@
 //! Several hosts under `muster up`: invitations, the table of hosts, and the store's voters. It runs the embedded store,
 //! also for a single host, which opens no port to others until its first invitation.
 //!
-//! Pure: `token`, `admission` (who may join), `removal`, `table` and `voters`. `node` is what a host knows, and `copy` its store.
+//! Pure: `token`, `admission` (who may join), `table` and `voters`. `node` is what a host knows, and `copy` its store.
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
 //! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
+//! `removal` has the writes that end a membership.
 
 mod address;
 pub mod admission;

@@ -225,7 +225,8 @@ fn the_table_is_written_again_after_all_keys_were_deleted() {
 
 #[test]
 fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
-    let [h1] = fleet_of();
+    let mut h1 = Host::new("h1");
+    h1.start();
     let (used, unused, mut h2) = (h1.invite(&[]), h1.invite(&[]), Host::new("h2"));
     h2.join(&used);
     h1.ask(&["hosts", "remove", "h2"]);
