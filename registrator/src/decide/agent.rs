@@ -17,6 +17,7 @@ mod monitoring;
 mod notes;
 mod registry;
 mod report;
+mod restarting;
 mod stored;
 mod timers;
 mod tracked;
@@ -370,7 +371,8 @@ impl Agent {
             Action::Stop | Action::Rename | Action::Update | Action::Health
         );
         if replay || content {
-            if tracked.inspection != Inspection::Idle || tracked.is_running() {
+            let is_live = tracked.is_running() || tracked.is_restarting();
+            if tracked.inspection != Inspection::Idle || is_live {
                 self.queue_inspection(id, Change::Content);
             }
             return;

@@ -200,7 +200,10 @@ impl Transcript {
                             container.labels.insert(name.into(), value.into());
                         }
                         ("paused", _) => container.run = Run::Paused,
-                        ("restarting", _) => container.run = Run::Restarting,
+                        ("restarting", _) => {
+                            container.run = Run::Restarting;
+                            container.networks[0].v4 = None;
+                        }
                         ("noport", _) => container.exposed.clear(),
                         ("name", name) => container.name = name.to_owned(),
                         ("image", image) => container.image = image.to_owned(),
@@ -398,6 +401,45 @@ fn transcripts() {
     assert!(
         wrong.is_empty(),
         "the transcript differs (first the line, then the whole transcript):{wrong}"
+    );
+}
+
+#[test]
+fn a_container_that_waits_for_its_restart_stays_in_the_status_until_it_is_stopped() {
+    let mut transcript = Transcript::new();
+    let mut after = |lines: &[&str]| {
+        for line in lines {
+            transcript.run(line);
+        }
+        let withheld = transcript.agent.status().withheld;
+        Vec::from_iter(withheld.iter().map(|one| {
+            let routes = Vec::from_iter(one.routes.iter().map(ToString::to_string));
+            format!(
+                "{} {} {routes:?}: {}",
+                one.container, one.address, one.reason
+            )
+        }))
+    };
+    let running = "found a label=muster.route=a.test";
+    let restarting = "found a restarting label=muster.route=a.test";
+    assert_eq!(after(&["engine-up", "listed a", running]), [""; 0]);
+    assert_eq!(after(&["at 1000", "event a die"]), [""; 0]);
+    let waits = "it has exited and waits for its restart";
+    let known = [format!("a 10.0.0.97:80 [\"a.test\"]: {waits}")];
+    assert_eq!(after(&[restarting]), known);
+    assert_eq!(after(&["at 2000", "event a die"]), known);
+    assert_eq!(after(&[restarting]), known);
+    assert_eq!(
+        after(&["at 3000", "event a stop", "found a stopped"]),
+        [""; 0]
+    );
+    // Its run ends before its first inspection.
+    assert_eq!(
+        after(&[
+            "event b start",
+            "found b restarting label=muster.route=b.test"
+        ]),
+        [format!("b 0.0.0.0:80 [\"b.test\"]: {waits}")]
     );
 }
 

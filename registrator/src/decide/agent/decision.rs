@@ -13,6 +13,7 @@ use super::definitions::evaluate_in_doubt;
 use super::effect::{Effect, Level};
 use super::input::Now;
 use super::notes::{log_changes, note};
+use super::restarting;
 use super::timers::Timer;
 use super::tracked::Halted;
 use crate::rules::container::{Container, NetworkMode, Run};
@@ -180,6 +181,7 @@ impl Agent {
                 compact
             }
         };
+        let compact = restarting::note(compact, tracked, inspected.as_ref(), &self.rules);
         match again_ms {
             Some(wait_ms) => self
                 .timers

@@ -225,9 +225,12 @@ impl Agent {
             status.skipped.push(skipped(None, reason));
             status.faults.extend(fault_of(reason, None));
         }
-        status
-            .withheld
-            .extend_from_slice(&tracked.evaluation.withheld);
+        // After a first exit, only the next inspection tells whether the container restarts.
+        if tracked.halted.is_none() || tracked.is_restarting() || tracked.damping.is_suppressed() {
+            status
+                .withheld
+                .extend_from_slice(&tracked.evaluation.withheld);
+        }
         if let Some(reason) = &tracked.evaluation.unrouted {
             status.unrouted.push(Unrouted {
                 container: tracked.name.clone(),

@@ -165,6 +165,12 @@ impl Tracked {
                 .is_some_and(|inspected| inspected.run == Run::Running)
     }
 
+    /// Whether the last inspection found it waiting for a restart by the engine.
+    pub(super) fn is_restarting(&self) -> bool {
+        let inspected = self.inspected.as_ref();
+        inspected.is_some_and(|inspected| inspected.run == Run::Restarting)
+    }
+
     /// Whether the last inspection was requested after `time_nanos` (engine clock), and so reflects an event at that
     /// time. If the engine's clock lags ours, the error lasts only until the inspection that every event triggers.
     pub(super) fn inspected_after(&self, time_nanos: i64) -> bool {
