@@ -307,7 +307,7 @@ pub(crate) struct RecoverArgs {
 
 pub(crate) async fn recover(args: &RecoverArgs) -> Result<(), Failure> {
     if let Some(snapshot) = &args.from {
-        fleet::restore(
+        let foreign = fleet::restore(
             &args.place.folder()?,
             |folder| unpack(snapshot, folder),
             |hosts| {
@@ -323,7 +323,16 @@ pub(crate) async fn recover(args: &RecoverArgs) -> Result<(), Failure> {
             },
         )
         .await?;
-        println!("restored; start `muster up`, and the other hosts follow by themselves");
+        match foreign {
+            None => {
+                println!("restored; start `muster up`, and the other hosts follow by themselves")
+            }
+            Some(ip) => println!(
+                "restored, but this machine does not have the host's saved address, {ip}\nUnless that address still \
+                 leads here, start `muster up` with --fleet-address and this machine's address. The other hosts then \
+                 follow by themselves."
+            ),
+        }
         return Ok(());
     }
     if let Outcome::Recovery { silent, revision } = args

@@ -83,6 +83,11 @@ pub(crate) fn is_own(ip: IpAddr) -> Option<bool> {
     Some(interfaces.iter().any(|interface| interface.ip() == ip))
 }
 
+/// Whether the address is certainly not one of this machine's.
+pub(crate) fn is_foreign(ip: IpAddr) -> bool {
+    !ip.is_loopback() && is_own(ip) == Some(false)
+}
+
 /// The address from which this host reaches `remote`. Connecting a UDP socket sends nothing.
 pub(crate) fn towards(remote: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = match remote {

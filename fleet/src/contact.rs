@@ -30,6 +30,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut had_leader = false;
     loop {
         let has_moved = follow_address(&node);
+        node.publish_address();
         let ordered = node.order.borrow().as_ref().map(|(_, at)| *at);
         let is_silent = ordered.unwrap_or(started).elapsed() >= ORDER_AGE_MAX;
         if has_moved {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -88,6 +89,7 @@ impl Service {
         let node = &self.node;
         let refusal = |text: String| Reply::Refused(Problem::new(text));
         let is_own_fleet = hello.fleet == node.state().fleet;
+        node.was_reached.fetch_or(is_own_fleet, Ordering::Relaxed);
         let reply = match (&hello.request, node.host(&caller.id)) {
             _ if hello.protocol != PROTOCOL => refusal(format!(
                 "it runs muster {PROGRAM}, which speaks another protocol between hosts"

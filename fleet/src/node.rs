@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use transport::Stream;
 
-use crate::address::Given;
+use crate::address::{self, Given};
 use crate::admission::is_reachable;
 use crate::contact::ORDER_AGE_MAX;
 use crate::copy::LocalCopy;
@@ -102,6 +103,10 @@ pub(crate) struct Node {
     pub(crate) removed: CancellationToken,
     /// Cancelled when the host has replaced its address.
     pub(crate) has_moved: CancellationToken,
+    /// Whether another host has connected to this one since its start.
+    pub(crate) was_reached: AtomicBool,
+    /// See [`crate::Fleet::own_address`].
+    own_address: watch::Sender<Option<IpAddr>>,
 }
 
 impl Node {
@@ -111,6 +116,7 @@ impl Node {
         copy: Arc<LocalCopy>,
         state: State,
         removed: CancellationToken,
+        own_address: watch::Sender<Option<IpAddr>>,
     ) -> Self {
         Self {
             config,
@@ -127,7 +133,38 @@ impl Node {
             problem: Mutex::default(),
             removed,
             has_moved: CancellationToken::new(),
+            was_reached: AtomicBool::new(false),
+            own_address,
         }
+    }
+
+    pub(crate) fn publish_address(&self) {
+        let ip = self.state().socket.ip();
+        let own = match address::is_own(ip) {
+            Some(is_own) => (is_own && !ip.is_loopback()).then_some(ip),
+            None => return,
+        };
+        self.own_address
+            .send_if_modified(|known| std::mem::replace(known, own) != own);
+    }
+
+    /// Notices an address that another machine had, as after a restore. A leader would not notice otherwise, because it
+    /// calls the others. Behind NAT the address is foreign too, but the others arrive.
+    pub(crate) fn unreached(&self) -> Option<Problem> {
+        let (ip, hosts) = {
+            let state = self.state();
+            (state.socket.ip(), state.table.hosts.len())
+        };
+        let is_unreached = !self.was_reached.load(Ordering::Relaxed)
+            && hosts > 1
+            && self.started.elapsed() >= ORDER_AGE_MAX
+            && address::is_foreign(ip);
+        is_unreached.then(|| {
+            Problem::new(format!(
+                "its machine does not have the address {ip}, and no host has reached it there; restart it with \
+                 --fleet-address and its present address"
+            ))
+        })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -288,7 +325,7 @@ impl Node {
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
-            problem: copy.fault(),
+            problem: copy.fault().or_else(|| Some(self.unreached()?.message)),
             socket: Some(socket),
             now_ms: Some(now_ms()),
             working_since_ms: self.working_since_ms(),

@@ -1,6 +1,7 @@
 //! `muster recover`: one member continues alone, with its own copy or with a backup. That starts a new generation. The
 //! other members set their copies aside when they hear of it, and are added again; no host needs a new token.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use agent::Failure;
@@ -17,7 +18,7 @@ use crate::message::{Hello, Outcome, Problem, RESTORE_REFUSAL, Reply, Report, Re
 use crate::node::{Node, now_ms};
 use crate::table::{Table, Version, peer_url};
 use crate::voters::majority;
-use crate::wire;
+use crate::{address, wire};
 
 const RESTORING: &str = "store.restoring";
 
@@ -91,12 +92,12 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
 }
 
 /// Replaces the store of a stopped member. `unpack` restores the backup into the folder that it is given, and `confirm`
-/// gets the names of the backup's hosts.
+/// gets the names of the backup's hosts. Returns the host's saved address if this machine lacks it and will announce it anyway.
 pub async fn restore(
     folder: &Folder,
     unpack: impl FnOnce(&Path) -> Result<(), Failure>,
     confirm: impl FnOnce(&[String]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+) -> Result<Option<IpAddr>, Failure> {
     let mut state = folder
         .state()?
         .filter(|state| state.role == Role::Member)
@@ -157,7 +158,8 @@ pub async fn restore(
     };
     folder.save(&state)?;
     std::fs::rename(&path, folder.path(STORE))
-        .map_err(|error| Failure::during("move the restored store into place", &error))
+        .map_err(|error| Failure::during("move the restored store into place", &error))?;
+    Ok(Some(state.socket.ip()).filter(|ip| !state.is_own_address && address::is_foreign(*ip)))
 }
 
 /// Refuses while the fleet works or this host's original runs, so that the test of a backup does not roll the fleet back.

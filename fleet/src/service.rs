@@ -1,7 +1,7 @@
 //! The part of `muster up` that runs the store and, in a fleet, the tasks around it. The first invitation founds the
 //! fleet while everything keeps running.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -65,6 +65,7 @@ struct Service {
     founding: tokio::sync::Mutex<()>,
     tasks: Mutex<JoinSet<()>>,
     removed: CancellationToken,
+    own_address: watch::Sender<Option<IpAddr>>,
 }
 
 impl Fleet {
@@ -84,6 +85,7 @@ impl Fleet {
                 founding: tokio::sync::Mutex::default(),
                 tasks: Mutex::default(),
                 removed: CancellationToken::new(),
+                own_address: watch::Sender::default(),
             }),
             requests: TaskTracker::new(),
         };
@@ -115,6 +117,12 @@ impl Fleet {
         self.service.registered.get_or_init(|| registered);
     }
 
+    /// The host's address in its fleet. `None` outside one, and while no interface has that address, as behind NAT.
+    #[must_use]
+    pub fn own_address(&self) -> watch::Receiver<Option<IpAddr>> {
+        self.service.own_address.subscribe()
+    }
+
     /// Where this host's clients reach the store. Excludes Unix sockets.
     #[must_use]
     pub fn client_addrs(&self) -> &[SocketAddr] {
@@ -140,8 +148,10 @@ impl Fleet {
             None => Vote::None,
         };
         let problem = lock(&node.problem).clone();
-        let problems = problem
+        let problems = node
+            .unreached()
             .into_iter()
+            .chain(problem)
             .chain(node.copy.state().problem)
             .map(Failure::from)
             .collect();
@@ -270,8 +280,10 @@ impl Service {
                 copy,
                 state,
                 self.removed.clone(),
+                self.own_address.clone(),
             ))
         });
+        node.publish_address();
         self.copy.tunnel.attach(node);
         Arc::clone(node)
     }

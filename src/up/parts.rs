@@ -84,6 +84,9 @@ impl Parts {
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
             // A member of version 0.2 refuses a worker's record that has this field.
             config.writes_origin = !settings.store.as_ref().is_some_and(|one| one.is_worker());
+            if let Some((fleet, _)) = &self.store {
+                config.fleet_address = fleet.own_address();
+            }
             let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();

@@ -80,7 +80,8 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(crate) internal: bool,
 
-    /// Address of this host that published ports are registered with [default: that of the default route]
+    /// Address of this host that published ports are registered with [default: its address in a fleet, else
+    /// that of the default route]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) ip: Option<String>,
 

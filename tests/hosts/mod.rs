@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod addresses;
 mod alone;
 mod capture;
 mod drills;

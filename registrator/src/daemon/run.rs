@@ -283,6 +283,7 @@ async fn run(
         explain_rx: shared.explain_rx,
         work: Work::default(),
         interface: config.interface.clone(),
+        fleet_address: config.fleet_address.clone(),
         preference: config.rules.preference.clone(),
         networks_nanos: 0,
     };
@@ -354,9 +355,10 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let mut rules = config.rules.clone();
     node.clone_into(&mut rules.node);
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
-    rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference);
     rules.place = config.writes_origin.then(|| place::here(node));
     rules.networks = place::networks();
+    let in_fleet = *config.fleet_address.borrow();
+    rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference, in_fleet);
     rules
 }
 
@@ -396,6 +398,7 @@ struct EventLoop {
     work: Work,
     /// The interface whose addresses are the host's.
     interface: Option<String>,
+    fleet_address: watch::Receiver<Option<std::net::IpAddr>>,
     preference: Preference,
     /// Wall time at which the container networks were last read.
     networks_nanos: i64,
@@ -428,6 +431,11 @@ impl EventLoop {
                     self.handle_input(Input::Tick, &mut effects);
                     next_status.get_or_insert(last_status + STATUS_INTERVAL);
                 }
+                // Safe to cancel: a change stays pending.
+                Ok(()) = self.fleet_address.changed() => {
+                    self.handle_input(self.host_addresses(), &mut effects);
+                    next_status.get_or_insert(last_status + STATUS_INTERVAL);
+                }
                 // Safe to cancel: they only wait.
                 () = sleep_until_some(deadline) => {
                     self.handle_input(Input::Tick, &mut effects);
@@ -458,8 +466,7 @@ impl EventLoop {
         self.epoch += u64::from(matches!(input, Input::Leased { .. }));
         if matches!(input, Input::EngineUp | Input::Listed { .. }) {
             // Addresses can change, and detecting them takes microseconds.
-            let addresses = host::addresses(self.interface.as_deref(), &self.preference);
-            self.step(Input::HostAddresses(addresses), effects);
+            self.step(self.host_addresses(), effects);
         }
         if self.may_have_new_networks(&input) {
             self.networks_nanos = wall_nanos();
@@ -480,6 +487,11 @@ impl EventLoop {
             } => container.started_nanos > Some(self.networks_nanos),
             _ => matches!(input, Input::Listed { .. }),
         }
+    }
+
+    fn host_addresses(&self) -> Input {
+        let (interface, in_fleet) = (self.interface.as_deref(), *self.fleet_address.borrow());
+        Input::HostAddresses(host::addresses(interface, &self.preference, in_fleet))
     }
 
     fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use catalog::layout::{Kind, Layout};
 use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
+use tokio::sync::watch;
 use transport::dial::Target;
 
 use crate::registry::{consul, zookeeper};
@@ -72,6 +73,8 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// Interface whose addresses are this host's; `None` takes that of the default route.
     pub interface: Option<String>,
+    /// This host's address in its fleet, while it has one. It takes the place of the default route's.
+    pub fleet_address: watch::Receiver<Option<IpAddr>>,
     /// Tags of every instance, if `--tags` is a Go template.
     pub go_tags: Option<GoTags>,
     /// How long a service keeps a route after its last instance has left.
@@ -143,6 +146,7 @@ impl Config {
             on_stop: StopPolicy::Keep,
             listen: None,
             interface: None,
+            fleet_address: watch::channel(None).1,
             go_tags: None,
             route_hold: ROUTE_HOLD_DEFAULT,
             route_fall_through: false,

@@ -1,15 +1,25 @@
-//! Detects the host's addresses: those of `--interface`, those in preferred ranges, or else the source address of the
-//! default route. Sends no packets.
+//! Detects the host's addresses: those of `--interface`, those in preferred ranges, or else its address in a fleet
+//! or the source address of the default route. Sends no packets.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use crate::rules::address::Preference;
 
-/// Addresses others can reach this host at, IPv4 first. Empty when there is none.
+/// Addresses others can reach this host at, the fleet's or IPv4 first. Empty when there is none.
 #[must_use]
-pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec<IpAddr> {
+pub(crate) fn addresses(
+    interface: Option<&str>,
+    preference: &Preference,
+    in_fleet: Option<IpAddr>,
+) -> Vec<IpAddr> {
     if interface.is_none() && preference.ranges.is_empty() {
-        return default_route_addresses();
+        let mut found = default_route_addresses();
+        if let Some(address) = in_fleet.filter(|address| !found.contains(address)) {
+            // Ports are often published for IPv4 only, so an IPv6 address alone would leave them without one.
+            found.retain(|other| other.is_ipv4() && address.is_ipv6());
+            found.insert(0, address);
+        }
+        return found;
     }
     // Treat a failure as an empty list: each affected port then reports the missing address.
     let all = if_addrs::get_if_addrs().unwrap_or_default();

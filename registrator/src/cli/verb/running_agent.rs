@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use catalog::agent::{self, Agent, Registrator};
 use catalog::record::Record;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::front_ends;
@@ -102,12 +103,14 @@ async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     // Keep the endpoints just used, even if the agent's registry URI names others.
     let endpoints = config.store.endpoints.iter().map(ToString::to_string);
     args.connection.endpoints = endpoints.collect();
-    let with_agent_settings = Config::resolve(&args)
-        .ok()
-        .filter(|_| !applied.is_empty())?;
-    eprintln!(
-        "note: using the running agent's settings: {}",
-        applied.join(" ")
-    );
+    let mut with_agent_settings = Config::resolve(&args).ok()?;
+    // The agent lists its address in a fleet first. Without a fleet, this is the default route's anyway.
+    with_agent_settings.fleet_address = watch::channel(stored.addresses.first().copied()).1;
+    if !applied.is_empty() {
+        eprintln!(
+            "note: using the running agent's settings: {}",
+            applied.join(" ")
+        );
+    }
     Some(with_agent_settings)
 }
