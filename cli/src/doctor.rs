@@ -184,6 +184,7 @@ async fn check(args: &Args) -> Vec<Finding> {
             hosts.is_current
         }
     };
+    found.extend(drains(globals).await);
     if has_majority {
         found.extend(https::check(globals).await);
     }
@@ -206,6 +207,18 @@ async fn records(globals: &Globals) -> Vec<Record> {
         .iter()
         .filter_map(|pair| Record::from_json(&pair.value).ok());
     records.collect()
+}
+
+async fn drains(globals: &Globals) -> Vec<Finding> {
+    let Ok(connection) = connect(globals).await else {
+        return Vec::new();
+    };
+    let drained = overview::fleet::drained(&connection, globals).await;
+    Vec::from_iter(
+        drained
+            .iter()
+            .map(|(node, state)| fleet::drain(node, *state)),
+    )
 }
 
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {

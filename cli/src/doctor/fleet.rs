@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use catalog::fleet::{Role, TUNNEL_HINT, Vote, missing_tunnels};
-use catalog::record::Record;
+use catalog::record::{Record, State};
 use store_client::majority::Port;
 
 use super::clock::evaluate_skew;
@@ -32,6 +32,10 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
         let failing = row.ports.iter().find(|(_, state)| *state != Port::Open);
         let advice = match failing {
             None => format!("`muster up` on {name} shows more"),
+            // Its ports may fail because of the reported problem, such as a wrong address.
+            Some((port, _)) if row.reported().is_some() => format!(
+                "mend what {name} reports first; then see whether its TCP port {port} is open to the other hosts"
+            ),
             Some((port, Port::Closed)) => format!(
                 "front ends cannot reach its containers: see whether the proxy runs on {name}, and whether a \
                  firewall rejects TCP port {port}"
@@ -61,6 +65,15 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
         advice = format!("{advice}; if it is gone for good, run `muster hosts remove {name}`");
     }
     Some(Finding::error("host", detail, advice))
+}
+
+/// A drain outlives a reboot, so it is easily forgotten.
+pub(crate) fn drain(node: &str, state: State) -> Finding {
+    Finding::warning(
+        "drain",
+        format!("the containers of {node} get no traffic: an override sets them to {state}"),
+        format!("`muster undrain node/{node}` ends that"),
+    )
 }
 
 /// One finding for each host that keeps an HTTP/2 route from crossing hosts.

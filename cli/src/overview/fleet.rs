@@ -1,9 +1,12 @@
 //! Reads a fleet's table of hosts and probes their ports. Needs no majority, and no permission that a worker lacks.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use catalog::fleet::{HOSTS_PREFIX, STATUS_PREFIX};
+use catalog::overrides::Target;
+use catalog::record::State;
 use futures::future::join_all;
 use store_client::majority::{Port, runs_on};
 use store_client::mirror::KeyRange;
@@ -18,7 +21,7 @@ use store_proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, RangeRequest, RangeResponse,
 };
 
-use super::hosts::{Fleet, Row, rows};
+use super::hosts::{self, Fleet, Row, rows};
 
 /// 3 s: longer than an election.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -84,7 +87,19 @@ pub(crate) async fn read(connection: &Connection, globals: &Globals) -> Result<F
     let pairs = hosts.kvs.iter().chain(&statuses.kvs);
     fleet.rows = rows(pairs.map(|pair| (&pair.key[..], &pair.value[..])));
     fleet.revision = statuses.header.map_or(0, |header| header.revision);
+    let drained = drained(connection, globals).await;
+    for row in &mut fleet.rows {
+        row.drained = drained.get(&row.host.name).copied();
+    }
     Ok(fleet)
+}
+
+/// The nodes that an override takes out of traffic; none without the permission to read overrides.
+pub(crate) async fn drained(connection: &Connection, globals: &Globals) -> BTreeMap<String, State> {
+    let prefix = Target::Node(String::new()).key();
+    let listed = range(&prefix, true, connection, globals).await;
+    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    hosts::drained(pairs.iter().map(|pair| (&pair.key[..], &pair.value[..])))
 }
 
 /// Probes all ports of all hosts at once.

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use catalog::fleet::{HOSTS_PREFIX, Host, HostStatus, PORT_DEFAULT, STATUS_PREFIX, Vote};
+use catalog::overrides::{Override, Overrides, Target};
+use catalog::record::State;
 use serde_json::{Value, json};
 use store_client::majority::Port;
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
-use crate::doctor::fleet::{quorum, versions};
+use crate::doctor::fleet::{drain, quorum, versions};
 
 const NO_FLEET: &str =
     "no fleet: this host is on its own. `muster invite` prints the command that adds another\n";
@@ -30,6 +32,25 @@ pub(crate) struct Row {
     pub(crate) status: Option<HostStatus>,
     /// Its ports as seen from here. Empty unless they were probed.
     pub(crate) ports: Vec<(u16, Port)>,
+    /// The state that an override gives all its containers.
+    pub(crate) drained: Option<State>,
+}
+
+/// The nodes that an override takes out of traffic, with their state. Other keys are left out.
+pub(crate) fn drained<'a>(
+    pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+) -> BTreeMap<String, State> {
+    let texts = pairs
+        .into_iter()
+        .filter_map(|(key, value)| Some((str::from_utf8(key).ok()?, value)));
+    let of_node = |(target, one): (&Target, &Override)| match target {
+        Target::Node(name) => Some((
+            printable(name),
+            one.state.filter(|state| *state > State::Up)?,
+        )),
+        _ => None,
+    };
+    Overrides::read(texts).iter().filter_map(of_node).collect()
 }
 
 /// Joins the hosts with their statuses. Other keys and unreadable values are left out. A host chooses the texts in its
@@ -55,6 +76,7 @@ pub(crate) fn rows<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) ->
             ..status
         }),
         ports: Vec::new(),
+        drained: None,
     };
     hosts.into_iter().map(row).collect()
 }
@@ -112,9 +134,10 @@ impl Row {
     }
 
     fn role(&self) -> String {
-        match self.host.leaving {
-            true => format!("{}, leaving", self.host.role),
-            false => self.host.role.to_string(),
+        match (self.host.leaving, self.drained) {
+            (true, _) => format!("{}, leaving", self.host.role),
+            (false, Some(state)) => format!("{}, {state}", self.host.role),
+            (false, None) => self.host.role.to_string(),
         }
     }
 }
@@ -198,10 +221,14 @@ impl Fleet {
         }
     }
 
-    /// Only the hosts that keep the store's data or have a problem.
+    /// Only the hosts that keep the store's data, are drained or have a problem.
     pub(crate) fn short_page(&self, now: i64, style: Style) -> String {
-        let matters =
-            |row: &Row| row.vote() != Vote::None || !self.answers(row) || row.problem().is_some();
+        let matters = |row: &Row| {
+            row.vote() != Vote::None
+                || !self.answers(row)
+                || row.problem().is_some()
+                || row.drained.is_some()
+        };
         self.table(matters, now, style)
     }
 
@@ -224,8 +251,10 @@ impl Fleet {
         if !self.is_current {
             text.push_str("\nnote: this list may be out of date");
         }
-        let notes = [quorum(self), versions(self)];
-        for note in notes.iter().filter(|note| !note.advice.is_empty()) {
+        let rows = self.rows.iter();
+        let drains = rows.filter_map(|row| Some(drain(&row.host.name, row.drained?)));
+        let notes = drains.chain([quorum(self), versions(self)]);
+        for note in notes.filter(|note| !note.advice.is_empty()) {
             // Writing to a string cannot fail.
             let _ = write!(text, "\nnote: {}\nhint: {}", note.detail, note.advice);
         }
@@ -246,6 +275,7 @@ impl Fleet {
                 "tunnel_port": row.host.tunnel_port,
                 "role": row.host.role,
                 "leaving": row.host.leaving,
+                "override": row.drained,
                 "vote": self.vote(row),
                 "version": Some(row.program()).filter(|program| !program.is_empty()),
                 "parts": row.parts(),
