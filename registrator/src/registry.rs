@@ -28,6 +28,7 @@ pub(crate) use backend::Backend;
 use backend::{OpenedSession, Session};
 pub(crate) use error::RegistryError;
 pub(crate) use etcd::{Etcd, LockTable, Presence};
+pub(crate) use identity::PREFIX as PRESENCE_PREFIX;
 pub(crate) use override_store::OverrideStore;
 pub(crate) use owners::RouteOwners;
 pub(crate) use upstreams::UpstreamIds;

@@ -1,6 +1,7 @@
 //! Fleets on loopback: each host is a `muster up` with its own address, data folder and client port.
 
 mod commands;
+mod drains;
 mod host;
 mod joining;
 mod kept;

@@ -10,6 +10,7 @@ mod roles;
 pub(crate) mod script;
 mod security;
 mod tasks;
+mod updates;
 mod words;
 
 use std::path::{Path, PathBuf};

@@ -277,6 +277,11 @@ fn verbs_read_other_registries() {
         if layout != "consul" {
             let (text, status) = ask(&["maintenance", "node/here", "--for", "8s", "--wait"]);
             assert!(status == 0, "{registry}: {text}");
+            let (text, status) = ask(&["drain", "node/hera", "--wait"]);
+            assert!(
+                status == 1 && text.contains("node/here?"),
+                "{registry}: {text}"
+            );
             becomes("it to be back when that is over", true);
         }
         agent.signal(end_to_end::process::Signal::TERM);

@@ -46,8 +46,15 @@ const COMMON_FLAGS: [&str; 10] = [
 /// Ids of the additional flags of one verb.
 fn flags_of(verb: Verb) -> &'static [&'static str] {
     match verb {
-        Verb::Drain => &["wait", "then", "expires", "reason", "timeout"],
-        Verb::Maintenance => &["wait", "expires", "reason", "timeout"],
+        Verb::Drain => &[
+            "wait",
+            "then",
+            "unless_last",
+            "expires",
+            "reason",
+            "timeout",
+        ],
+        Verb::Maintenance => &["wait", "unless_last", "expires", "reason", "timeout"],
         Verb::Lint => &["policies", "labels", "traefik_entry_points"],
         Verb::Weight => &["expires", "reason"],
         _ => &[],

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::registry::RegistryError;
 
 /// Prefix of the presence keys.
-pub(super) const PREFIX: &str = "/muster/agents/";
+pub(crate) const PREFIX: &str = "/muster/agents/";
 
 /// Identifies a process across PID reuse and reboots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,10 @@
 //! override from the store and applies it. `--wait` polls the store until the target is out of traffic and the
 //! front ends have finished their requests to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod instances;
+mod last_instance;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use catalog::overrides::{Override, Target};
@@ -10,7 +13,9 @@ use catalog::record::{Record, State};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::inspector::{Inspector, override_store, stored_keys};
+use self::instances::{Instance, Instances, matches_target};
+use self::last_instance::Services;
+use super::inspector::{Inspector, override_store};
 use super::show::{print, printable};
 use super::{EXIT_SUCCESS, VerbResult, front_ends};
 use crate::registry::OverrideStore;
@@ -18,7 +23,7 @@ use crate::registry::override_store::read_active;
 use crate::rules::container::Container;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::verbs::Verb;
-use crate::settings::config::{Args, Config, Registry};
+use crate::settings::config::{Args, Config};
 
 /// 50 ms between polls: an agent reacts within a few milliseconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,14 +63,12 @@ pub(super) async fn run(
         }
         Ok(found) => found,
     };
-    if args
-        .then
-        .as_deref()
-        .is_some_and(|then| then != "stop" || !matches!(target, Target::Container { .. }))
-    {
-        return Err("--then accepts only stop, and only for a container".to_owned());
-    }
+    check_flags(args, &target)?;
     if verb == Verb::Undrain {
+        let key = target.key();
+        if store.read().await.is_ok_and(|all| !all.contains_key(&key)) {
+            eprintln!("note: {target} had no override; `muster registrator overrides` lists them");
+        }
         store.delete(&target.key()).await?;
         print(
             args.json,
@@ -76,12 +79,106 @@ pub(super) async fn run(
     }
     let (stored, _) = read_active(&store.read().await?);
     let stored = stored.iter().find(|(stored, _)| **stored == target);
-    let mut override_value = stored.map_or_else(Override::default, |(_, override_value)| {
-        override_value.clone()
-    });
+    let before = stored.map(|(_, override_value)| override_value);
     let id = inspector
         .as_ref()
         .map(|(_, container)| container.id.clone());
+    let mut override_value = changed(before, verb, operands, id)?;
+    override_value.reason = args.reason.clone().or(override_value.reason);
+    let time = |text: &str| {
+        syntax::duration::parse_setting(text)
+            .ok_or_else(|| format!("--timeout: {text:?} is not a duration such as 30s"))
+    };
+    let limit = args.timeout.as_deref().map(time).transpose()?;
+    let ttl = args.expires.as_deref().map(parse_ttl).transpose()?;
+    let keys = inspector
+        .as_ref()
+        .map(|(inspector, container)| inspector.evaluate_healthy(container).wanted);
+    let instances = Instances {
+        config,
+        store,
+        target: &target,
+        keys: keys.unwrap_or_default().into_keys().collect(),
+    };
+    let guarded = check_target(args, &instances, limit.unwrap_or(WAIT_DEFAULT)).await?;
+    let started = Instant::now();
+    // `--timeout` bounds all waits together.
+    let remaining = || limit.map(|limit| limit.saturating_sub(started.elapsed()));
+    store.write(&target.key(), &override_value, ttl).await?;
+    // Leave internal fields out of the output.
+    (override_value.until, override_value.container) = (None, None);
+    // The override is already in force, so ignore a failure to read the registrations.
+    let notes = notes(config, store, &target, &override_value).await;
+    for note in notes.unwrap_or_default() {
+        eprintln!("note: {note}");
+    }
+    let say = |line: String| {
+        if !args.json {
+            println!("{line}");
+        }
+    };
+    say(format!("{target}: {}", override_value.to_json()));
+    let mut unfinished = Vec::new();
+    if args.wait || args.then.is_some() {
+        await_deregistered(&instances, limit.unwrap_or(WAIT_DEFAULT)).await?;
+        check_again(guarded.as_ref(), &instances, before).await?;
+        let limit = remaining().unwrap_or(REQUESTS_TIMEOUT_DEFAULT);
+        unfinished = await_requests(config, store, &target, limit).await?;
+        say(format!(
+            "out of traffic after {} ms",
+            started.elapsed().as_millis()
+        ));
+        unfinished.iter().cloned().for_each(say);
+    }
+    let stopped = args.then.as_deref().zip(inspector);
+    let delay = stopped
+        .as_ref()
+        .and_then(|(_, (_, container))| Scheme::new(&container.labels).drain_delay_ms);
+    sleep(Duration::from_millis(delay.unwrap_or(0))).await;
+    check_again(guarded.as_ref(), &instances, before).await?;
+    if let Some((then, (inspector, container))) = stopped {
+        let grace = grace_seconds(&container, delay.is_some(), remaining());
+        inspector.engine.stop_now(&container.name, grace).await?;
+        // Remove the drain, so that the container gets traffic if it is started again.
+        store.delete(&target.key()).await?;
+        say(format!(
+            "stopped after {} ms",
+            started.elapsed().as_millis()
+        ));
+        if then == "remove" {
+            inspector.engine.remove_now(&container).await?;
+            say(format!("removed {}", container.name));
+        }
+    }
+    print(
+        args.json,
+        &json!({"target": target.key(), "override": override_value, "unfinished": unfinished, "ms": started.elapsed().as_millis()}),
+        "",
+    );
+    Ok(EXIT_SUCCESS)
+}
+
+fn check_flags(args: &Args, target: &Target) -> Result<(), String> {
+    let is_container = matches!(target, Target::Container { .. });
+    match (args.then.as_deref(), target) {
+        (Some(then), _) if !is_container || !["stop", "remove"].contains(&then) => {
+            Err("--then accepts only stop and remove, and only for a container".to_owned())
+        }
+        (_, Target::Service(_)) if args.unless_last => {
+            Err("--unless-last needs a container or a node".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The override that follows `before`. `id` is that of the target, if it is a container.
+fn changed(
+    before: Option<&Override>,
+    verb: Verb,
+    operands: &[String],
+    id: Option<String>,
+) -> Result<Override, String> {
+    let mut override_value = before.cloned().unwrap_or_default();
     if override_value.container.is_some() && override_value.container != id {
         // The override belonged to an earlier container with this name.
         (
@@ -106,77 +203,62 @@ pub(super) async fn run(
             );
         }
     }
-    override_value.reason = args.reason.clone().or(override_value.reason);
-    let time = |text: &str| {
-        syntax::duration::parse_setting(text)
-            .ok_or_else(|| format!("--timeout: {text:?} is not a duration such as 30s"))
+    Ok(override_value)
+}
+
+/// The checks before anything is written. With `--unless-last`, returns the services that must stay available.
+async fn check_target(
+    args: &Args,
+    instances: &Instances<'_>,
+    limit: Duration,
+) -> Result<Option<Services>, String> {
+    if args.wait || args.unless_last {
+        instances.check_node_exists().await?;
+    }
+    if args.unless_last {
+        return Services::await_others(instances, limit).await.map(Some);
+    }
+    if args.then.is_some() && !args.json {
+        last_instance::confirm(instances).await?;
+    }
+    Ok(None)
+}
+
+/// Puts the override back to `before` if the target has become a service's last instance.
+async fn check_again(
+    guarded: Option<&Services>,
+    instances: &Instances<'_>,
+    before: Option<&Override>,
+) -> Result<(), String> {
+    let Some(services) = guarded else {
+        return Ok(());
     };
-    let limit = args.timeout.as_deref().map(time).transpose()?;
-    let started = Instant::now();
-    // `--timeout` bounds all waits together.
-    let remaining = || limit.map(|limit| limit.saturating_sub(started.elapsed()));
-    let ttl = args.expires.as_deref().map(parse_ttl).transpose()?;
-    store.write(&target.key(), &override_value, ttl).await?;
-    // Leave internal fields out of the output.
-    (override_value.until, override_value.container) = (None, None);
-    // The override is already in force, so ignore a failure to read the registrations.
-    let notes = notes(config, store, &target, &override_value).await;
-    for note in notes.unwrap_or_default() {
-        eprintln!("note: {note}");
-    }
-    let say = |line: String| {
-        if !args.json {
-            println!("{line}");
-        }
+    let Err(reason) = services.check_again(instances).await else {
+        return Ok(());
     };
-    say(format!("{target}: {}", override_value.to_json()));
-    let mut unfinished = Vec::new();
-    if args.wait || args.then.is_some() {
-        let limit = limit.unwrap_or(WAIT_DEFAULT);
-        let keys = inspector
-            .as_ref()
-            .map(|(inspector, container)| inspector.evaluate_healthy(container).wanted);
-        let keys = keys.unwrap_or_default().into_keys().collect();
-        await_deregistered(config, store, (&target, keys), limit).await?;
-        let limit = remaining().unwrap_or(REQUESTS_TIMEOUT_DEFAULT);
-        unfinished = await_requests(config, store, &target, limit).await?;
-        say(format!(
-            "out of traffic after {} ms",
-            started.elapsed().as_millis()
-        ));
-        unfinished.iter().cloned().for_each(say);
+    let key = instances.target.key();
+    match before {
+        Some(before) => instances.store.write(&key, before, None).await?,
+        None => instances.store.delete(&key).await?,
     }
-    if let (Some(_), Some((inspector, container))) = (&args.then, inspector) {
-        let delay = Scheme::new(&container.labels).drain_delay_ms;
-        sleep(Duration::from_millis(delay.unwrap_or(0))).await;
-        // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
-        let extended = match delay {
-            Some(_) => 0,
-            None => STOP_GRACE_SECONDS.min(remaining().map_or(u64::MAX, |left| left.as_secs())),
-        };
-        // As with `docker stop`, the container always gets its own stop timeout.
-        let grace = container.stop_timeout_seconds.max(extended);
-        if delay.is_none() {
-            eprintln!(
-                "note: {} gets its stop signal now and has {grace} s to finish requests; label muster.drain.delay sets a \
-                 time before the signal",
-                container.name
-            );
-        }
-        inspector.engine.stop_now(&container.name, grace).await?;
-        // Remove the drain, so that the container gets traffic if it is started again.
-        store.delete(&target.key()).await?;
-        say(format!(
-            "stopped after {} ms",
-            started.elapsed().as_millis()
-        ));
+    Err(reason)
+}
+
+/// The time between the stop signal and the kill. `remaining` is what is left of `--timeout`.
+fn grace_seconds(container: &Container, was_delayed: bool, remaining: Option<Duration>) -> u64 {
+    // As with `docker stop`, the container always gets its own stop timeout.
+    if was_delayed {
+        return container.stop_timeout_seconds;
     }
-    print(
-        args.json,
-        &json!({"target": target.key(), "override": override_value, "unfinished": unfinished, "ms": started.elapsed().as_millis()}),
-        "",
+    // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
+    let extended = STOP_GRACE_SECONDS.min(remaining.map_or(u64::MAX, |left| left.as_secs()));
+    let grace = container.stop_timeout_seconds.max(extended);
+    eprintln!(
+        "note: {} gets its stop signal now and has {grace} s to finish requests; label muster.drain.delay sets a time \
+         before the signal",
+        container.name
     );
-    Ok(EXIT_SUCCESS)
+    grace
 }
 
 /// Names the hosts that have registered a container with this name or id.
@@ -252,47 +334,19 @@ fn parse_ttl(text: &str) -> Result<Duration, String> {
     found.ok_or_else(|| format!("--for: {text:?} is not a duration such as 10m"))
 }
 
-/// Waits until no layout offers the target. For a container, `keys` are its expected keys.
-async fn await_deregistered(
-    config: &Config,
-    store: &dyn OverrideStore,
-    (target, keys): (&Target, BTreeSet<String>),
-    limit: Duration,
-) -> Result<(), String> {
-    let deadline = Instant::now() + limit;
+/// Waits until no layout offers the target.
+async fn await_deregistered(instances: &Instances<'_>, limit: Duration) -> Result<(), String> {
+    let (target, deadline) = (instances.target, Instant::now() + limit);
+    let is_offered = |one: &Instance| {
+        one.is_target
+            && one
+                .record
+                .as_ref()
+                .is_none_or(|record| record.state <= State::Up)
+    };
     loop {
-        let mut offered = Vec::new();
-        let on_node = match target {
-            // Consul and ZooKeeper record each entry's owner; in etcd the id shows it.
-            Target::Node(node) if config.registry != Registry::Etcd => {
-                stored_keys(config, node, &BTreeMap::new()).await?
-            }
-            _ => BTreeMap::new(),
-        };
-        for layout in &config.rules.layouts {
-            for (key, value) in store.read_prefix(&layout.root()).await? {
-                let Ok(found) = layout.read(&key, &value) else {
-                    continue;
-                };
-                let ours = match &found.record {
-                    Some(record) => matches_target(record, target) && record.state <= State::Up,
-                    // Layouts without states hold only instances that are up. Their ids usually name node and
-                    // container.
-                    None => match target {
-                        Target::Service(name) => *name == found.name,
-                        Target::Node(node) => {
-                            on_node.contains_key(&key) || found.id.starts_with(&format!("{node}:"))
-                        }
-                        Target::Container { node, name } => {
-                            keys.contains(&key) || found.id.starts_with(&format!("{node}:{name}:"))
-                        }
-                    },
-                };
-                if ours {
-                    offered.push(key);
-                }
-            }
-        }
+        let all = instances.read().await?.into_iter();
+        let offered = Vec::from_iter(all.filter(is_offered).map(|one| one.key));
         if offered.is_empty() {
             return Ok(());
         }
@@ -363,20 +417,6 @@ async fn notes(
     Ok(remaining
         .map(|name| format!("no other instance of {name} is up: the service is now unavailable"))
         .collect())
-}
-
-fn matches_target(record: &Record, target: &Target) -> bool {
-    match target {
-        Target::Service(name) => record.name == *name,
-        Target::Node(node) => record.node == *node,
-        Target::Container { node, name } => {
-            record.node == *node
-                && record
-                    .container
-                    .as_ref()
-                    .is_some_and(|container| container.name == *name)
-        }
-    }
 }
 
 async fn list(store: &dyn OverrideStore, json: bool) -> VerbResult {

@@ -171,9 +171,13 @@ pub struct Args {
     /// drain, maintenance: wait until the target is out of traffic and its requests have ended
     #[arg(long)]
     pub wait: bool,
-    /// drain: what to do with the container afterwards: stop
+    /// drain: what to do with the container afterwards: stop, or remove, which keeps its volumes
     #[arg(long, value_name = "VERB")]
     pub then: Option<String>,
+    /// drain, maintenance: first wait until each of the target's services has another instance that is up and has run
+    /// for 5s; fail if none comes within --timeout
+    #[arg(long)]
+    pub unless_last: bool,
     /// drain, maintenance, weight: expire the override after this time, such as 10m
     #[arg(long = "for", value_name = "TIME")]
     pub expires: Option<String>,

@@ -20,7 +20,7 @@ pub enum Verb {
     Events,
     /// Check the engine, the store and this host's addresses
     Doctor,
-    /// Take out of traffic; --wait, --then stop, --for, --reason
+    /// Take out of traffic; --wait, --then stop or remove, --unless-last, --for, --reason
     Drain,
     /// Remove a drain, maintenance or weight override
     Undrain,

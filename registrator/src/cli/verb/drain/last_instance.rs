@@ -1,0 +1,119 @@
+//! Keeps a drain from taking a service's last instance out of traffic: `--unless-last` refuses, and an operator who
+//! types `--then` is asked.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use catalog::record::{Record, State};
+use catalog::timestamp::parse_nanos;
+use tokio::time::{Instant, sleep};
+
+use super::instances::{Instance, Instances};
+use crate::cli::verb::show::printable;
+use crate::system::clock::wall_nanos;
+
+/// 5 s: a container that crashes at its start is registered during each of its first runs.
+const STEADY_SECONDS: i64 = 5;
+/// 250 ms between polls: each reads the whole registry, and a container's start takes longer.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The services for which the target serves, or would after an `undrain`.
+pub(super) struct Services(BTreeSet<String>);
+
+impl Services {
+    fn of(all: &[Instance]) -> Self {
+        let can_serve = |record: &Record| matches!(record.state, State::Up | State::Draining);
+        let own = all
+            .iter()
+            .filter(|one| one.is_target && one.record.as_deref().is_none_or(can_serve));
+        Self(own.map(|one| one.service.clone()).collect())
+    }
+
+    /// The names of those without another instance that is up and was started by `started_by_nanos`.
+    fn lacking(&self, all: &[Instance], started_by_nanos: i64) -> Option<String> {
+        let serves = |record: &Record| {
+            let container = record.container.as_ref();
+            let started = container.and_then(|one| parse_nanos(&one.started_at));
+            record.state == State::Up && record.weight > 0 && started <= Some(started_by_nanos)
+        };
+        // Beside records, the keys of another layout only repeat them.
+        let has_records = all.iter().any(|one| one.record.is_some());
+        let others = all
+            .iter()
+            .filter(|one| !one.is_target && one.record.as_deref().map_or(!has_records, serves));
+        let served = BTreeSet::from_iter(others.map(|one| &one.service));
+        let lacking = self.0.iter().filter(|name| !served.contains(name));
+        let names = Vec::from_iter(lacking.map(|name| printable(name)));
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Waits until each service of the target has another instance that has stayed up.
+    pub(super) async fn await_others(
+        instances: &Instances<'_>,
+        limit: Duration,
+    ) -> Result<Self, String> {
+        let deadline = Instant::now() + limit;
+        loop {
+            let all = instances.read().await?;
+            let services = Self::of(&all);
+            match services.lacking(&all, steady_since_nanos()) {
+                None => return Ok(services),
+                Some(names) if Instant::now() >= deadline => {
+                    return Err(refusal(instances, &names));
+                }
+                Some(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Fails if the other instances have crashed or were drained meanwhile.
+    pub(super) async fn check_again(&self, instances: &Instances<'_>) -> Result<(), String> {
+        let lacking = self.lacking(&instances.read().await?, steady_since_nanos());
+        lacking.map_or(Ok(()), |names| Err(refusal(instances, &names)))
+    }
+}
+
+fn steady_since_nanos() -> i64 {
+    wall_nanos().saturating_sub(STEADY_SECONDS * 1_000_000_000)
+}
+
+fn refusal(instances: &Instances<'_>, names: &str) -> String {
+    format!(
+        "{} was left as it is: no other instance of {names} is up and has run for {STEADY_SECONDS} s\n\
+         hint: see `muster services` and the new container's `docker logs`; --timeout gives a slow start more time",
+        instances.target
+    )
+}
+
+/// Asks before the last instance of a service is stopped. A script is never asked.
+pub(super) async fn confirm(instances: &Instances<'_>) -> Result<(), String> {
+    if !is_typed() {
+        return Ok(());
+    }
+    let all = instances.read().await?;
+    let Some(names) = Services::of(&all).lacking(&all, i64::MAX) else {
+        return Ok(());
+    };
+    eprint!("No other instance of {names} is up. Stop the last one? [y/N] ");
+    let read = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()?.ok());
+    let answer = read.await.ok().flatten().unwrap_or_default();
+    ["y", "yes"]
+        .contains(&answer.trim().to_ascii_lowercase().as_str())
+        .then_some(())
+        .ok_or_else(|| "nothing was changed".to_owned())
+}
+
+/// A script has its caller's terminal too, but only an interactive shell gives a command a process group of its own. A
+/// command that leads its session was started by a program such as `ssh -t`.
+fn is_typed() -> bool {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // State, parent, process group and session follow the name (proc_pid_stat(5)).
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let mut fields = after_name.split_whitespace().skip(2);
+    let own = std::process::id().to_string();
+    fields.next() == Some(&own)
+        && fields.next() != Some(&own)
+        && std::io::stdin().is_terminal()
+        && std::io::stderr().is_terminal()
+}
