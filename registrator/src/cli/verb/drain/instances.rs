@@ -89,10 +89,14 @@ impl Instances<'_> {
     }
 
     async fn nodes(&self) -> Option<BTreeSet<String>> {
-        if matches!(self.config.registry, Registry::Consul(_)) {
-            return None;
-        }
-        let mut listed = self.store.read_prefix(PRESENCE_PREFIX).await.ok()?;
+        let root = match self.config.registry {
+            Registry::Consul(_) => return None,
+            // Its listing has the nodes two levels below the root.
+            Registry::ZooKeeper(_) => "/muster/",
+            Registry::Etcd | Registry::ConsulKv(_) => PRESENCE_PREFIX,
+        };
+        let mut listed = self.store.read_prefix(root).await.ok()?;
+        listed.retain(|key, _| key.contains(PRESENCE_PREFIX.trim_start_matches('/')));
         let mut nodes = BTreeSet::new();
         if self.config.registry == Registry::Etcd {
             // These add a fleet's silent hosts, and agents whose id is not their host's name.
