@@ -1,7 +1,7 @@
 //! The running components of `muster up`: starts them in order and stops them in reverse dependency order.
 //! Builds the board from their statuses.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use fleet::Fleet;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use tokio::sync::watch;
 
-use crate::up::board::StatusBoard;
+use crate::up::board::{Problem, StatusBoard};
 use crate::up::report::{add_confd, add_dns, add_registrator, add_store, addresses};
 use crate::up::settings::{Kind, Settings};
 
@@ -39,6 +39,7 @@ pub(crate) struct Parts {
     confd: Option<(confd::Agent, watch::Receiver<confd::Status>, String)>,
     dns: Option<(dns::Agent, watch::Receiver<dns::Status>)>,
     orderer: Option<acme::Orderer>,
+    missing_confdir: Option<PathBuf>,
     notes: Vec<String>,
     /// An example command that starts a first service.
     example: &'static str,
@@ -57,6 +58,7 @@ impl Parts {
             confd: None,
             dns: None,
             orderer: None,
+            missing_confdir: settings.missing_confdir.clone(),
             notes: settings.notes.clone(),
             example: settings.example(),
             front: settings.front_port(),
@@ -292,6 +294,15 @@ impl Parts {
         }
         if let Some((_, status)) = &self.dns {
             add_dns(&mut board, &status.borrow());
+        }
+        if let Some(folder) = self.missing_confdir.as_ref().filter(|path| path.is_dir()) {
+            board.problems.push(Problem {
+                message: format!(
+                    "{} was created after the start, so nothing is rendered from it",
+                    folder.display()
+                ),
+                hint: Some("restart muster".to_owned()),
+            });
         }
         board.notes.extend_from_slice(&self.notes);
         board.problems.sort();

@@ -236,6 +236,8 @@ pub(crate) struct Settings {
     pub(crate) store: Option<Membership>,
     pub(crate) registrator: Option<RegistratorConfig>,
     pub(crate) confd: Option<confd::Config>,
+    /// The default folder, if confd does not run because it is missing.
+    pub(crate) missing_confdir: Option<PathBuf>,
     /// The proxy that confd runs.
     pub(crate) front: Option<Arc<front::Service>>,
     pub(crate) acme: Option<Arc<acme::Config>>,
@@ -354,6 +356,7 @@ impl Settings {
             });
         Ok(Self {
             acme: acme.transpose()?,
+            missing_confdir: (wanted(Kind::Confd) && confd.is_none()).then(|| args.confdir.clone()),
             data_dir,
             store,
             registrator,
