@@ -26,8 +26,9 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 #[command(after_help = "\
 Without a URL, checks every muster process in this container (or, outside containers, on this machine): a store at
 its --listen-metrics-urls, else its --listen-client-urls; a registrator or confd at its --listen; a DNS server at its
---status-listen. A process without such an address is healthy if it runs. Addresses are taken from arguments and
-environment variables only; if a configuration file sets one, pass the URL.
+--status-listen. A process without such an address is healthy if it runs. A confd whose --exec service is failing is
+unhealthy. Addresses are taken from arguments and environment variables only; if a configuration file sets one, pass
+the URL.
 
 Exit statuses: 0 all are healthy, 1 a process is unhealthy or no process was found.
 
@@ -49,6 +50,8 @@ struct Component {
     part: String,
     /// `None` if the component has no status address. It is then healthy as long as it runs.
     url: Option<String>,
+    /// Why its `--exec` service is not running.
+    failure: Option<String>,
 }
 
 impl Args {
@@ -57,6 +60,7 @@ impl Args {
         let given = self.urls.iter().map(|url| Component {
             part: url.clone(),
             url: Some(url.clone()),
+            failure: None,
         });
         let mut all: Vec<Component> = given.collect();
         if all.is_empty() {
@@ -70,6 +74,11 @@ impl Args {
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
         let mut healthy = true;
         for one in all {
+            if let Some(failure) = one.failure {
+                healthy = false;
+                println!("{}: {failure}", one.part);
+                continue;
+            }
             let Some(url) = one.url else {
                 println!("{}: runs", one.part);
                 continue;
@@ -111,7 +120,10 @@ fn running_components() -> Vec<Component> {
         }
         let args = list(&std::fs::read(folder.join("cmdline")).ok()?);
         let environment = list(&std::fs::read(folder.join("environ")).unwrap_or_default());
-        identify(args, &environment)
+        identify(args, &environment).map(|found| Component {
+            failure: confd::daemon::mark::service_failure(&folder),
+            ..found
+        })
     });
     found.collect()
 }
@@ -172,6 +184,7 @@ fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> 
     Some(Component {
         part: part.to_owned(),
         url,
+        failure: None,
     })
 }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod api;
+pub mod mark;
 pub mod run;
 pub mod status;
 pub(crate) mod systemd;

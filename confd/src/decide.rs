@@ -17,3 +17,4 @@ pub(crate) mod quiet;
 pub mod reload;
 pub mod resource;
 pub mod saved_keys;
+pub mod vars;

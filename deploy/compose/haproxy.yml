@@ -20,11 +20,12 @@ services:
       - --state-dir=/run/muster/state
       - --status-name=haproxy
       - --listen=127.0.0.1:9102
+      - --stale-max=30s
     pid: service:haproxy-pod
     volumes:
       - haproxy:/run/muster
-      - ./haproxy/haproxy.yaml:/etc/confd/conf.d/haproxy.yaml:ro
-      - ../../templates/haproxy/haproxy.cfg.tera:/etc/confd/templates/haproxy.cfg.tera:ro
+      - ./haproxy:/etc/confd/conf.d:ro
+      - ../../templates/haproxy:/etc/confd/templates:ro
     depends_on: [haproxy-pod, store]
     healthcheck:
       test: [CMD, muster, health]
@@ -38,8 +39,8 @@ services:
 
   haproxy:
     image: ${HAPROXY_IMAGE:-haproxy:lts}
-    # Master-worker mode: on USR2 haproxy reloads its file and hands over the listeners.
-    entrypoint: [haproxy, -W, -f, /run/muster/haproxy.cfg, -p, /run/muster/haproxy.pid]
+    # Master-worker mode: through its master's socket, haproxy reloads its file and reports the result.
+    entrypoint: [haproxy, -W, -S, /run/muster/master.sock, -f, /run/muster/haproxy.cfg, -p, /run/muster/haproxy.pid]
     user: "65532:65532"
     pid: service:haproxy-pod
     ports:

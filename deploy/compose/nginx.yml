@@ -1,10 +1,11 @@
 # nginx with a confd sidecar, in front of the registered services. They share a folder and a PID namespace, and confd
-# reloads nginx with a signal. For any other program that reloads on a signal, replace nginx and its template.
+# reloads nginx and verifies the result. For any other program that reloads on a signal, replace nginx and its template,
+# and use the driver `signal`.
 #
 #   docker-compose -f docker-compose.yml -f web.yml -f nginx.yml up -d
 services:
   # Owns the shared PID namespace, so that nginx and confd can restart independently. It also keeps nginx from being PID
-  # 1, which the signal driver refuses to signal.
+  # 1, which confd refuses to signal.
   nginx-pod:
     image: ${MUSTER_IMAGE:-muster:latest}
     command: [pause]
@@ -23,13 +24,15 @@ services:
       - --state-dir=/run/muster/state
       - --status-name=nginx
       - --listen=127.0.0.1:9102
+      - --stale-max=30s
     pid: service:nginx-pod
     volumes:
       - nginx:/run/muster
-      - ./nginx/nginx.yaml:/etc/confd/conf.d/nginx.yaml:ro
-      - ../../templates/nginx/nginx.conf.tera:/etc/confd/templates/nginx.conf.tera:ro
+      # Folders, because confd does not notice edits of a file that is mounted alone.
+      - ./nginx:/etc/confd/conf.d:ro
+      - ../../templates/nginx:/etc/confd/templates:ro
     depends_on: [nginx-pod, store]
-    # Healthy once the first configuration is written; nginx waits for that.
+    # Healthy once the first configuration is written; nginx waits for that. Unhealthy while nginx rejects a new one.
     healthcheck:
       test: [CMD, muster, health]
       interval: 2s

@@ -2,10 +2,12 @@
 //! store is wrong. Each test runs against our store and against a real etcd.
 
 mod dialects;
+mod exec;
 mod existing;
 mod faults;
 mod limits;
 mod pace;
+mod rejected;
 mod reloads;
 mod values;
 mod verbs;

@@ -129,6 +129,79 @@ fn a_var_that_the_template_computes_with_is_a_number() {
 }
 
 #[test]
+fn an_unquoted_zero_prints_as_written_and_is_false() {
+    let confdir = Confdir::new();
+    let vars = "vars: {z: 0.00, text: '0.00', half: 0.50, all: [{w: 0x0}, {w: 0x1}]}";
+    let template = "{{ vars.z }} {% if vars.z %}A{% elif not vars.z and vars.text %}B{% endif %} {{ vars.z or 5 }} \
+                    {{ 'C' if vars.half | default(value=1) else 'D' }} {{ [one.w for one in vars.all if one.w] | join }} \
+                    {% set z = vars.z %}{% if z or vars.absent %}E{% else %}F{% endif %}";
+    confdir.add("out", "/a", template, vars);
+    let text = rendered(&confdir, &mut confd(&confdir, "--onetime --backend env"));
+    assert_eq!(text, "0.00 B 5 C 0x1 F");
+}
+
+#[test]
+fn lint_and_the_log_give_the_spelling_for_the_number_and_for_the_text() {
+    let confdir = Confdir::new();
+    let template = "{{ 'on' if vars.z else 'off' }} {{ vars.a == 1.5 }} {{ vars.l | json_encode }}";
+    let outputs = |vars: &str| {
+        confdir.add(
+            "out",
+            "/a",
+            template,
+            &format!("vars: {{{vars}, unused: 2.50}}"),
+        );
+        let (_, lint) = run(&mut muster(confdir.path(), "confd lint --confdir ."));
+        let (_, log) = run(&mut confd(&confdir, "--onetime --backend env"));
+        (confdir.rendered("out").expect("a file"), [lint, log])
+    };
+    for text in outputs("z: 0.00, a: 1.50, l: {rate: 0.10}").1 {
+        for (name, number, written) in [
+            ("z", "0.0", "0.00"),
+            ("a", "1.5", "1.50"),
+            ("l.rate", "0.1", "0.10"),
+        ] {
+            let advice = format!("write {number} for the number, or \"{written}\" for the text");
+            let names =
+                |line: &str| line.contains(&format!("vars.{name}: ")) && line.contains(&advice);
+            assert!(text.lines().any(names), "{name}: {text}");
+        }
+        assert!(!text.contains("unused"), "{text}");
+    }
+    for (vars, expected) in [
+        ("z: 0.0, a: 1.5, l: {rate: 0.1}", r#"off true {"rate":0.1}"#),
+        (
+            r#"z: "0.00", a: "1.50", l: {rate: "0.10"}"#,
+            r#"on false {"rate":"0.10"}"#,
+        ),
+    ] {
+        let (file, texts) = outputs(vars);
+        assert_eq!(file, expected);
+        assert!(!texts.concat().contains("vars."), "{texts:?}");
+    }
+}
+
+#[test]
+fn lint_warns_of_a_negative_word_that_a_template_tests() {
+    let confdir = Confdir::new();
+    let vars = "vars: {gzip: off, sites: [{tls: No}], log: off, printed: no, flag: false}";
+    let template = "{{ 'on' if vars.gzip else 'off' }}{% for site in vars.sites %}{% if not site.tls %}{% endif %}{% endfor %}\
+                    {% if vars.log and vars.log != 'off' or vars.flag %}{{ vars.printed }}{% endif %}";
+    confdir.add("out", "/a", template, vars);
+    let (status, text) = run(&mut muster(confdir.path(), "confd lint --confdir ."));
+    let warned = text.lines().filter_map(|line| {
+        line.strip_prefix("out: doubt: vars.")?
+            .split_once(" is text")
+    });
+    let warned: Vec<&str> = warned.map(|(value, _)| value).collect();
+    assert_eq!(
+        (status, warned),
+        (0, vec!["gzip: off", "sites.0.tls: No"]),
+        "{text}"
+    );
+}
+
+#[test]
 fn the_file_backend_and_fixtures_keep_keys_and_values_as_written() {
     let confdir = Confdir::new();
     let template =

@@ -18,7 +18,7 @@ use crate::daemon::status::Status;
 use crate::daemon::systemd;
 use crate::decide::agent::Phase;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Change, SupervisorCommand};
+use crate::deliver::supervisor::{self, Inbox, SupervisorCommand};
 use crate::settings::built_in::supervise;
 use crate::settings::confdir;
 use crate::settings::config::{Config, Verb};
@@ -61,11 +61,10 @@ pub async fn run(
         Ok(signals) => signals,
         Err(failure) => return failure.report(),
     };
-    // Capacity 1: a blocked sender would have to wait for the reply anyway.
-    let (change, changes) = mpsc::channel(1);
+    let (link, inbox) = supervisor::link();
     let backend = run::backend(&config);
-    let change = child.is_some().then_some(change);
-    let agent = match Agent::start_with_exec(config, backend, change).await {
+    let link = child.is_some().then_some(link);
+    let agent = match Agent::start_with_exec(config, backend, link).await {
         Ok(agent) => agent,
         Err(error) => return fail(FAILED, &error, error.hint().as_deref()),
     };
@@ -78,7 +77,7 @@ pub async fn run(
     } else {
         let serving = async {
             match child {
-                Some(child) => serve_with_exec(&agent, child, changes, &mut signals).await,
+                Some(child) => serve_with_exec(&agent, child, inbox, &mut signals).await,
                 None => serve(&agent, &mut signals).await,
             }
         };
@@ -174,12 +173,7 @@ fn is_key((key, _): &(&Bytes, &KeyState)) -> bool {
 }
 
 /// Like [`serve`], and supervises the `--exec` service. Returns after the service has stopped.
-async fn serve_with_exec(
-    agent: &Agent,
-    settings: Settings,
-    changes: mpsc::Receiver<Change>,
-    signals: &mut Signals,
-) {
+async fn serve_with_exec(agent: &Agent, settings: Settings, inbox: Inbox, signals: &mut Signals) {
     // Capacity 16: buffers signals that arrive while earlier ones are forwarded.
     let (order, orders) = mpsc::channel(16);
     let mut forwarded = match ForwardedSignals::new() {
@@ -189,7 +183,7 @@ async fn serve_with_exec(
             ForwardedSignals::disabled()
         }
     };
-    let supervisor = supervise(agent.built_in(), settings, changes, orders);
+    let supervisor = supervise(agent.built_in(), settings, inbox, orders);
     tokio::pin!(supervisor);
     let mut stopping = false;
     loop {

@@ -24,7 +24,7 @@ pub(crate) const ROUTES: [&str; 7] = [
 ];
 
 /// Serves until dropped. `/readyz` fails while a file has been stale for longer than `stale_max`, or because its
-/// render exceeded a limit.
+/// render exceeded a limit, and while the `--exec` service is failing.
 pub(crate) async fn serve(
     listener: std::net::TcpListener,
     status: watch::Receiver<Status>,
@@ -95,7 +95,7 @@ fn not_ready_reasons(status: &Status, stale_max: Option<Duration>) -> Option<Str
         };
         (stale.over_limit || since > stale_max?).then(line)
     });
-    let overdue: Vec<String> = overdue.collect();
+    let overdue: Vec<String> = overdue.chain(status.service_failure.clone()).collect();
     if status.ready && overdue.is_empty() {
         return None;
     }

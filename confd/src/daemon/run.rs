@@ -23,6 +23,7 @@ mod saved_keys;
 pub(crate) mod services;
 mod settings;
 pub(crate) mod staging;
+mod supervised;
 mod template_time;
 mod versions;
 
@@ -46,9 +47,10 @@ pub(crate) use self::host::{globals, time_limit, unix_time};
 use self::host::{hostname, seed};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
-use self::requests::{Requests, RollbackRequest};
+use self::requests::Requests;
 use self::saved_keys::Saved;
 pub(crate) use self::settings::load;
+use self::supervised::Supervised;
 use crate::backends::{self, Backend, Source};
 use crate::daemon::announce::Announcement;
 use crate::daemon::api;
@@ -57,7 +59,7 @@ use crate::decide::agent::{Effect, Input, Machine, Options};
 use crate::deliver::disk;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
-use crate::deliver::supervisor::Change;
+use crate::deliver::supervisor::{self, Link};
 use crate::settings::built_in::BuiltIn;
 use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
@@ -96,11 +98,10 @@ impl Agent {
         else {
             return Self::start_with(config, backend).await;
         };
-        // Capacity 1: a blocked sender would have to wait for the reply anyway.
-        let (change, changes) = mpsc::channel(1);
-        let agent = Self::start_with_exec(config, backend, Some(change)).await?;
+        let (link, inbox) = supervisor::link();
+        let agent = Self::start_with_exec(config, backend, Some(link)).await?;
         Ok(Self {
-            service: Some(ExecService::start(agent.built_in(), settings, changes)),
+            service: Some(ExecService::start(agent.built_in(), settings, inbox)),
             ..agent
         })
     }
@@ -114,7 +115,7 @@ impl Agent {
     pub(crate) async fn start_with_exec(
         config: Config,
         backend: Box<dyn Backend>,
-        exec: Option<mpsc::Sender<Change>>,
+        exec: Option<Link>,
     ) -> Result<Self, StartError> {
         let listener = config
             .listen
@@ -256,6 +257,7 @@ struct Runner {
     settings_problem: Option<String>,
     /// The saved keys of the built-in service.
     saved: Option<Saved>,
+    supervised: Supervised,
     certificates: CertificateWatch,
 }
 
@@ -264,7 +266,7 @@ impl Runner {
         config: Config,
         backend: Box<dyn Backend>,
         status_tx: watch::Sender<Status>,
-        exec: Option<mpsc::Sender<Change>>,
+        exec: Option<Link>,
     ) -> Self {
         let mut problems = Vec::new();
         let (state, manifest) = StateFile::open(config.state_dir.clone()).unwrap_or_else(|error| {
@@ -303,6 +305,7 @@ impl Runner {
         let certificates = CertificateWatch::start(&config);
         Self {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
+            supervised: Supervised::new(exec.as_ref()),
             machine,
             jobs: Jobs::new(
                 Arc::new(disk::OsDisk),
@@ -349,12 +352,7 @@ impl Runner {
             _ => Requests::disabled(),
         };
         loop {
-            // The built-in service reads no file of a `for_each` resource.
-            if self.machine.awaits_service()
-                && (self.config.built_in.is_some() || self.knows_names())
-            {
-                self.machine.start_service(&mut effects);
-            }
+            let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
             // Only `event` clears this flag.
             let publish_now = std::mem::replace(&mut self.publish_now, true);
@@ -365,7 +363,7 @@ impl Runner {
                 .map(|deadline| self.started + deadline);
             let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
-            let deadline = publish_at.into_iter().chain(deadline).min();
+            let deadline = [publish_at, start_at, deadline].into_iter().flatten().min();
             tokio::select! {
                 // The source keeps an event until it is polled.
                 event = next_event(&mut self.source) => self.event(event, &mut effects),
@@ -373,6 +371,11 @@ impl Runner {
                 Some(result) = self.jobs.step_finished() => self.step_finished(result, &mut effects),
                 // Holds no state.
                 () = sleep_until(deadline) => self.step(Input::Tick, &mut effects),
+                // The newest report stays in its channel.
+                () = self.supervised.changed() => {
+                    self.follow_service();
+                    self.step(Input::Tick, &mut effects);
+                }
                 // Only observes.
                 () = saved_keys::changed(&mut self.saved) => self.saved_changed(&mut effects),
                 // A change stays pending until received.
@@ -448,6 +451,7 @@ impl Runner {
     fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
         self.jobs.redact(&mut result, self.machine.snapshot());
         self.jobs.log(&result);
+        self.follow_service();
         let done = Input::Done {
             name: result.name,
             pass: result.pass,
@@ -455,22 +459,6 @@ impl Runner {
         };
         // The step may have removed a leftover `for_each` file.
         self.step_and_expand(done, effects);
-    }
-
-    fn start_rollback(
-        &mut self,
-        request: &RollbackRequest,
-        effects: &mut Vec<Effect>,
-    ) -> Result<String, String> {
-        let good = self
-            .machine
-            .start_rollback(&request.name, request.to, effects)?;
-        tracing::info!(
-            resource = request.name,
-            generation = good.number,
-            "rolling back on request"
-        );
-        Ok(format!("rolling back to generation {}", good.number))
     }
 
     async fn reload(&mut self, effects: &mut Vec<Effect>) {

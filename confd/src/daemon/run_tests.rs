@@ -761,7 +761,7 @@ async fn generations_are_kept_only_with_a_reload_or_verify_command() {
             })
             .await;
         }
-        let request = RollbackRequest {
+        let request = requests::RollbackRequest {
             name: "web".to_owned(),
             to: None,
         };

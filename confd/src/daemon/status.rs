@@ -23,6 +23,9 @@ pub struct Status {
     pub resources: Vec<Resource>,
     /// Problems of the agent itself, one line each.
     pub problems: Vec<String>,
+    /// Set while the `--exec` service has exited by itself and has not recovered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_failure: Option<String>,
     /// With `onetime`: whether the run succeeded, once it has finished.
     pub finished: Option<bool>,
 }

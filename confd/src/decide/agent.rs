@@ -6,28 +6,31 @@
 
 mod changes;
 mod durations;
+mod effect;
 mod exec;
 mod fault;
 mod groups;
+mod last_good;
 mod reconciler;
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use store_client::mirror::{Event, Snapshot};
 
 pub use self::durations::Durations;
+pub use self::effect::Effect;
 use self::exec::Exec;
 pub use self::fault::Fault;
 use self::groups::{Groups, Reload};
+pub use self::last_good::{LastGood, LastGoodFiles};
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
 pub use self::report::{Phase, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
-use crate::render::left_out::LeftOut;
 use crate::render::reads::ReadSet;
 
 /// Most concurrent passes. 8: a first start with hundreds of resources must not fork hundreds of checks.
@@ -93,6 +96,7 @@ pub enum Done {
     Verified(Result<(), Fault>),
     /// True if the content was already in place.
     Restored(Result<bool, Fault>),
+    Withdrawn(Result<(), Fault>),
     /// True if the file would change.
     Compared(Result<bool, Fault>),
     /// The `--exec` service has started. This result belongs to no resource or pass.
@@ -106,6 +110,8 @@ pub struct Replaced {
     pub notes: Vec<String>,
     /// The previous content, if a copy was saved for rollback.
     pub original: Option<ContentHash>,
+    /// No file existed before.
+    pub is_created: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -128,81 +134,6 @@ pub enum Input {
     },
     /// [`Machine::next_deadline`] has passed.
     Tick,
-}
-
-/// An action for the caller to perform on the resource `name`. Except for `SaveCopy`, `Save`, `Discard` and `Warn`, the caller
-/// reports the result as [`Input::Done`] with the same `name` and `pass`.
-#[derive(Debug, Clone)]
-pub enum Effect {
-    /// Render the newest version of the resource, or the active version if only that renders.
-    Render {
-        name: String,
-        pass: u64,
-        snapshot: Snapshot,
-        left_out: Arc<LeftOut>,
-    },
-    /// Render the pass's snapshot without these routes and check the result. No staged file remains.
-    Probe {
-        name: String,
-        pass: u64,
-        left_out: Arc<LeftOut>,
-    },
-    /// Log a warning.
-    Warn { name: String, text: String },
-    /// If the text differs from the file, write it next to the destination and sync it.
-    Stage {
-        name: String,
-        pass: u64,
-        text: Arc<[u8]>,
-    },
-    /// Run `check_cmd` on the staged file.
-    Check { name: String, pass: u64 },
-    /// Move the staged file into place.
-    Replace {
-        name: String,
-        pass: u64,
-        /// The manifest to save first; `None` if a crash could lose neither a reload nor the file's owner.
-        manifest: Option<Arc<Manifest>>,
-        /// No rollback target exists yet, so save a copy of the current file first.
-        first: bool,
-    },
-    /// Reload the resource's service, or the `--exec` service if the resource configures no reload.
-    Reload {
-        name: String,
-        pass: u64,
-        /// The content that the service was confirmed to run on before.
-        running: Option<ContentHash>,
-    },
-    /// Verify that the service runs on the file.
-    Verify { name: String, pass: u64 },
-    /// Put a saved copy back in place.
-    Restore {
-        name: String,
-        pass: u64,
-        content: ContentHash,
-        /// The manifest to save before changing the file. It marks the reload as unconfirmed.
-        manifest: Option<Arc<Manifest>>,
-    },
-    /// Save a copy of the current file for rollback.
-    SaveCopy {
-        name: String,
-        /// The file's expected hash. A copy that does not match it is never restored.
-        content: ContentHash,
-        /// All rollback targets; other copies may be deleted.
-        retained: Arc<BTreeSet<ContentHash>>,
-    },
-    /// Compare the text with the file and show the difference; change nothing.
-    Compare {
-        name: String,
-        pass: u64,
-        text: Arc<[u8]>,
-    },
-    /// Remove the staged file.
-    Discard { name: String },
-    /// Save the manifest.
-    Save { manifest: Arc<Manifest> },
-    /// Start the `--exec` service.
-    Start,
 }
 
 /// Runs passes for each resource independently, and retries failed ones. Times are offsets from any fixed instant.
@@ -290,6 +221,7 @@ impl Machine {
     /// Starts the passes and shared reloads that are due.
     pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let known = effects.len();
+        self.blame_change(now, effects);
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
         self.record_reloads(now, &effects[known..]);
@@ -391,7 +323,8 @@ impl Machine {
         let reconcilers = self
             .reconcilers
             .iter()
-            .map(|(name, reconciler)| (name.clone(), reconciler.report(newest, &self.manifest)));
+            .map(|(name, reconciler)| (name.clone(), reconciler.report(newest, &self.manifest)))
+            .map(|(name, report)| (name, self.exec.qualify(report)));
         let broken = self
             .broken
             .iter()

@@ -1,5 +1,6 @@
 //! The agent as transcripts (`agent/transcripts/*.txt`) and in a small world with failures and crashes.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -135,6 +136,15 @@ impl Script {
                 pass: 0,
                 done: Done::Started,
             }),
+            "exited" | "restarted" => {
+                let failure = (*verb == "exited").then(|| crate::decide::child::Failure {
+                    cause: "1".to_owned(),
+                    is_down: true,
+                    blames_files: true,
+                });
+                self.agent.set_service_failure(self.now, failure);
+                self.step(Input::Tick)
+            }
             "crash" => {
                 // A restarted agent knows only the manifest.
                 let manifest = Manifest::from_json(&self.agent.manifest.to_json());
@@ -220,7 +230,7 @@ impl Script {
                 let name = rest[0].to_owned();
                 let head = rest[1];
                 let result = |head: &str| match head {
-                    "ok" => Ok(()),
+                    "ok" | "created" => Ok(()),
                     "unheard" => Err(fault("away").unheard()),
                     _ => Err(fault("boom")),
                 };
@@ -248,8 +258,10 @@ impl Script {
                     "replaced" => Done::Replaced(result(head).map(|()| Replaced {
                         notes: Vec::new(),
                         original: rest.get(2).map(|found| ContentHash::of(found.as_bytes())),
+                        is_created: head == "created",
                     })),
                     "reloaded" => Done::Reloaded(result(head)),
+                    "withdrawn" => Done::Withdrawn(result(head)),
                     "verified" => Done::Verified(result(head)),
                     "restored" => Done::Restored(match head {
                         "fault" => Err(fault("boom")),
@@ -290,8 +302,18 @@ impl Script {
                 }
                 Effect::Reload { name, .. } => writeln!(out, "reload {name}").unwrap(),
                 Effect::Verify { name, .. } => writeln!(out, "verify {name}").unwrap(),
-                Effect::Restore { name, content, .. } => {
+                Effect::Withdraw { name, pass } => {
+                    writeln!(out, "withdraw {name}").unwrap();
+                    self.passes.insert(name, pass);
+                }
+                Effect::Restore {
+                    name,
+                    pass,
+                    content,
+                    ..
+                } => {
                     writeln!(out, "restore {name} {content:?}").unwrap();
+                    self.passes.insert(name, pass);
                 }
                 Effect::SaveCopy {
                     name,
@@ -499,11 +521,16 @@ impl World {
                     self.kept.entry(hash).or_insert(text);
                     hash
                 });
+                let is_created = self.disk.is_none();
                 if !broken[3] {
                     self.disk = self.staged.take();
                 }
                 let notes = Vec::new();
-                let replaced = result(3).map(|()| Replaced { notes, original });
+                let replaced = result(3).map(|()| Replaced {
+                    notes,
+                    original,
+                    is_created,
+                });
                 (name, pass, Done::Replaced(replaced))
             }
             Effect::Reload { name, pass, .. } => {
@@ -561,6 +588,10 @@ impl World {
                 }
                 self.kept.retain(|hash, _| retained.contains(hash));
                 return;
+            }
+            Effect::Withdraw { name, pass } => {
+                self.disk = None;
+                (name, pass, Done::Withdrawn(Ok(())))
             }
             Effect::Save { manifest } => return self.save(&manifest),
             Effect::Discard { .. } => return self.staged = None,

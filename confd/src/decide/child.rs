@@ -6,6 +6,7 @@
 //!                             └─ stop ─► stopping ─ exit ─► stopped
 //! ```
 //! Level-triggered: it only tracks whether the child has seen the current files. It uses no processes and no clock.
+//! It also judges whether the child is failing, and whether its files may be the cause.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,6 +17,40 @@ use store_client::backoff::Backoff;
 const RESTART: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 /// A child that runs this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// An exit this soon after a change is attributed to the change. 30 s covers the start of a slow runtime.
+pub(crate) const TRIAL: Duration = Duration::from_secs(30);
+/// A child has recovered from one exit when it has run twice as long as before, and this much longer.
+const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
+
+/// How a run ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// With status 0.
+    Success,
+    /// With status 0, leaving processes that go on in the background.
+    Detached,
+    /// By a signal that usually comes from another process.
+    Interrupted,
+    /// With another status, by a crash, or before it could start.
+    Error,
+}
+
+/// The child has exited by itself, and has not recovered yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// How it ended, such as `exit status: 1`.
+    pub cause: String,
+    /// It waits for its restart.
+    pub is_down: bool,
+    /// It is down, and it failed after a start with the current files.
+    pub blames_files: bool,
+}
+
+impl Failure {
+    pub fn message(&self) -> String {
+        format!("the --exec service has exited ({})", self.cause)
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -38,7 +73,7 @@ pub enum Input {
     /// All files are in place for the first time, or a file that the child reads has changed.
     Changed,
     /// The child exited or failed to start.
-    Exited,
+    Exited(Ending),
     /// confd is shutting down.
     Stop,
     /// [`Machine::next_deadline`] has passed.
@@ -72,6 +107,15 @@ pub struct Machine {
     version: u64,
     /// The version that the child was last started with or signalled for.
     notified: u64,
+    /// The version that the child was last started with.
+    started_with: u64,
+    /// Unrequested exits since the last change or the last run that outlasted [`TRIAL`].
+    exits: u32,
+    /// The length of the last run that ended by itself, until the child has recovered.
+    failed_after: Option<Duration>,
+    blames_files: bool,
+    /// The child has ended with status 0 before any change, so that ending says nothing about its files.
+    is_short_lived: bool,
     stopping: bool,
     backoff: Backoff,
 }
@@ -83,6 +127,11 @@ impl Machine {
             phase: Phase::Waiting,
             version: 0,
             notified: 0,
+            started_with: 0,
+            exits: 0,
+            failed_after: None,
+            blames_files: false,
+            is_short_lived: false,
             stopping: false,
             backoff: Backoff::new(RESTART.0, RESTART.1, seed),
         }
@@ -103,6 +152,29 @@ impl Machine {
         matches!(self.phase, Phase::Running { .. }) && self.notified == self.version
     }
 
+    /// The child's failure, if it has one; `cause` describes its last exit.
+    pub fn failure(&self, cause: &str) -> Option<Failure> {
+        let is_down = matches!(self.phase, Phase::Backoff { .. });
+        self.failed_after.map(|_| Failure {
+            cause: cause.to_owned(),
+            is_down,
+            blames_files: is_down && self.blames_files,
+        })
+    }
+
+    /// When the running child will have recovered from its last exit.
+    fn recovers_at(&self) -> Option<Duration> {
+        let (Phase::Running { since }, Some(ran)) = (self.phase, self.failed_after) else {
+            return None;
+        };
+        let needed = match self.exits {
+            _ if ran >= TRIAL => Duration::ZERO,
+            0 | 1 => (ran * 2 + RECOVERY_MARGIN).min(STABLE_AFTER),
+            _ => (ran * 2).max(STABLE_AFTER),
+        };
+        Some(since + needed)
+    }
+
     /// When [`Input::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Duration> {
         match self.phase {
@@ -111,24 +183,57 @@ impl Machine {
                 killed: false,
             } => Some(kill_at),
             Phase::Backoff { until } => Some(until),
-            _ => None,
+            _ => self.recovers_at(),
         }
     }
 
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Changed => self.version += 1,
-            Input::Exited => self.on_exit(now),
+            Input::Changed => self.on_change(),
+            Input::Exited(ending) => self.on_exit(now, ending),
             Input::Stop => self.stopping = true,
             Input::Tick => {}
         }
         self.reconcile(now, effects);
+        if self.recovers_at().is_some_and(|at| at <= now) {
+            self.failed_after = None;
+        }
     }
 
-    fn on_exit(&mut self, now: Duration) {
+    /// The new files may mend a failing child, so it starts at once.
+    fn on_change(&mut self) {
+        self.version += 1;
+        self.exits = 0;
+        self.backoff.reset();
+        if matches!(self.phase, Phase::Backoff { .. }) {
+            self.phase = Phase::Waiting;
+        }
+    }
+
+    /// Only a start with the current files can blame them: a program without a handler exits at the reload signal, and
+    /// then starts well. An exit that another process may have caused has to repeat itself.
+    fn judge(&mut self, ran: Duration, ending: Ending) {
+        self.exits = match ran < TRIAL {
+            true => self.exits.saturating_add(1),
+            false => 1,
+        };
+        self.is_short_lived |= ending == Ending::Success && self.version == 1;
+        self.failed_after = (ending != Ending::Detached).then_some(ran);
+        self.blames_files = self.started_with == self.version
+            && match ending {
+                Ending::Error => true,
+                Ending::Interrupted => self.exits > 1,
+                Ending::Success => self.exits > 1 && !self.is_short_lived,
+                Ending::Detached => false,
+            };
+    }
+
+    fn on_exit(&mut self, now: Duration, ending: Ending) {
         self.phase = match self.phase {
             Phase::Running { since } => {
-                if now.saturating_sub(since) >= STABLE_AFTER {
+                let ran = now.saturating_sub(since);
+                self.judge(ran, ending);
+                if ran >= STABLE_AFTER {
                     self.backoff.reset();
                 }
                 Phase::Backoff {
@@ -151,6 +256,7 @@ impl Machine {
             Phase::Waiting | Phase::Backoff { .. } if self.stopping => self.phase = Phase::Stopped,
             Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
                 self.notified = self.version;
+                self.started_with = self.version;
                 self.phase = Phase::Running { since: now };
                 effects.push(Effect::Start);
             }
@@ -191,6 +297,8 @@ impl Machine {
 mod tests {
     use super::*;
 
+    const CRASHED: Input = Input::Exited(Ending::Error);
+
     fn machine(reload_signal: Option<&'static str>) -> Machine {
         let settings = Settings {
             command: "x".to_owned(),
@@ -228,7 +336,7 @@ mod tests {
                 (5, Input::Tick),
                 (9, Input::Tick),
                 (10, Input::Tick),
-                (10, Input::Exited),
+                (10, CRASHED),
             ],
         );
         let term = "Signal(\"TERM\")";
@@ -246,7 +354,7 @@ mod tests {
                 (0, Input::Changed),
                 (1, Input::Changed),
                 (1, Input::Changed),
-                (2, Input::Exited),
+                (2, CRASHED),
                 (3, Input::Tick),
             ],
         );
@@ -261,21 +369,82 @@ mod tests {
         let mut waits = Vec::new();
         child.step(now, Input::Changed, &mut effects);
         for _ in 0..8 {
-            child.step(now, Input::Exited, &mut effects);
+            child.step(now, CRASHED, &mut effects);
             let due = child.next_deadline().unwrap();
             waits.push(due - now);
-            // A change does not start it before; it reads all when it starts.
-            child.step(now, Input::Changed, &mut effects);
             now = due;
             child.step(now, Input::Tick, &mut effects);
         }
         assert_eq!(effects, [Effect::Start; 9]);
         assert!(waits[0] < Duration::from_secs(1) && waits[7] > Duration::from_secs(10));
         // A stable run resets the backoff.
-        child.step(now + STABLE_AFTER, Input::Exited, &mut effects);
+        child.step(now + STABLE_AFTER, CRASHED, &mut effects);
         let wait = child.next_deadline().unwrap() - now - STABLE_AFTER;
         assert!(wait < Duration::from_secs(1));
         child.step(now + STABLE_AFTER, Input::Stop, &mut effects);
         assert!(child.is_stopped());
+    }
+
+    #[test]
+    fn a_change_ends_the_backoff() {
+        let mut child = machine(None);
+        let inputs = [(0, Input::Changed), (0, CRASHED), (0, Input::Changed)];
+        assert_eq!(effects_of(&mut child, &inputs), ["Start", "", "Start"]);
+    }
+
+    #[test]
+    fn only_a_failed_start_blames_the_files() {
+        use Ending::{Detached, Error, Interrupted, Success};
+        // The exits that follow a change, and whether each blames the files.
+        for (signal, exits) in [
+            (None, &[(Error, true)][..]),
+            (None, &[(Interrupted, false), (Interrupted, true)]),
+            (None, &[(Success, false), (Success, true)]),
+            (None, &[(Detached, false), (Detached, false)]),
+            (Some("HUP"), &[(Error, false), (Error, true)]),
+        ] {
+            let mut child = machine(signal);
+            effects_of(&mut child, &[(0, Input::Changed), (1, Input::Changed)]);
+            if signal.is_none() {
+                effects_of(&mut child, &[(1, Input::Exited(Interrupted))]);
+                assert_eq!(child.failure(""), None, "the exit was requested");
+            }
+            for (at, (ending, expected)) in (1..).zip(exits) {
+                effects_of(&mut child, &[(at * 2, Input::Exited(*ending))]);
+                let blames = child.failure("").is_some_and(|one| one.blames_files);
+                assert_eq!(blames, *expected, "{signal:?} {exits:?}");
+                effects_of(&mut child, &[(at * 2 + 1, Input::Tick)]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_program_that_always_ends_with_0_blames_no_files() {
+        let mut child = machine(None);
+        let ended = Input::Exited(Ending::Success);
+        let inputs = [
+            Input::Changed,
+            ended,
+            Input::Changed,
+            ended,
+            Input::Tick,
+            ended,
+        ];
+        effects_of(&mut child, &(0..).zip(inputs).collect::<Vec<_>>());
+        assert!(child.failure("").is_some_and(|one| !one.blames_files));
+    }
+
+    #[test]
+    fn a_child_in_a_crash_loop_is_failing_between_its_exits() {
+        let mut child = machine(None);
+        effects_of(&mut child, &[(0, Input::Changed)]);
+        for start in [0, 4, 8] {
+            let inputs = [(3, CRASHED), (4, Input::Tick), (7, Input::Tick)];
+            effects_of(&mut child, &inputs.map(|(at, input)| (start + at, input)));
+            assert!(child.failure("").is_some_and(|one| !one.is_down));
+        }
+        let recovered = child.next_deadline().unwrap();
+        child.step(recovered, Input::Tick, &mut Vec::new());
+        assert_eq!((child.failure(""), child.next_deadline()), (None, None));
     }
 }

@@ -8,6 +8,7 @@ use store_client::mirror::Snapshot;
 use crate::decide::agent::{Fault, Output};
 use crate::decide::numbers::render_with_numbers;
 use crate::decide::resource::{MissingKeys, Resource};
+use crate::decide::vars::zeros;
 use crate::render::engine::{Globals, Template};
 use crate::render::hash::{ContentHash, HASH_PLACEHOLDER};
 use crate::render::reads::ReadSet;
@@ -65,6 +66,7 @@ pub fn render(
         let reader = reader.with_host(globals.host.clone());
         let globals = Globals {
             vars,
+            zeros: zeros(&resource.written_numbers),
             ..globals.clone()
         };
         template.render(reader.with_default(resource.missing_keys.value()), &globals)

@@ -107,6 +107,10 @@ impl Manifest {
         self.records.get(dest)
     }
 
+    pub fn records(&self) -> impl Iterator<Item = (&PathBuf, &Record)> {
+        self.records.iter()
+    }
+
     /// Records the file's owner. Returns whether the manifest changed.
     pub fn set_owner(&mut self, dest: &Path, owner: &Owner) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
@@ -273,6 +277,15 @@ impl Manifest {
             .good
             .retain(|one| one.hash != good.hash && (restorable || one.hash != bad));
         record.good.push(good);
+        self.version += 1;
+    }
+
+    /// Records that a new file with this content was removed again. If `is_bad`, it is not applied again.
+    pub fn withdraw(&mut self, dest: &Path, content: ContentHash, is_bad: bool) {
+        let record = self.records.entry(dest.to_owned()).or_default();
+        (record.applied, record.reloaded) = (None, None);
+        record.bad = is_bad.then_some(content);
+        record.good.retain(|good| good.hash != content);
         self.version += 1;
     }
 

@@ -41,6 +41,8 @@ pub enum Driver {
     HaproxyMaster {
         /// The master's socket (`-S`).
         socket: PathBuf,
+        /// A missing socket counts as success.
+        may_be_absent: bool,
     },
     /// haproxy's runtime API for changes of server lines; anything else is a reload over the master socket or by
     /// `reload_cmd`.
@@ -63,6 +65,8 @@ pub struct NginxSettings {
     /// Whether confd retires the old workers as soon as the new ones run, 100 ms before the master would, and runs the check only
     /// if they do not appear.
     pub is_fast: bool,
+    /// A missing or empty PID file counts as success, after the check.
+    pub may_be_absent: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

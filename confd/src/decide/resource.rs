@@ -29,6 +29,7 @@ use crate::decide::format::Format;
 use crate::decide::guard::Guard;
 use crate::decide::plan::Owner;
 use crate::decide::reload::Driver;
+use crate::decide::vars::{self, WrittenNumber};
 use crate::render::engine::EngineName;
 use crate::render::hash::ContentHash;
 use crate::render::tree::Scope;
@@ -103,6 +104,8 @@ pub struct Resource {
     pub trim_blocks: bool,
     /// User-defined values, available to the template as `vars`.
     pub vars: Map<String, Value>,
+    /// The texts in `vars` that were written as numbers.
+    pub written_numbers: Vec<WrittenNumber>,
     /// The resource is in confd's TOML format, so mistakes that confd tolerates are only warnings.
     pub lenient: bool,
     /// `keys` are string prefixes, so `/a` also matches `/ab`, as in confd's env and file backends.
@@ -403,7 +406,13 @@ fn yaml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
         true => Scalars::Exact,
         false => Scalars::Typed,
     };
-    let document = yaml::parse_with_repeats(text, &select).and_then(serde_yaml::from_value);
+    let read = |select: yaml::Select<'_>| {
+        yaml::parse_with_repeats(text, select).and_then(serde_yaml::from_value::<Value>)
+    };
+    let document = read(&select).and_then(|mut document| {
+        vars::mark_numbers(&mut document, &read(&|_| Scalars::Typed)?);
+        Ok(document)
+    });
     document.map_err(|error| {
         let location = match error.location() {
             Some(at) => format!("{file}:{}:{}", at.line(), at.column()),

@@ -1,6 +1,7 @@
 //! Executes the reload drivers that `decide/reload.rs` describes. A driver notifies the service and returns once the
 //! service has accepted or rejected the new file.
 
+mod containers;
 mod haproxy;
 mod http;
 mod in_flight;
@@ -8,6 +9,7 @@ mod process;
 
 use std::sync::Arc;
 
+pub(crate) use self::containers::container_warnings;
 pub(crate) use self::in_flight::in_flight;
 pub(crate) use self::process::signal_number;
 use crate::decide::agent::Fault;
@@ -52,7 +54,11 @@ async fn perform(
         } => http::docker(label, action, socket).await,
         Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
-        Driver::HaproxyMaster { socket } => haproxy::reload_master(socket).await,
+        Driver::HaproxyMaster {
+            socket,
+            may_be_absent: true,
+        } if !socket.exists() => Ok(()),
+        Driver::HaproxyMaster { socket, .. } => haproxy::reload_master(socket).await,
         Driver::HaproxyRuntime { socket, master } => {
             let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await
             else {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -13,10 +14,10 @@ use rustix::process::{
     waitpid,
 };
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::decide::child::{Effect, Input, Machine, Settings};
+use crate::decide::child::{Effect, Ending, Failure, Input, Machine, Settings};
 use crate::decide::env_file;
 use crate::deliver::drivers::signal_number;
 
@@ -40,10 +41,36 @@ pub enum SupervisorCommand {
 /// or the reason why it keeps running unchanged.
 pub type Change = oneshot::Sender<Result<(), String>>;
 
+/// The agent's end of its connection to the supervisor.
+#[derive(Debug, Clone)]
+pub(crate) struct Link {
+    pub(crate) changes: mpsc::Sender<Change>,
+    /// Updated before the reply to a change, so after that reply it is not about earlier files.
+    pub(crate) failure: watch::Receiver<Option<Failure>>,
+}
+
+/// The supervisor's end.
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    pub(crate) changes: mpsc::Receiver<Change>,
+    failure: watch::Sender<Option<Failure>>,
+}
+
+pub(crate) fn link() -> (Link, Inbox) {
+    // Capacity 1: a blocked sender would have to wait for the reply anyway.
+    let (sender, changes) = mpsc::channel(1);
+    let (failure, receiver) = watch::channel(None);
+    let link = Link {
+        changes: sender,
+        failure: receiver,
+    };
+    (link, Inbox { changes, failure })
+}
+
 /// Keeps the child running until it is ordered to stop.
 pub(crate) async fn supervise(
     settings: Settings,
-    mut changes: mpsc::Receiver<Change>,
+    mut inbox: Inbox,
     mut commands: mpsc::Receiver<SupervisorCommand>,
 ) {
     let started = Instant::now();
@@ -56,6 +83,7 @@ pub(crate) async fn supervise(
         guard: None,
         group: None,
         daemons: Vec::new(),
+        cause: String::new(),
     };
     let kill_timeout = settings.kill_timeout;
     let mut machine = Machine::new(settings, seed);
@@ -66,8 +94,12 @@ pub(crate) async fn supervise(
         machine.step(started.elapsed(), input, &mut effects);
         let failed = effects.drain(..).any(|effect| !supervisor.perform(effect));
         if failed {
-            input = Input::Exited;
+            input = Input::Exited(Ending::Error);
             continue;
+        }
+        let failure = machine.failure(&supervisor.cause);
+        if *inbox.failure.borrow() != failure {
+            inbox.failure.send_replace(failure);
         }
         if machine.is_up_to_date() {
             for change in unanswered.drain(..) {
@@ -82,7 +114,7 @@ pub(crate) async fn supervise(
         input = loop {
             tokio::select! {
                 // Cancel safe: a change stays in the channel until received.
-                Some(change) = changes.recv() => match supervisor.restart_error() {
+                Some(change) = inbox.changes.recv() => match supervisor.restart_error() {
                     // Fails only if the caller has stopped waiting.
                     Some(restart_error) => _ = change.send(Err(restart_error)),
                     None => {
@@ -92,17 +124,19 @@ pub(crate) async fn supervise(
                 },
                 // Cancel safe: the exit status stays available.
                 ended = supervisor.wait() => {
-                    let is_success = ended.as_ref().is_ok_and(ExitStatus::success);
+                    let ending = ended.as_ref().map_or(Ending::Error, |status| supervisor.ending(*status));
                     let ended = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
                     let kill_at = if machine.is_stopping() {
                         tracing::info!("the service ended: {ended}");
                         Some(deadline.unwrap_or_else(Instant::now))
                     } else {
                         tracing::warn!("the service ended: {ended}");
+                        supervisor.cause = ended;
+                        let is_success = matches!(ending, Ending::Success | Ending::Detached);
                         (!is_success).then(|| Instant::now() + kill_timeout)
                     };
                     supervisor.end_group(kill_at).await;
-                    break Input::Exited;
+                    break Input::Exited(ending);
                 }
                 () = tokio::time::sleep(DAEMON_INTERVAL), if !supervisor.daemons.is_empty() => {
                     supervisor.daemons.retain(|group| test_kill_process_group(*group).is_ok());
@@ -138,6 +172,8 @@ struct Supervisor {
     /// The groups of earlier children that exited with 0 by themselves, as a program does that goes into the background.
     /// They run until confd stops.
     daemons: Vec<Pid>,
+    /// How the child last ended by itself.
+    cause: String,
 }
 
 impl Supervisor {
@@ -179,6 +215,7 @@ impl Supervisor {
             }
             Err(error) => {
                 tracing::error!(%error, "the service could not be started");
+                self.cause = error.to_string();
                 false
             }
         }
@@ -231,6 +268,26 @@ impl Supervisor {
         let ended = child.wait().await;
         self.child = None;
         ended
+    }
+
+    fn ending(&self, status: ExitStatus) -> Ending {
+        let crashes = [
+            Signal::SEGV,
+            Signal::ABORT,
+            Signal::BUS,
+            Signal::FPE,
+            Signal::ILL,
+        ];
+        let is_crash = |number| crashes.iter().any(|signal| signal.as_raw() == number);
+        // Shells and the JVM report a signal as 128 plus its number.
+        let reported = status.code().filter(|code| (129..160).contains(code));
+        let is_alive = |group| test_kill_process_group(group).is_ok();
+        match status.signal().or(reported.map(|code| code - 128)) {
+            Some(number) if !is_crash(number) => Ending::Interrupted,
+            _ if !status.success() => Ending::Error,
+            _ if self.group.is_some_and(is_alive) => Ending::Detached,
+            _ => Ending::Success,
+        }
     }
 
     /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
@@ -352,7 +409,7 @@ mod tests {
             env_file: None,
             only: None,
         };
-        let (changes, changed) = mpsc::channel(1);
+        let (Link { changes, .. }, changed) = link();
         let (order, orders) = mpsc::channel(1);
         let running = tokio::spawn(supervise(settings, changed, orders));
         change(&changes).await;
@@ -393,7 +450,7 @@ mod tests {
             env_file: Some(file.clone()),
             only: None,
         };
-        let (changes, changed) = mpsc::channel(1);
+        let (Link { changes, .. }, changed) = link();
         let (order, orders) = mpsc::channel(1);
         // An invalid env file delays the start until it is fixed.
         std::fs::write(&file, "SHOP\n").unwrap();
@@ -439,7 +496,7 @@ mod tests {
             env_file: None,
             only: None,
         };
-        let (changes, changed) = mpsc::channel(1);
+        let (Link { changes, .. }, changed) = link();
         let (order, orders) = mpsc::channel(1);
         let supervisor = tokio::spawn(supervise(settings, changed, orders));
         change(&changes).await;

@@ -50,6 +50,7 @@ const FUNCTIONS: &[(&str, Kind)] = &[
     ("tree", Kind::Tree),
     ("services", Kind::Tree),
     ("service_names", Kind::Tree),
+    ("routes", Kind::Tree),
     ("lookup_ip", Kind::Host),
     ("lookupIP", Kind::Host),
     ("lookupIPV4", Kind::Host),
@@ -85,7 +86,7 @@ pub fn calls<'a>(
                     continue;
                 }
                 let rest = &tag[at + function.len()..];
-                let argument = if go && function == GO_TIME {
+                let argument = if go && matches!(function, GO_TIME | "routes") {
                     Some(None)
                 } else if go {
                     go_argument(rest)
@@ -93,7 +94,7 @@ pub fn calls<'a>(
                     tera_argument(rest)
                 };
                 let Some(path) = argument else { continue };
-                let named = matches!(function, "services" | "service_names");
+                let named = matches!(function, "services" | "service_names" | "routes");
                 found.push(Call {
                     file: file.to_owned(),
                     line: text[..start + at].matches('\n').count() + 1,

@@ -12,6 +12,7 @@ mod quote;
 mod routes;
 mod tera;
 mod text;
+mod zeros;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,6 +86,8 @@ pub trait Template: Send + Sync {
 pub struct Globals {
     /// The resource's `vars`.
     pub vars: serde_json::Map<String, serde_json::Value>,
+    /// The paths in `vars` of texts that are false in a condition; see `zeros.rs`.
+    pub zeros: Vec<Vec<String>>,
     /// The environment at startup.
     pub env: Arc<BTreeMap<String, String>>,
     pub hostname: String,
@@ -103,6 +106,7 @@ impl Default for Globals {
     fn default() -> Self {
         Self {
             vars: serde_json::Map::new(),
+            zeros: Vec::new(),
             env: Arc::default(),
             hostname: String::new(),
             now: ZonedDateTime::default(),

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::decide::agent::Fault;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{self, Change, SupervisorCommand};
+use crate::deliver::supervisor::{self, Change, Inbox, SupervisorCommand};
 use crate::render::engine::Sources;
 use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
@@ -67,13 +67,13 @@ impl Config {
 pub(crate) async fn supervise(
     built_in: Option<Arc<dyn BuiltIn>>,
     settings: Settings,
-    changes: mpsc::Receiver<Change>,
+    inbox: Inbox,
     commands: mpsc::Receiver<SupervisorCommand>,
 ) {
     let supervising = async {
         match &built_in {
-            Some(built_in) => built_in.supervise(changes, commands).await,
-            None => supervisor::supervise(settings, changes, commands).await,
+            Some(built_in) => built_in.supervise(inbox.changes, commands).await,
+            None => supervisor::supervise(settings, inbox, commands).await,
         }
     };
     tokio::select! {

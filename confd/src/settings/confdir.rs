@@ -10,7 +10,8 @@ use crate::decide::agent::{Fault, LoadedResource};
 use crate::decide::defaults::Defaults;
 use crate::decide::format::Format;
 use crate::decide::resource::{self, Resource};
-use crate::render::engine::{self, CompileOptions, Sources, Template};
+use crate::decide::vars;
+use crate::render::engine::{self, CompileOptions, EngineName, Sources, Template};
 use crate::render::hash::ContentHash;
 use crate::settings::language;
 
@@ -104,7 +105,10 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
                         }
                         language::select(&mut resource, &sources)?;
                         let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
-                        compile_resource(resource, &source_text, &sources, &unreadable)
+                        let mut compiled =
+                            compile_resource(resource, &source_text, &sources, &unreadable)?;
+                        warn_of_vars(&mut compiled, &sources, &part.source);
+                        Ok(compiled)
                     });
                     (part.name, built)
                 })
@@ -131,6 +135,33 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
         Arc::make_mut(&mut first.resource).warnings.extend(strays);
     }
     Ok(units)
+}
+
+/// Adds the warnings about `vars`, which only Tera reads. Those of a set's files also go to the set, for the log.
+fn warn_of_vars(compiled: &mut CompiledResource, sources: &Sources, resource_text: &str) {
+    let resource = &compiled.resource;
+    let mut warnings = Vec::new();
+    if !resource.is_set() && EngineName::select(&resource.src, resource.engine) == EngineName::Tera
+    {
+        let used = compiled.template.files().iter();
+        let used: Vec<&str> = used
+            .filter_map(|name| str::from_utf8(sources.get(name)?).ok())
+            .collect();
+        warnings = vars::warnings(resource, &used, resource_text);
+    }
+    for part in &mut compiled.files {
+        let known = part.resource.warnings.len();
+        warn_of_vars(part, sources, resource_text);
+        let new = part.resource.warnings[known..].iter();
+        let new: Vec<String> = new
+            .filter(|one| !warnings.contains(*one))
+            .cloned()
+            .collect();
+        warnings.extend(new);
+    }
+    Arc::make_mut(&mut compiled.resource)
+        .warnings
+        .extend(warnings);
 }
 
 /// Whether this is a YAML file with other content than a resource. The original confd reads only TOML, so its folders

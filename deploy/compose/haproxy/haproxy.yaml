@@ -14,9 +14,8 @@ vars:
   hard_stop_after: 60s
   stats_socket: ""
 reload:
-  driver: signal
-  signal: USR2
-  pid_file: /run/muster/haproxy.pid
+  driver: haproxy_master
+  socket: /run/muster/master.sock
   # The first configuration is written before haproxy starts.
   absent: fine
 quiet_max: 2s

@@ -16,10 +16,11 @@ vars:
   error_log: stderr
   access_log: "off"
   temp_dir: /run/muster
-# On HUP nginx reloads its configuration. If that is invalid, it logs the error and keeps the old one.
+# New workers prove that nginx has accepted the file. Otherwise confd restores the previous one and reports the failure.
 reload:
-  driver: signal
-  signal: HUP
+  driver: nginx
+  # confd's container has no nginx that could check the file first.
+  command: ""
   pid_file: /run/muster/nginx.pid
   # The first configuration is written before nginx starts.
   absent: fine

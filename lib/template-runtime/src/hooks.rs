@@ -52,23 +52,36 @@ fn text_argument<'k>(kwargs: &'k Kwargs, name: &'k str) -> &'k str {
 /// Adds sources, by name, to `tera`. Each must have passed [`crate::check_nesting`]. The positions of this function's
 /// errors refer to the sources; those of a render must be mapped with the returned insertions, one entry per source.
 pub fn compile(tera: &mut Tera, sources: &[(&str, &str)]) -> TeraResult<Vec<Insertions>> {
+    compile_with_conditions(tera, sources, None)
+}
+
+/// Like [`compile`]. A variable that is tested for truth first passes through the filter `condition`.
+pub fn compile_with_conditions(
+    tera: &mut Tera,
+    sources: &[(&str, &str)],
+    condition: Option<&str>,
+) -> TeraResult<Vec<Insertions>> {
     let is_short = |(_, text): &(&str, &str)| text.matches("elif").count() <= INLINE_BRANCHES_MAX;
     if sources.iter().all(is_short) {
-        return add_instrumented(tera, sources);
+        return add_instrumented(tera, sources, condition);
     }
     std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
-        let parser = builder.spawn_scoped(scope, || add_instrumented(tera, sources))?;
+        let parser = builder.spawn_scoped(scope, || add_instrumented(tera, sources, condition))?;
         parser
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
-fn add_instrumented(tera: &mut Tera, sources: &[(&str, &str)]) -> TeraResult<Vec<Insertions>> {
+fn add_instrumented(
+    tera: &mut Tera,
+    sources: &[(&str, &str)],
+    condition: Option<&str>,
+) -> TeraResult<Vec<Insertions>> {
     tera.clone().add_raw_templates(sources.iter().copied())?;
     let texts: Vec<&str> = sources.iter().map(|(_, text)| *text).collect();
-    let (insertions, sites) = instrument(&texts);
+    let (insertions, sites) = instrument(&texts, condition);
     register(tera, sites);
     let instrumented = sources.iter().zip(&insertions);
     tera.add_raw_templates(instrumented.map(|((name, text), added)| (*name, added.apply(text))))?;

@@ -12,6 +12,7 @@
 //! Tera writes the text of a `set` block, a filter section or a component's body into a buffer of its own. There each
 //! write is counted too.
 
+use crate::conditions::{Usage, operands};
 use crate::hooks::GROWING_FILTERS;
 use crate::tags::{Kind, Token, tokenize, tokens};
 
@@ -20,7 +21,8 @@ use crate::tags::{Kind, Token, tokenize, tokens};
 const BRANCHES_MAX: usize = 1000;
 
 /// After these words, `[` starts a list and not a subscript.
-const KEYWORDS: [&str; 9] = ["in", "and", "or", "not", "if", "elif", "else", "is", "for"];
+pub(crate) const KEYWORDS: [&str; 9] =
+    ["in", "and", "or", "not", "if", "elif", "else", "is", "for"];
 
 /// Checks what Tera's parser does not. The error has the offset of the tag and a message.
 pub fn check_nesting(source: &str) -> Result<(), (usize, String)> {
@@ -71,13 +73,16 @@ impl Insertions {
 }
 
 /// Returns the insertions for the valid sources of one template, and the number of sites for `__keep` and `__item`.
-pub(crate) fn instrument(sources: &[&str]) -> (Vec<Insertions>, usize) {
+/// `condition` names a filter for the values that are tested for truth.
+pub(crate) fn instrument(sources: &[&str], condition: Option<&str>) -> (Vec<Insertions>, usize) {
     let scan_all = |counts_all_writes| {
         let mut scanner = Scanner {
             counts_all_writes,
             ..Scanner::default()
         };
-        let all = sources.iter().map(|source| scanner.source(source));
+        let all = sources
+            .iter()
+            .map(|source| scanner.source(source, condition));
         (all.collect::<Vec<_>>(), scanner)
     };
     let (mut insertions, mut scanner) = scan_all(false);
@@ -118,7 +123,16 @@ struct Group {
 }
 
 impl Scanner {
-    fn source(&mut self, source: &str) -> Insertions {
+    fn source(&mut self, source: &str, condition: Option<&str>) -> Insertions {
+        // First, so that the filter comes before other insertions at its offset.
+        if let Some(filter) = condition {
+            for operand in operands(source)
+                .iter()
+                .filter(|one| one.usage == Usage::Tested)
+            {
+                self.insert(operand.end, format!("|{filter} "));
+            }
+        }
         let pieces = tokenize(source);
         let statements = pieces.iter().filter(|(kind, _)| *kind == Kind::Statement);
         let mut first_words =

@@ -4,11 +4,12 @@
 //! `limits.rs` keeps the account of the current render. The Go engine reports to it directly. Tera has no such
 //! interface, so `instrument.rs` inserts calls of the filters in `hooks.rs` into a template's source.
 
+pub mod conditions;
 mod hooks;
 mod instrument;
 pub mod limits;
 pub mod tags;
 pub mod time;
 
-pub use hooks::{compile, render};
+pub use hooks::{compile, compile_with_conditions, render};
 pub use instrument::{Insertions, check_nesting};

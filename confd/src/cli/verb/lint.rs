@@ -10,6 +10,7 @@ use super::excerpt::excerpt;
 use super::rendering::calls_of;
 use crate::decide::agent::Fault;
 use crate::decide::for_each;
+use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::render::calls::Call;
 use crate::render::explain::{first_secret_call, lint_calls};
@@ -60,7 +61,9 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         if let Some(warning_text) = secret_warning(&calls, &compiled.resource) {
             line(name, false, &warning_text);
         }
-        if compiled.resource.has_reload() && compiled.resource.check_cmd.is_none() {
+        let driver_checks = matches!(&compiled.resource.reload, Some(Driver::Nginx(nginx)) if !nginx.command.is_empty());
+        if compiled.resource.has_reload() && compiled.resource.check_cmd.is_none() && !driver_checks
+        {
             let text = "is reloaded but not checked: add a check_cmd to catch an invalid file before the reload";
             line(name, false, text);
         }

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{Change, SupervisorCommand};
+use crate::deliver::supervisor::{Inbox, SupervisorCommand};
 use crate::settings::built_in::{BuiltIn, supervise};
 
 /// Handle to the task that supervises the service.
@@ -22,13 +22,13 @@ impl ExecService {
     pub(super) fn start(
         built_in: Option<Arc<dyn BuiltIn>>,
         settings: Settings,
-        changes: mpsc::Receiver<Change>,
+        inbox: Inbox,
     ) -> Self {
         // Capacity 1: the only message is the request to stop.
         let (sender, orders) = mpsc::channel(1);
         Self {
             commands: sender,
-            supervisor: tokio::spawn(supervise(built_in, settings, changes, orders)),
+            supervisor: tokio::spawn(supervise(built_in, settings, inbox, orders)),
         }
     }
 

@@ -26,7 +26,7 @@ use crate::deliver::disk::Disk;
 use crate::deliver::files::Staged;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
-use crate::deliver::supervisor::Change;
+use crate::deliver::supervisor::Link;
 use crate::render::engine::Globals;
 use crate::render::reads::SideFiles;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
@@ -45,7 +45,7 @@ pub(super) struct StepResult {
     pub(super) name: String,
     pub(super) pass: u64,
     pub(super) done: Done,
-    /// Output of a failed command.
+    /// Output of a failed command, or the warnings of a successful reload, one line each.
     output: String,
     staged: Vec<Staged>,
     elapsed: Duration,
@@ -94,10 +94,12 @@ pub(super) struct Jobs {
     grace: BTreeMap<String, Duration>,
     /// The notes of each resource's last render, so that a note is logged once.
     notes: BTreeMap<String, BTreeSet<String>>,
+    /// The warnings of each driver's last reload, by reload group.
+    reload_warnings: BTreeMap<String, Vec<String>>,
     /// Results of steps that ran inline.
     ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
-    exec: Option<mpsc::Sender<Change>>,
+    exec: Option<Link>,
 }
 
 impl Jobs {
@@ -132,12 +134,13 @@ impl Jobs {
             timers: BTreeMap::new(),
             grace: BTreeMap::new(),
             notes: BTreeMap::new(),
+            reload_warnings: BTreeMap::new(),
             ready: VecDeque::new(),
             exec: None,
         }
     }
 
-    pub(super) fn with_exec(self, exec: Option<mpsc::Sender<Change>>) -> Self {
+    pub(super) fn with_exec(self, exec: Option<Link>) -> Self {
         Self { exec, ..self }
     }
 
@@ -273,6 +276,7 @@ impl Jobs {
                 content,
                 manifest,
             } => self.restore(name, pass, content, manifest),
+            Effect::Withdraw { name, pass } => self.withdraw(name, pass),
             Effect::SaveCopy {
                 name,
                 content,
@@ -311,7 +315,7 @@ impl Jobs {
             Done::Replaced(Err(fault)) => ("replace", fault),
             Done::Reloaded(Err(fault)) => ("reload", fault),
             Done::Verified(Err(fault)) => ("verify", fault),
-            Done::Restored(Err(fault)) => ("restore", fault),
+            Done::Restored(Err(fault)) | Done::Withdrawn(Err(fault)) => ("restore", fault),
             Done::Rendered(output) => {
                 let before = self.notes.remove(resource).unwrap_or_default();
                 let notes: BTreeSet<String> = output.notes.iter().cloned().collect();
@@ -334,7 +338,7 @@ impl Jobs {
             }
             Done::Reloaded(Ok(())) => {
                 tracing::info!(%resource, "reloaded");
-                return;
+                return self.log_reload_warnings(finished);
             }
             Done::Verified(Ok(())) => {
                 tracing::info!(%resource, "verified");
@@ -343,6 +347,10 @@ impl Jobs {
             Done::Superseded => {
                 let elapsed = finished.elapsed;
                 tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
+                return;
+            }
+            Done::Withdrawn(Ok(())) => {
+                tracing::warn!(%resource, "the service rejected the new file: removed it, as there is no earlier one");
                 return;
             }
             Done::Restored(Ok(true)) => return,
@@ -360,6 +368,36 @@ impl Jobs {
         };
         let output = (!finished.output.is_empty()).then_some(finished.output.as_str());
         tracing::error!(%resource, step, hint = fault.hint.as_deref(), output, "{}", fault.message);
+    }
+
+    fn log_reload_warnings(&mut self, finished: &StepResult) {
+        if finished.output.is_empty() && self.reload_warnings.is_empty() {
+            return;
+        }
+        let Some(group) = self.resource(&finished.name).and_then(|one| one.group()) else {
+            return;
+        };
+        let before = self.reload_warnings.remove(&group).unwrap_or_default();
+        let warnings: Vec<String> = finished.output.lines().map(str::to_owned).collect();
+        for warning in warnings.iter().filter(|one| !before.contains(one)) {
+            tracing::warn!(resource = %finished.name, "{warning}");
+        }
+        self.reload_warnings
+            .extend((!warnings.is_empty()).then_some((group, warnings)));
+    }
+
+    /// The warnings about the services of the current resources.
+    pub(super) fn reload_warnings(&self) -> impl Iterator<Item = String> {
+        let is_used = |group: &String| {
+            self.versions
+                .all()
+                .any(|one| one.resource.group().as_ref() == Some(group))
+        };
+        let used = self
+            .reload_warnings
+            .iter()
+            .filter(move |(group, _)| is_used(group));
+        used.flat_map(|(_, warnings)| warnings.iter().cloned())
     }
 
     /// The version that the running pass uses.

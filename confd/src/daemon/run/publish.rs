@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::Runner;
 use crate::daemon::status::{self, Status};
 use crate::decide::agent::{Fault, Phase, Report};
+use crate::decide::child::Failure;
 use crate::decide::resource::Resource;
 
 /// Minimum interval between such updates once the agent is ready. 50 ms looks immediate, and at a thousand changes per
@@ -67,6 +68,7 @@ impl Runner {
             .map(|(name, report)| self.resource(name, report))
             .chain(self.unexpanded().map(waiting))
             .collect();
+        let service_failure = self.machine.service_failure().map(Failure::message);
         let status = Status {
             ready: self.machine.revision().is_some()
                 && resources
@@ -82,9 +84,12 @@ impl Runner {
                 .problems
                 .iter()
                 .cloned()
+                .chain(service_failure.clone())
                 .chain(self.settings_problem.clone())
                 .chain(self.jobs.problem())
+                .chain(self.jobs.reload_warnings())
                 .collect(),
+            service_failure,
             finished: self.finished(),
         };
         self.status_tx.send_if_modified(|old| {

@@ -17,7 +17,8 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
         Done::Checked(result)
         | Done::Probed(result)
         | Done::Reloaded(result)
-        | Done::Verified(result) => result.as_mut().err(),
+        | Done::Verified(result)
+        | Done::Withdrawn(result) => result.as_mut().err(),
         Done::Replaced(result) => result.as_mut().err(),
         Done::RenderedOlder(_, fault) => Some(fault),
         Done::Started | Done::Superseded => None,

@@ -9,6 +9,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
+use super::Runner;
+use crate::decide::agent::Effect;
+
 /// Limit for a request or response. 4 KiB is ample for a command, a name and a number.
 const LINE_BYTES_MAX: u64 = 4 << 10;
 /// Time limit for one exchange, on both sides.
@@ -101,6 +104,24 @@ impl Drop for Requests {
             // If this fails, the next start removes the file.
             let _ = std::fs::remove_file(path);
         }
+    }
+}
+
+impl Runner {
+    pub(super) fn start_rollback(
+        &mut self,
+        request: &RollbackRequest,
+        effects: &mut Vec<Effect>,
+    ) -> Result<String, String> {
+        let good = self
+            .machine
+            .start_rollback(&request.name, request.to, effects)?;
+        tracing::info!(
+            resource = request.name,
+            generation = good.number,
+            "rolling back on request"
+        );
+        Ok(format!("rolling back to generation {}", good.number))
     }
 }
 

@@ -10,12 +10,13 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::decide::agent::Fault;
+use crate::decide::child::Failure;
 use crate::decide::output::is_hash;
 use crate::decide::resource::Resource;
 use crate::deliver::command::{self, CommandError, Placeholders};
 use crate::deliver::drivers;
 use crate::deliver::files::Staged;
-use crate::deliver::supervisor::Change;
+use crate::deliver::supervisor::{Change, Link};
 use crate::deliver::switch;
 
 /// A step's result, and the output of its command if that failed.
@@ -170,6 +171,43 @@ pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duratio
                 .with_hint("check the service's output to see why it exits");
             (Err(fault), String::new())
         }
+    }
+}
+
+/// Reloads with the resource's own driver or command. These cannot reach an `--exec` service that waits for its
+/// restart, so the supervisor then starts it on the new file.
+pub(crate) async fn reload_or_start(
+    resource: &Resource,
+    running: Option<Arc<[u8]>>,
+    exec: Option<Link>,
+) -> Outcome {
+    let outcome = reload(resource, running).await;
+    let is_down = |exec: &Link| {
+        exec.failure
+            .borrow()
+            .as_ref()
+            .is_some_and(|one| one.is_down)
+    };
+    match exec.filter(is_down) {
+        Some(exec) => notify_exec(exec.changes, resource.reload_cmd_timeout).await,
+        None => outcome,
+    }
+}
+
+/// Like [`verify`], but fails as soon as the `--exec` service has exited because of its files.
+pub(crate) async fn verify_unless_exited(resource: &Resource, exec: Option<Link>) -> Outcome {
+    let exited = async {
+        let mut failure = exec?.failure;
+        let blames =
+            |failure: &Option<Failure>| failure.as_ref().is_some_and(|one| one.blames_files);
+        let found = failure.wait_for(blames).await.ok()?;
+        found.as_ref().map(Fault::exited)
+    };
+    tokio::select! {
+        // Cancelling kills `verify_cmd`.
+        outcome = verify(resource) => outcome,
+        // Only observes.
+        Some(fault) = exited => (Err(fault), String::new()),
     }
 }
 

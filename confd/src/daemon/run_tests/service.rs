@@ -3,7 +3,7 @@
 use super::names::sites;
 use super::*;
 use crate::decide::child::Settings;
-use crate::deliver::supervisor::{SupervisorCommand, supervise};
+use crate::deliver::supervisor::{SupervisorCommand, link, supervise};
 
 /// Supervises a service whose loaded configuration is in `running`: it copies the files in `out` at its start and at SIGUSR2.
 async fn enable_exec(fixture: &Fixture) -> (Agent, mpsc::Sender<SupervisorCommand>) {
@@ -22,7 +22,7 @@ async fn enable_exec(fixture: &Fixture) -> (Agent, mpsc::Sender<SupervisorComman
         env_file: None,
         only: None,
     };
-    let (change, changes) = mpsc::channel(1);
+    let (change, changes) = link();
     let (order, orders) = mpsc::channel(1);
     tokio::spawn(supervise(settings, changes, orders));
     let backend = Box::new(fixture.memory.clone());

@@ -1,14 +1,17 @@
 //! Pure: Starts the `--exec` service once all its files are in place.
 //!
 //! Until then, those files are neither reloaded nor verified. The service reads them when it starts, so only the
-//! verification remains. Later changes reload it like any other service.
+//! verification remains. Later changes reload it like any other service, and are rolled back if it exits soon after
+//! (`reconciler/trial.rs`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::reconciler::Reconciler;
-use super::{Effect, Machine};
+use super::reconciler::{Peers, Reconciler};
+use super::{Effect, Fault, Machine, Phase, Report, Step};
+use crate::decide::child::Failure;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ExecState {
@@ -39,9 +42,23 @@ pub(super) struct Exec {
     only: Option<String>,
     /// The keys that `only` is rendered from instead of the store's; see `decide/saved_keys.rs`.
     stand_in: Option<Snapshot>,
+    /// The service's failure, and since when it has been failing.
+    failure: Option<(Failure, Duration)>,
 }
 
 impl Exec {
+    /// No file is current while the service is failing.
+    pub(super) fn qualify(&self, mut report: Report) -> Report {
+        if let Some((failure, since)) = &self.failure {
+            let exited = || (Step::Reload, Fault::exited(failure), *since);
+            report.stale.get_or_insert_with(exited);
+            if matches!(report.phase, Phase::Current | Phase::Waiting) {
+                report.phase = Phase::Retrying;
+            }
+        }
+        report
+    }
+
     pub(super) fn stand_in_for(&self, name: &str) -> Option<&Snapshot> {
         let keys = self.stand_in.as_ref();
         keys.filter(|_| self.only.as_deref() == Some(name))
@@ -103,11 +120,53 @@ impl Machine {
                 None => self.broken.is_empty() && all.values().all(Reconciler::is_in_place),
             };
         if is_due {
-            self.set_exec_state(ExecState::Starting);
-            for reconciler in self.reconcilers.values_mut() {
-                reconciler.service_starting();
+            self.start_service_now(effects);
+        }
+    }
+
+    /// Starts the service on the files that exist; see [`Machine::last_good_files`].
+    pub fn start_service_now(&mut self, effects: &mut Vec<Effect>) {
+        self.set_exec_state(ExecState::Starting);
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.service_starting();
+        }
+        effects.push(Effect::Start);
+    }
+
+    pub fn service_failure(&self) -> Option<&Failure> {
+        self.exec.failure.as_ref().map(|(failure, _)| failure)
+    }
+
+    /// Call this with the supervisor's newest report before passing on the result of a step.
+    pub fn set_service_failure(&mut self, now: Duration, failure: Option<Failure>) {
+        let since = self.exec.failure.as_ref().map_or(now, |(_, since)| *since);
+        self.exec.failure = failure.map(|failure| (failure, since));
+    }
+
+    /// While the service is down because of its files, undoes the newest change that is still on trial. If the service
+    /// exits again, the next older one follows.
+    pub(super) fn blame_change(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let Some(failure) = self.service_failure().filter(|one| one.blames_files) else {
+            return;
+        };
+        let fault = Fault::exited(failure);
+        // Such a pass is about to start the service again.
+        let is_applying =
+            |one: &Reconciler| one.is_busy() && one.involvement() != Peers::Uninvolved;
+        if self.reconcilers.values().any(is_applying) {
+            return;
+        }
+        let all = self.reconcilers.values_mut();
+        let mut suspects: Vec<_> = all.filter(|one| one.trial_since(now).is_some()).collect();
+        suspects.sort_by_key(|one| one.trial_since(now));
+        for suspect in suspects.into_iter().rev().take_while(|one| !one.is_busy()) {
+            self.passes += 1;
+            let undo = suspect.fail_trial(now, self.passes, fault.clone(), &mut self.manifest);
+            let manifest = Arc::new(self.manifest.clone());
+            effects.push(Effect::Save { manifest });
+            if let Some(undo) = undo {
+                return effects.push(undo);
             }
-            effects.push(Effect::Start);
         }
     }
 

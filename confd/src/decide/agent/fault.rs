@@ -1,6 +1,7 @@
 //! An error, formatted for the user.
 //! `deliver/faults.rs` converts the typed errors into it.
 
+use crate::decide::child::Failure;
 use crate::render::engine::Location;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub struct Fault {
     pub is_unheard: bool,
     /// A render exceeded a limit or was cancelled.
     pub is_over_limit: bool,
+    /// The `--exec` service has exited.
+    pub is_exit: bool,
 }
 
 impl Fault {
@@ -28,6 +31,14 @@ impl Fault {
             is_inconclusive: false,
             is_unheard: false,
             is_over_limit: false,
+            is_exit: false,
+        }
+    }
+
+    pub fn exited(failure: &Failure) -> Self {
+        Self {
+            is_exit: true,
+            ..Self::new(failure.message()).with_hint("the service's output shows why it exits")
         }
     }
 

@@ -1,5 +1,7 @@
 //! Several resources of one service. The service is reloaded once for all files of a pass, and only a rejected file is rolled back.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::tests::{event, fault, loaded, options};
@@ -118,7 +120,15 @@ impl Shop {
                     hash
                 });
                 let notes = Vec::new();
-                (name, pass, Done::Replaced(Ok(Replaced { notes, original })))
+                (
+                    name,
+                    pass,
+                    Done::Replaced(Ok(Replaced {
+                        notes,
+                        original,
+                        is_created: false,
+                    })),
+                )
             }
             Effect::Reload { name, pass, .. } => {
                 self.reloads += 1;
@@ -153,7 +163,11 @@ impl Shop {
                 return;
             }
             Effect::Save { .. } | Effect::Discard { .. } => return,
-            Effect::Compare { .. } | Effect::Probe { .. } | Effect::Warn { .. } | Effect::Start => {
+            Effect::Compare { .. }
+            | Effect::Probe { .. }
+            | Effect::Warn { .. }
+            | Effect::Start
+            | Effect::Withdraw { .. } => {
                 panic!("not in this mode")
             }
         };

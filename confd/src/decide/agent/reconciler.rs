@@ -2,6 +2,7 @@
 //!
 //! [`PassState`] holds the data of the pass in progress; the other fields of [`Reconciler`] outlive a pass. `schedule.rs`
 //! decides when a pass is due, `search.rs` looks for rejected routes, and `rollback.rs` handles content that the service rejects.
+//! `withdrawal.rs` does that for a file without earlier content, and `trial.rs` for a service that exits after the pass.
 
 mod group;
 mod rollback;
@@ -10,7 +11,9 @@ mod search;
 mod service;
 mod slow_render;
 mod status;
+mod trial;
 mod version;
+mod withdrawal;
 
 use std::mem;
 use std::sync::Arc;
@@ -26,7 +29,9 @@ use self::search::Occasion;
 use self::service::ExecLink;
 pub(super) use self::status::Outcome;
 use self::status::Status;
+use self::trial::Trial;
 use self::version::Versions;
+use self::withdrawal::{FirstFile, Withdrawal};
 use super::report::Step;
 use super::{Done, Effect, Fault, LoadedResource, Options, Output};
 use crate::decide::culprits::{Culprits, Search};
@@ -68,6 +73,8 @@ pub(super) struct Reconciler {
     /// The next pass compares with the disk even if the content is settled or was rolled back.
     force_compare: bool,
     rollback_policy: RollbackPolicy,
+    first_file: FirstFile,
+    trial: Option<Trial>,
     /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
     isolated: bool,
     pub(super) culprits: Culprits,
@@ -97,12 +104,16 @@ enum PassState {
         hash: ContentHash,
         /// The content that the service was confirmed to run on before.
         running: Option<ContentHash>,
+        /// Content that confd put in place before, and that the service has not accepted.
+        unaccepted: Option<ContentHash>,
     },
     Reloading(ContentHash),
     Verifying(ContentHash),
     Restoring(Rollback),
     ReloadingRestored(Rollback),
     VerifyingRestored(Rollback),
+    Withdrawing(Withdrawal),
+    ReloadingWithout(Withdrawal),
 }
 
 impl Reconciler {
@@ -128,6 +139,8 @@ impl Reconciler {
             settled: None,
             force_compare: true,
             rollback_policy: RollbackPolicy::Allowed,
+            first_file: FirstFile::No,
+            trial: None,
             isolated: false,
             culprits: Culprits::default(),
             has_searched: false,
@@ -270,10 +283,18 @@ impl Reconciler {
             (Searching(search, occasion), Done::Probed(result)) => {
                 self.on_probed(now, search, occasion, result, manifest)
             }
-            (Replacing { hash, running }, Done::Replaced(Ok(replaced))) => {
+            (
+                Replacing {
+                    hash,
+                    running,
+                    unaccepted,
+                },
+                Done::Replaced(Ok(replaced)),
+            ) => {
                 self.status.notes.extend(replaced.notes);
                 self.status.counts.replaced += 1;
-                if let Some(found) = replaced.original {
+                self.first_file.replaced(replaced.is_created);
+                if let Some(found) = replaced.original.filter(|found| Some(*found) != unaccepted) {
                     manifest.record_original(&self.resource().dest, found);
                 }
                 self.reload(now, hash, running, manifest)
@@ -307,6 +328,12 @@ impl Reconciler {
             (ReloadingRestored(rollback), Done::Reloaded(Err(fault)))
             | (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
                 self.rollback_failed(now, rollback, fault, peers, manifest)
+            }
+            (Withdrawing(withdrawal), Done::Withdrawn(result)) => {
+                self.on_withdrawn(now, withdrawal, result)
+            }
+            (ReloadingWithout(withdrawal), Done::Reloaded(result)) => {
+                self.on_reloaded_without(now, withdrawal, result.err().as_ref(), manifest)
             }
             // Ignore the result of a step that is not in progress.
             (state, _) => {
@@ -401,12 +428,18 @@ impl Reconciler {
         self.exec.read_at_start = false;
         let running = self.running(manifest);
         let dest = &self.resource().dest;
+        let applied = manifest.record(dest).and_then(|record| record.applied);
+        let unaccepted = applied.filter(|_| running.is_none());
         manifest.begin_replace(dest, hash, self.revision);
         let first = !manifest.has_rollback_target(dest);
         let owner_changed = self.record_owner(manifest);
         // Save first only if a crash could lose a reload or leave a file without an owner.
         let manifest = (self.has_service() || owner_changed).then(|| Arc::new(manifest.clone()));
-        let (name, pass) = self.enter(PassState::Replacing { hash, running });
+        let (name, pass) = self.enter(PassState::Replacing {
+            hash,
+            running,
+            unaccepted,
+        });
         Next::Perform(Effect::Replace {
             name,
             pass,
@@ -450,6 +483,8 @@ impl Reconciler {
 
     /// Ends the pass: the content is on disk and the service, if any, runs on it.
     fn settle(&mut self, now: Duration, hash: ContentHash, manifest: &mut Manifest) -> Next {
+        self.begin_trial(now, hash, manifest);
+        self.first_file = FirstFile::No;
         self.settled = Some(hash);
         self.force_compare = false;
         self.rollback_policy = RollbackPolicy::Allowed;

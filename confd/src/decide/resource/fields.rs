@@ -14,6 +14,7 @@ use super::{
 use crate::decide::defaults::{Defaults, KeyOrigin};
 use crate::decide::for_each;
 use crate::decide::format::Format;
+use crate::decide::vars::{self, WrittenNumber};
 use crate::render::engine::EngineName;
 
 /// Longest accepted duration. More than a day is most likely a wrong suffix.
@@ -82,6 +83,7 @@ impl Fields<'_> {
             keys.iter_mut()
                 .for_each(|key| *key = original::normalize_env_key(key));
         }
+        let (vars, written_numbers) = self.vars()?;
         Ok(Resource {
             name: stem(self.file).to_owned(),
             engine: self.engine()?,
@@ -120,7 +122,8 @@ impl Fields<'_> {
             missing_keys: self.missing_keys()?,
             output_format: self.output_format()?,
             trim_blocks: self.flag("trim_blocks")?.unwrap_or(true),
-            vars: self.vars()?,
+            vars,
+            written_numbers,
             warnings: std::mem::take(&mut self.warnings),
         })
     }
@@ -334,11 +337,13 @@ impl Fields<'_> {
         layers.collect()
     }
 
-    fn vars(&self) -> Result<Map<String, Value>, ResourceError> {
-        match self.map.get("vars") {
-            None | Some(Value::Null) => Ok(Map::new()),
-            Some(Value::Object(vars)) => Ok(vars.clone()),
-            Some(_) => Err(self.fault("vars", "is not a table of values")),
+    fn vars(&self) -> Result<(Map<String, Value>, Vec<WrittenNumber>), ResourceError> {
+        let mut given = self.map.get("vars").cloned().unwrap_or_default();
+        let numbers = vars::take_numbers(&mut given);
+        match given {
+            Value::Null => Ok(Default::default()),
+            Value::Object(vars) => Ok((vars, numbers)),
+            _ => Err(self.fault("vars", "is not a table of values")),
         }
     }
 

@@ -100,7 +100,7 @@ impl Table<'_> {
             "signal" => Driver::Signal {
                 pid_file: self.required_path("pid_file")?,
                 signal: self.signal()?.unwrap_or("HUP").to_owned(),
-                may_be_absent: self.one_of("absent", &["fault", "fine"])? == "fine",
+                may_be_absent: self.may_be_absent()?,
             },
             "systemd" => Driver::Systemd {
                 unit: self.required("unit")?,
@@ -133,9 +133,11 @@ impl Table<'_> {
                 command: self.text("command")?.unwrap_or_else(|| "nginx".to_owned()),
                 proof_timeout: self.proof_timeout()?,
                 is_fast: self.one_of("handover", &["nginx", "fast"])? == "fast",
+                may_be_absent: self.may_be_absent()?,
             }),
             "haproxy_master" => Driver::HaproxyMaster {
                 socket: self.required_path("socket")?,
+                may_be_absent: self.may_be_absent()?,
             },
             "haproxy_runtime" => Driver::HaproxyRuntime {
                 socket: self.required_path("socket")?,
@@ -211,6 +213,10 @@ impl Table<'_> {
                 .fault(key, &format!("{other:?} is not known"))
                 .with_hint(format!("known: {}", known.join(", ")))),
         }
+    }
+
+    fn may_be_absent(&mut self) -> Result<bool, ResourceError> {
+        Ok(self.one_of("absent", &["fault", "fine"])? == "fine")
     }
 
     fn proof_timeout(&mut self) -> Result<Duration, ResourceError> {
@@ -307,11 +313,15 @@ mod tests {
                     command: "nginx".to_owned(),
                     proof_timeout: Duration::from_secs(3),
                     is_fast: true,
+                    may_be_absent: false,
                 }),
             ),
             (
                 "driver: haproxy_master, socket: /m",
-                Driver::HaproxyMaster { socket: path("/m") },
+                Driver::HaproxyMaster {
+                    socket: path("/m"),
+                    may_be_absent: false,
+                },
             ),
             (
                 "driver: haproxy_runtime, socket: /s, master: /m",

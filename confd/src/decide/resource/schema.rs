@@ -160,6 +160,12 @@ fn key(name: &str) -> Value {
 
 /// Returns the number of required settings of a driver, and the schemas of all its settings, required ones first.
 fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
+    let absent = || {
+        one_of(
+            "Whether a service that has not started yet is an error [fault]",
+            &["fault", "fine"],
+        )
+    };
     let signal = || one_of("Signal to send [HUP]", SIGNALS);
     let socket = || path("Socket file", "/run/haproxy/admin.sock");
     match driver {
@@ -168,13 +174,7 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
             vec![
                 ("pid_file", path("PID file of the process", "/run/x.pid")),
                 ("signal", signal()),
-                (
-                    "absent",
-                    one_of(
-                        "Whether a missing PID file is an error [fault]",
-                        &["fault", "fine"],
-                    ),
-                ),
+                ("absent", absent()),
             ],
         ),
         "systemd" => (
@@ -224,6 +224,7 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
             vec![
                 ("pid_file", path("nginx's pid file", "/run/nginx.pid")),
                 ("command", text("Command that runs nginx", "nginx")),
+                ("absent", absent()),
                 (
                     "proof_timeout",
                     duration("Time to wait for new workers [10s]", "5s"),
@@ -237,7 +238,7 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
                 ),
             ],
         ),
-        "haproxy_master" => (1, vec![("socket", socket())]),
+        "haproxy_master" => (1, vec![("socket", socket()), ("absent", absent())]),
         "haproxy_runtime" => (
             1,
             vec![

@@ -17,6 +17,8 @@ use crate::decide::resource::socket_file;
 
 /// Long enough for a service that reloads before it responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The answer only serves warnings, so a slow engine must not hold up the pass.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a request and returns the response body. Fails unless the status is 2xx.
 pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
@@ -88,12 +90,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
     .map_err(failed)?;
     let call =
         async |method: &'static str, path: String| send(&client, method, &path, failed).await;
-    let filters = serde_json::json!({"label": [label], "status": ["running"]}).to_string();
-    let list = call(
-        "GET",
-        format!("/containers/json?filters={}", percent::component(&filters)),
-    )
-    .await?;
+    let list = call("GET", list_path(label)).await?;
     let found: Vec<serde_json::Value> = serde_json::from_slice(&list.body)
         .map_err(|_| failed(format!("status {}: {}", list.status, list.excerpt())))?;
     if found.is_empty() {
@@ -116,6 +113,27 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
         }
     }
     Ok(())
+}
+
+/// The request for the running containers with the label.
+fn list_path(label: &str) -> String {
+    let filters = serde_json::json!({"label": [label], "status": ["running"]}).to_string();
+    format!("/containers/json?filters={}", percent::component(&filters))
+}
+
+/// The engine's descriptions of the running containers with the label; `None` if it does not list them.
+pub(super) async fn inspect(label: &str, socket: &Path) -> Option<Vec<serde_json::Value>> {
+    let client = Client::with_tls(unix_target(socket, "docker"), None);
+    let get = async |path: String| {
+        let response = client.get(&path, INSPECT_TIMEOUT).await.ok()?;
+        serde_json::from_slice::<serde_json::Value>(&response.body).ok()
+    };
+    let mut found = Vec::new();
+    for container in get(list_path(label)).await?.as_array()? {
+        let id = container["Id"].as_str()?;
+        found.extend(get(format!("/containers/{id}/json")).await);
+    }
+    Some(found)
 }
 
 async fn send(

@@ -18,7 +18,7 @@ pub(crate) async fn in_flight(
 ) -> Result<Vec<usize>, Fault> {
     let streams = match driver {
         Some(
-            Driver::HaproxyMaster { socket }
+            Driver::HaproxyMaster { socket, .. }
             | Driver::HaproxyRuntime {
                 master: Some(socket),
                 ..

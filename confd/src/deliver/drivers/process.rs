@@ -98,8 +98,12 @@ pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Re
 pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Result<(), Fault> {
     let mut check = (!settings.command.is_empty()).then(|| format!("{} -t", settings.command));
     let limit = resource.check_cmd_timeout;
-    if let Some(check) = check.take_if(|_| !settings.is_fast) {
+    let is_absent = settings.may_be_absent && is_blank(&settings.pid_file);
+    if let Some(check) = check.take_if(|_| !settings.is_fast || is_absent) {
         command::run("nginx -t", &check, limit).await?;
+    }
+    if is_absent {
+        return Ok(());
     }
     let mut master = running_master(settings).await?;
     let mut others = BTreeSet::new();
@@ -317,6 +321,7 @@ mod tests {
             command: "echo unknown directive; false".to_owned(),
             proof_timeout: Duration::from_secs(60),
             is_fast: true,
+            may_be_absent: false,
         };
         std::fs::write(&settings.pid_file, master.id().to_string()).unwrap();
         let text = "{src: a.tera, dest: /a, keys: [/a]}";

@@ -2,6 +2,7 @@
 //! [`super::frame`].
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
 use template_runtime::Insertions;
 use tera::{Context, ErrorKind, Value};
@@ -11,7 +12,7 @@ use super::limits::limited;
 use super::lines::Trimmed;
 use super::{
     CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError, filters,
-    functions,
+    functions, zeros,
 };
 use crate::render::tree::Reader;
 
@@ -22,12 +23,40 @@ const INCLUDE_DEPTH_MAX: usize = 16;
 pub struct Tera;
 
 struct Compiled {
-    tera: tera::Tera,
+    plain: Program,
+    /// For a resource with zeros. Compiled on demand, so that other templates pay nothing for their conditions.
+    with_zeros: OnceLock<Result<Program, TemplateError>>,
     name: String,
     sources: Vec<(String, Trimmed)>,
+    files: BTreeSet<String>,
+}
+
+struct Program {
+    tera: tera::Tera,
     /// What the limits have added to each source.
     insertions: Vec<Insertions>,
-    files: BTreeSet<String>,
+}
+
+impl Program {
+    fn new(
+        name: &str,
+        sources: &[(String, Trimmed)],
+        has_zeros: bool,
+    ) -> Result<Self, TemplateError> {
+        let mut tera = tera::Tera::new();
+        tera.autoescape_on(Vec::<&'static str>::new());
+        functions::register(&mut tera);
+        filters::register(&mut tera);
+        tera.register_filter(zeros::FILTER, zeros::condition);
+        let texts: Vec<(&str, &str)> = sources
+            .iter()
+            .map(|(name, source)| (name.as_str(), source.text.as_str()))
+            .collect();
+        let condition = has_zeros.then_some(zeros::FILTER);
+        let insertions = template_runtime::compile_with_conditions(&mut tera, &texts, condition)
+            .map_err(|error| fault(name, sources, &[], &error))?;
+        Ok(Self { tera, insertions })
+    }
 }
 
 impl Engine for Tera {
@@ -39,22 +68,12 @@ impl Engine for Tera {
     ) -> Result<Box<dyn Template>, TemplateError> {
         let mut used = Vec::new();
         collect_sources(name, name, sources, options, 0, &mut used)?;
-        let mut tera = tera::Tera::new();
-        tera.autoescape_on(Vec::<&'static str>::new());
-        functions::register(&mut tera);
-        filters::register(&mut tera);
-        let texts: Vec<(&str, &str)> = used
-            .iter()
-            .map(|(name, source)| (name.as_str(), source.text.as_str()))
-            .collect();
-        let insertions = template_runtime::compile(&mut tera, &texts)
-            .map_err(|error| fault(name, &used, &[], &error))?;
         let files = used.iter().map(|(name, _)| name.clone()).collect();
         Ok(Box::new(Compiled {
-            tera,
+            plain: Program::new(name, &used, false)?,
+            with_zeros: OnceLock::new(),
             name: name.to_owned(),
             sources: used,
-            insertions,
             files,
         }))
     }
@@ -136,12 +155,22 @@ fn referenced_templates(text: &str) -> Vec<String> {
 impl Template for Compiled {
     fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
         let mut context = Context::new();
-        let vars = Value::try_from_serializable(&globals.vars).unwrap_or_else(|_| Value::none());
+        let (program, vars) = if globals.zeros.is_empty() {
+            let vars = Value::try_from_serializable(&globals.vars);
+            (Ok(&self.plain), vars.unwrap_or_else(|_| Value::none()))
+        } else {
+            let compile = || Program::new(&self.name, &self.sources, true);
+            let paths: Vec<&[String]> = globals.zeros.iter().map(Vec::as_slice).collect();
+            let vars = zeros::marked(&globals.vars.clone().into(), &paths);
+            (self.with_zeros.get_or_init(compile).as_ref(), vars)
+        };
         context.insert_value("vars", vars);
         limited(globals, || {
             let slot = FrameGuard::enter(reader, globals.clone());
-            let result = template_runtime::render(&self.tera, &self.name, &context)
-                .map_err(|error| fault(&self.name, &self.sources, &self.insertions, &error));
+            let result = program.map_err(Clone::clone).and_then(|program| {
+                template_runtime::render(&program.tera, &self.name, &context)
+                    .map_err(|error| fault(&self.name, &self.sources, &program.insertions, &error))
+            });
             Rendered::new(result, slot.empty())
         })
     }

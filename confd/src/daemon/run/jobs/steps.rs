@@ -2,6 +2,7 @@
 //! Each looks up the data of the pass and starts the work inline, on the blocking pool or as a task.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use super::{INLINE_RENDER_TIMEOUT, Job, Jobs, run_timed};
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::{copies, services, staging, versions};
-use crate::decide::agent::{Done, Fault, Output, Replaced};
+use crate::decide::agent::{Done, Fault, LastGood, Output, Replaced};
 use crate::decide::plan::Manifest;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
-use crate::deliver::side_files;
+use crate::deliver::{drivers, side_files};
 use crate::render::engine::Globals;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
@@ -191,7 +192,14 @@ impl Jobs {
             } else {
                 let keep = || copies::save_original(disk, &storage.generations, &resource);
                 let original = keeps_original.then(keep).flatten();
-                staging::replace(disk, &resource, &staged).map(|notes| Replaced { notes, original })
+                let is_missing =
+                    |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(true));
+                let is_created = keeps_original && resource.parts().iter().all(is_missing);
+                staging::replace(disk, &resource, &staged).map(|notes| Replaced {
+                    notes,
+                    original,
+                    is_created,
+                })
             };
             (Done::Replaced(replaced.map_err(Fault::from)), Vec::new())
         });
@@ -202,7 +210,7 @@ impl Jobs {
             return self.fail_without_pass(name, pass, Done::Reloaded);
         };
         if let Some(exec) = self.exec.clone().filter(|_| !resource.has_reload()) {
-            let reload = services::notify_exec(exec, resource.reload_cmd_timeout);
+            let reload = services::notify_exec(exec.changes, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);
         }
         let compares = resource
@@ -212,15 +220,40 @@ impl Jobs {
         let running = running.filter(|_| compares);
         // Reads one small file inline. Without the copy, the driver does a full reload.
         let running = running.and_then(|hash| self.storage.generations.content(hash).ok());
-        let reload = async move { services::reload(&resource, running).await };
+        let exec = self.exec.clone();
+        let dests = self.files_of_containers(&resource);
+        let reload = async move {
+            let outcome = services::reload_or_start(&resource, running, exec).await;
+            match (&outcome.0, &resource.reload) {
+                (Ok(()), Some(driver)) => (
+                    Ok(()),
+                    drivers::container_warnings(driver, &dests).await.join("\n"),
+                ),
+                _ => outcome,
+            }
+        };
         self.spawn(name, pass, Done::Reloaded, reload);
+    }
+
+    /// With the driver `docker`: the files of all resources that share the reload.
+    fn files_of_containers(&self, resource: &Resource) -> Vec<PathBuf> {
+        if !matches!(resource.reload, Some(Driver::Docker { .. })) {
+            return Vec::new();
+        }
+        let all = self.versions.all().map(|compiled| &compiled.resource);
+        let sharing = all.filter(|other| other.reload == resource.reload);
+        sharing
+            .flat_map(|other| other.parts())
+            .map(|part| part.dest.clone())
+            .collect()
     }
 
     pub(super) fn verify(&mut self, name: String, pass: u64) {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Verified);
         };
-        let verify = async move { services::verify(&resource).await };
+        let exec = self.exec.clone();
+        let verify = async move { services::verify_unless_exited(&resource, exec).await };
         self.spawn(name, pass, Done::Verified, verify);
     }
 
@@ -241,6 +274,29 @@ impl Jobs {
             let restored = copies::restore(disk, generations, &resource, content, save);
             (Done::Restored(restored), Vec::new())
         });
+    }
+
+    pub(super) fn withdraw(&mut self, name: String, pass: u64) {
+        let Some(resource) = self.resource(&name) else {
+            return self.fail_without_pass(name, pass, Done::Withdrawn);
+        };
+        let disk = self.storage.disk.clone();
+        self.spawn_blocking(name, pass, move || {
+            let remove = |part: &Resource| files::remove(&*disk, &part.dest);
+            let removed = resource.parts().iter().try_for_each(remove);
+            (Done::Withdrawn(removed.map_err(Fault::from)), Vec::new())
+        });
+    }
+
+    /// Makes sure that the last good content is in place, and returns whether it is. Runs inline, before the service starts.
+    pub(in crate::daemon::run) fn reinstate(&self, last: &LastGood) -> bool {
+        let Some(resource) = self.resource(&last.name) else {
+            return false;
+        };
+        let (disk, generations) = (&*self.storage.disk, &self.storage.generations);
+        let exists = |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(false));
+        (last.is_newest && resource.parts().iter().all(exists))
+            || copies::restore(disk, generations, &resource, last.content, || ()).is_ok()
     }
 
     /// Runs inline: it copies one small file, and no step waits for it.
@@ -269,7 +325,7 @@ impl Jobs {
 
     pub(super) fn start_service(&mut self) {
         if let Some(exec) = self.exec.clone() {
-            let start = services::notify_exec(exec, Duration::MAX);
+            let start = services::notify_exec(exec.changes, Duration::MAX);
             self.spawn(String::new(), 0, |_| Done::Started, start);
         }
     }

@@ -29,7 +29,7 @@ impl Reconciler {
     }
 
     pub(in crate::decide::agent) fn is_reloading_restored(&self) -> bool {
-        matches!(self.state, ReloadingRestored(_))
+        matches!(self.state, ReloadingRestored(_) | ReloadingWithout(_))
     }
 
     /// Whether a pass is due or running that has not reached its reload yet.
@@ -41,9 +41,10 @@ impl Reconciler {
             | Staging(_)
             | Checking(_)
             | Replacing { .. }
-            | Restoring(_) => true,
+            | Restoring(_)
+            | Withdrawing(_) => true,
             Searching(..) | Reloading(_) | Verifying(_) | ReloadingRestored(_)
-            | VerifyingRestored(_) => false,
+            | VerifyingRestored(_) | ReloadingWithout(_) => false,
         }
     }
 
@@ -54,7 +55,8 @@ impl Reconciler {
             | Reloading(_)
             | Verifying(_)
             | Searching(_, Occasion::ReloadFailed(..)) => Peers::Applying,
-            Restoring(_) | ReloadingRestored(_) | VerifyingRestored(_) => Peers::Involved,
+            Restoring(_) | ReloadingRestored(_) | VerifyingRestored(_) | Withdrawing(_)
+            | ReloadingWithout(_) => Peers::Involved,
             _ if self.isolated => Peers::Involved,
             Idle | Rendering { .. } | Comparing | Staging(_) | Checking(_) | Searching(..) => {
                 Peers::Uninvolved

@@ -21,7 +21,7 @@ pub(super) struct Rollback {
 }
 
 #[derive(Debug)]
-enum Cause {
+pub(super) enum Cause {
     /// The service rejected the new content at `step`; `peers` describes the group at that time.
     Rejected {
         step: Step,
@@ -66,6 +66,7 @@ impl Reconciler {
         }
         let (bad, good) = manifest.plan_rollback(&self.resource().dest, to)?;
         self.pass = pass;
+        self.trial = None;
         self.schedule.retry_at = None;
         self.status.trigger = "a rollback was requested".to_owned();
         self.status.stale = None;
@@ -82,6 +83,9 @@ impl Reconciler {
         peers: Peers,
         manifest: &Manifest,
     ) -> Next {
+        if fault.is_exit && self.rollback_policy == RollbackPolicy::Suspended {
+            self.rollback_policy = RollbackPolicy::Allowed;
+        }
         let is_allowed = self.rollback_policy == RollbackPolicy::Allowed
             && self.resource().rollback
             && self.has_service();
@@ -90,6 +94,9 @@ impl Reconciler {
             Some(good) if is_allowed => {
                 let cause = Cause::Rejected { step, fault, peers };
                 Next::Perform(self.restore(bad, good, cause, manifest))
+            }
+            None if is_allowed && self.may_withdraw(step, &fault) => {
+                Next::Perform(self.withdraw(bad, fault, peers))
             }
             _ => self.fail(now, step, fault),
         }
@@ -114,7 +121,7 @@ impl Reconciler {
         }
     }
 
-    fn restore(
+    pub(super) fn restore(
         &mut self,
         bad: ContentHash,
         good: Generation,
@@ -130,6 +137,7 @@ impl Reconciler {
                 Some(Arc::new(manifest))
             }
         };
+        self.exec.read_at_start = false;
         let (name, pass) = self.enter(PassState::Restoring(Rollback { bad, good, cause }));
         Effect::Restore {
             name,
@@ -270,7 +278,7 @@ impl Reconciler {
     }
 
     /// Ends the pass with the old content in place and no retry scheduled.
-    fn end_rolled_back(&mut self, now: Duration) {
+    pub(super) fn end_rolled_back(&mut self, now: Duration) {
         self.end_with_failure();
         self.exec.file_ready = true;
         self.status.stale.get_or_insert_with(|| {

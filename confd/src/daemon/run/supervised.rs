@@ -1,0 +1,84 @@
+//! The agent's side of the `--exec` service: chooses the moment of its start, and follows the supervisor's reports.
+//! `exec.rs` runs the supervisor.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::Runner;
+use crate::daemon::mark::Mark;
+use crate::decide::agent::Effect;
+use crate::decide::child::Failure;
+use crate::deliver::supervisor::Link;
+
+/// How long the service waits for new files before it starts on its last good ones. A store that runs answers within
+/// milliseconds, and a later answer only costs a reload.
+const NEW_FILES_WAIT: Duration = Duration::from_secs(2);
+
+pub(super) struct Supervised {
+    failure: Option<watch::Receiver<Option<Failure>>>,
+    /// Shows the failure to `muster health`.
+    mark: Option<Mark>,
+}
+
+impl Supervised {
+    pub(super) fn new(link: Option<&Link>) -> Self {
+        Self {
+            failure: link.map(|link| link.failure.clone()),
+            mark: None,
+        }
+    }
+
+    /// Waits for a new report. Cancel safe.
+    pub(super) async fn changed(&mut self) {
+        if let Some(failure) = &mut self.failure
+            && failure.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+}
+
+impl Runner {
+    /// Starts the service if it is due. Returns when to call this again, if nothing happens before.
+    pub(super) fn start_service(&mut self, effects: &mut Vec<Effect>) -> Option<Instant> {
+        if !self.machine.awaits_service() {
+            return None;
+        }
+        // The built-in service reads no file of a `for_each` resource, and starts from its saved keys.
+        let is_built_in = self.config.built_in.is_some();
+        if is_built_in || self.knows_names() {
+            self.machine.start_service(effects);
+        }
+        if is_built_in || !self.machine.awaits_service() {
+            return None;
+        }
+        if self.now() < NEW_FILES_WAIT {
+            return Some(self.started + NEW_FILES_WAIT);
+        }
+        let files = self.machine.last_good_files()?;
+        let unclaimed = files.unclaimed.iter().filter(|dest| dest.exists());
+        if unclaimed.count() >= files.broken
+            && files.named.iter().all(|dest| dest.exists())
+            && files.resources.iter().all(|last| self.jobs.reinstate(last))
+        {
+            tracing::warn!(
+                "new files cannot be rendered yet: starting the service on its last good ones"
+            );
+            self.machine.start_service_now(effects);
+        }
+        None
+    }
+
+    /// Passes the supervisor's newest report to the machine.
+    pub(super) fn follow_service(&mut self) {
+        let report = self.supervised.failure.as_ref();
+        let failure = report.and_then(|report| report.borrow().clone());
+        if failure.as_ref() != self.machine.service_failure() {
+            self.supervised.mark = failure.as_ref().and_then(|one| Mark::new(&one.message()));
+            self.machine.set_service_failure(self.now(), failure);
+        }
+    }
+}

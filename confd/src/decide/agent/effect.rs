@@ -1,0 +1,88 @@
+//! Pure: The orders of the agent's state machine.
+//! `daemon/run/jobs.rs` performs them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use store_client::mirror::Snapshot;
+
+use crate::decide::plan::Manifest;
+use crate::render::hash::ContentHash;
+use crate::render::left_out::LeftOut;
+
+/// An action for the caller to perform on the resource `name`. Except for `SaveCopy`, `Save`, `Discard` and `Warn`, the caller
+/// reports the result as [`super::Input::Done`] with the same `name` and `pass`.
+#[derive(Debug, Clone)]
+pub enum Effect {
+    /// Render the newest version of the resource, or the active version if only that renders.
+    Render {
+        name: String,
+        pass: u64,
+        snapshot: Snapshot,
+        left_out: Arc<LeftOut>,
+    },
+    /// Render the pass's snapshot without these routes and check the result. No staged file remains.
+    Probe {
+        name: String,
+        pass: u64,
+        left_out: Arc<LeftOut>,
+    },
+    /// Log a warning.
+    Warn { name: String, text: String },
+    /// If the text differs from the file, write it next to the destination and sync it.
+    Stage {
+        name: String,
+        pass: u64,
+        text: Arc<[u8]>,
+    },
+    /// Run `check_cmd` on the staged file.
+    Check { name: String, pass: u64 },
+    /// Move the staged file into place.
+    Replace {
+        name: String,
+        pass: u64,
+        /// The manifest to save first; `None` if a crash could lose neither a reload nor the file's owner.
+        manifest: Option<Arc<Manifest>>,
+        /// No rollback target exists yet, so save a copy of the current file first.
+        first: bool,
+    },
+    /// Reload the resource's service, or the `--exec` service if the resource configures no reload.
+    Reload {
+        name: String,
+        pass: u64,
+        /// The content that the service was confirmed to run on before.
+        running: Option<ContentHash>,
+    },
+    /// Verify that the service runs on the file.
+    Verify { name: String, pass: u64 },
+    /// Put a saved copy back in place.
+    Restore {
+        name: String,
+        pass: u64,
+        content: ContentHash,
+        /// The manifest to save before changing the file. It marks the reload as unconfirmed.
+        manifest: Option<Arc<Manifest>>,
+    },
+    /// Remove a file that did not exist before confd wrote it.
+    Withdraw { name: String, pass: u64 },
+    /// Save a copy of the current file for rollback.
+    SaveCopy {
+        name: String,
+        /// The file's expected hash. A copy that does not match it is never restored.
+        content: ContentHash,
+        /// All rollback targets; other copies may be deleted.
+        retained: Arc<BTreeSet<ContentHash>>,
+    },
+    /// Compare the text with the file and show the difference; change nothing.
+    Compare {
+        name: String,
+        pass: u64,
+        text: Arc<[u8]>,
+    },
+    /// Remove the staged file.
+    Discard { name: String },
+    /// Save the manifest.
+    Save { manifest: Arc<Manifest> },
+    /// Start the `--exec` service.
+    Start,
+}

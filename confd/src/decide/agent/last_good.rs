@@ -1,0 +1,70 @@
+//! Pure: Finds the files that the `--exec` service last ran on. It starts on them if new ones cannot be rendered.
+//! A file that confd has no record of never counts: it may be a package's default configuration.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::Machine;
+use crate::render::hash::ContentHash;
+
+/// The last good content of a resource.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LastGood {
+    pub name: String,
+    pub content: ContentHash,
+    /// No other content was put in place since, so an existing file can stay.
+    pub is_newest: bool,
+}
+
+/// What must be on disk before the service starts.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct LastGoodFiles {
+    /// The resources whose files no pass has put in place.
+    pub resources: Vec<LastGood>,
+    /// The files of `for_each` names that have not been read. All must exist.
+    pub named: Vec<PathBuf>,
+    /// The files that no loaded resource claims. A resource that does not parse has no known destination, so one of
+    /// these must exist for each of the `broken` ones.
+    pub unclaimed: Vec<PathBuf>,
+    pub broken: usize,
+}
+
+impl Machine {
+    /// Returns `None` if a pass may still provide a file, or if the service has never run on one of them.
+    pub fn last_good_files(&self) -> Option<LastGoodFiles> {
+        let mut files = LastGoodFiles {
+            broken: self.broken.len(),
+            ..LastGoodFiles::default()
+        };
+        let lacking = self
+            .reconcilers
+            .iter()
+            .filter(|(_, one)| !one.is_in_place());
+        for (name, reconciler) in lacking {
+            let record = self.manifest.record(&reconciler.resource().dest);
+            let record = record.filter(|_| !reconciler.is_busy())?;
+            if record.applied.is_none() && record.bad.is_some() {
+                // The service last ran without this file.
+                continue;
+            }
+            let earlier = record.good.last().filter(|good| good.number > 0);
+            files.resources.push(LastGood {
+                name: name.clone(),
+                content: record.reloaded.or(earlier.map(|good| good.hash))?,
+                is_newest: record.reloaded.is_some(),
+            });
+        }
+        let all = self.reconcilers.values();
+        let claimed: BTreeSet<&PathBuf> = all.map(|one| &one.resource().dest).collect();
+        for (dest, record) in self.manifest.records() {
+            if record.reloaded.is_some() && !claimed.contains(dest) {
+                files
+                    .named
+                    .extend(record.owner.as_ref().map(|_| dest.clone()));
+                files.unclaimed.push(dest.clone());
+            }
+        }
+        let has_any = !files.resources.is_empty() || !files.named.is_empty() || files.broken > 0;
+        has_any.then_some(files)
+    }
+}

@@ -1,0 +1,58 @@
+//! Finds settings of the containers that the `docker` driver signals, with which a reload does not do what it seems to.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::http;
+use crate::decide::reload::{DockerAction, Driver};
+
+/// One line for each such setting; `dests` are the files that the driver reloads for.
+pub(crate) async fn container_warnings(driver: &Driver, dests: &[PathBuf]) -> Vec<String> {
+    // A restart mounts the files again, and is no manual stop.
+    let Driver::Docker {
+        label,
+        action: DockerAction::Signal(_),
+        socket,
+    } = driver
+    else {
+        return Vec::new();
+    };
+    let containers = http::inspect(label, socket).await.unwrap_or_default();
+    containers
+        .iter()
+        .flat_map(|container| warnings(container, dests))
+        .collect()
+}
+
+fn warnings(container: &Value, dests: &[PathBuf]) -> Vec<String> {
+    let name = container["Name"]
+        .as_str()
+        .unwrap_or_default()
+        .trim_start_matches('/');
+    let mounts = container["Mounts"].as_array().into_iter().flatten();
+    let sources = mounts.filter_map(|mount| mount["Source"].as_str());
+    let alone = sources.filter(|source| dests.iter().any(|dest| is_same(Path::new(source), dest)));
+    let stale = |source| {
+        format!(
+            "container {name} mounts the file {source} alone, so it keeps the old content: mount the file's folder, or \
+             use `action: restart`"
+        )
+    };
+    let mut found: Vec<String> = alone.map(stale).collect();
+    if container["HostConfig"]["RestartPolicy"]["Name"] == "unless-stopped" {
+        found.push(format!(
+            "container {name} has the restart policy unless-stopped, and Docker may count the signal as a manual stop, \
+             so that it stays down after the engine restarts: use the policy always"
+        ));
+    }
+    found
+}
+
+/// In a container, confd does not see the host's paths, and can only compare the names.
+fn is_same(source: &Path, dest: &Path) -> bool {
+    match source.canonicalize() {
+        Ok(source) => dest.canonicalize().is_ok_and(|dest| dest == source),
+        Err(_) => source.file_name() == dest.file_name(),
+    }
+}

@@ -1,0 +1,209 @@
+//! A program that confd supervises is kept up on its last good files, and no status hides that it is down.
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use end_to_end::agents::Agent;
+use end_to_end::{http, port, processor, wait};
+
+use super::{Fixture, MUSTER, muster};
+
+/// Takes a number from its environment or, also at SIGUSR1, from its file, and exits a moment later on anything else.
+const PROGRAM: &str = "cd \"$1\"\nload() {\n  [ \"$2\" = env ] || . out/app\n  \
+    case $N in *[a-z]*) sleep 0.3; echo >> exits; exit 73;; esac\n  echo $$ $N > running\n}\n\
+    trap 'load \"$@\"' USR1\nload \"$@\"\nwhile :; do sleep 0.05; done\n";
+const TEMPLATE: &str = "N={{ getv(key='/n') }}\n";
+
+fn agent(fixture: &Fixture, reads: &str) -> Agent {
+    fixture.confdir.write("program", PROGRAM);
+    let folder = fixture.confdir.path().display();
+    let command = format!("sh {folder}/program {folder} {reads}");
+    let agent = fixture.agent().with(&["--exec", &command]);
+    match reads {
+        "env" => agent.with(&["--exec-env", &format!("{folder}/out/app")]),
+        _ => agent.with(&["--exec-signal", "USR1"]),
+    }
+}
+
+/// The number that the program runs with.
+fn running(folder: &Path) -> Option<String> {
+    let text = std::fs::read_to_string(folder.join("running")).ok()?;
+    let (pid, number) = text.trim().split_once(' ')?;
+    Path::new("/proc")
+        .join(pid)
+        .exists()
+        .then(|| number.to_owned())
+}
+
+#[track_caller]
+fn runs_with(fixture: &Fixture, number: &str, limit: Duration) {
+    wait::until("the program to run", limit, || {
+        match running(fixture.confdir.path()) {
+            Some(found) if found == number => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
+
+fn exits(fixture: &Fixture, count: usize) {
+    wait::until("the program to exit", wait::LONG, || {
+        let text =
+            std::fs::read_to_string(fixture.confdir.path().join("exits")).unwrap_or_default();
+        if text.lines().count() >= count {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    });
+}
+
+/// A `verify_url` that succeeds while the program runs.
+fn verify_url(fixture: &Fixture) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let folder = fixture.confdir.path().to_owned();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4096]);
+            let status = if running(&folder).is_some() { 200 } else { 503 };
+            let _ = write!(
+                stream,
+                "HTTP/1.1 {status} x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+            );
+        }
+    });
+    format!("verify_url: http://{address}/")
+}
+
+fn muster_says(words: &[&str]) -> (bool, String) {
+    let output = Command::new(MUSTER)
+        .args(words)
+        .output()
+        .expect("muster runs");
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&output.stdout).into_owned(),
+    )
+}
+
+#[track_caller]
+fn agents_show(fixture: &Fixture, text: &str) -> String {
+    wait::until("the published status", wait::LONG, || {
+        let (_, page) = muster_says(&["agents", "--endpoints", &fixture.store.endpoint()]);
+        if page.contains(text) {
+            Ok(page)
+        } else {
+            Err(page)
+        }
+    })
+}
+
+#[test]
+fn a_program_that_exits_after_a_change_is_back_within_five_seconds() {
+    let _quiet = processor::quiet();
+    for (reads, is_verified) in [
+        ("env", true),
+        ("env", false),
+        ("file", true),
+        ("file", false),
+    ] {
+        let fixture = Fixture::new(muster());
+        let more = if is_verified {
+            verify_url(&fixture)
+        } else {
+            String::new()
+        };
+        fixture.confdir.add("app", "/n", TEMPLATE, &more);
+        fixture.put("/n", "1");
+        let mut agent = agent(&fixture, reads).started();
+        runs_with(&fixture, "1", wait::LONG);
+        agents_show(&fixture, "current");
+        std::fs::remove_file(fixture.confdir.path().join("running")).expect("a file");
+        let changed = Instant::now();
+        fixture.put("/n", "ten");
+        exits(&fixture, 1);
+        runs_with(&fixture, "1", Duration::from_secs(5));
+        eprintln!(
+            "{reads}, verified {is_verified}: back {:.1?} after the change",
+            changed.elapsed()
+        );
+        assert_eq!(fixture.confdir.rendered("app").as_deref(), Some("N=1\n"));
+        agents_show(&fixture, "rolled-back");
+        fixture.put("/n", "2");
+        runs_with(&fixture, "2", wait::LONG);
+        agent.stop();
+    }
+}
+
+#[test]
+fn no_status_hides_a_crash_loop() {
+    let fixture = Fixture::new(muster());
+    fixture.confdir.add("app", "/n", TEMPLATE, "");
+    fixture.put("/n", "ten");
+    let mut agent = agent(&fixture, "env").started();
+    exits(&fixture, 2);
+    let (is_healthy, text) = muster_says(&["health"]);
+    assert!(
+        !is_healthy && text.contains("confd: the --exec service has exited (exit status: 73)"),
+        "{text}"
+    );
+    let page = agents_show(&fixture, "exit status: 73");
+    assert!(
+        page.contains("retrying") && !page.contains("current"),
+        "{page}"
+    );
+    agent.stop();
+
+    let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    let mut agent = agent.with(&["--listen", &address.to_string()]).started();
+    let is_ready = |status| {
+        wait::until("readiness to follow", wait::LONG, || {
+            match http::get(address, "/readyz")? {
+                answer if answer.status == 200 && status == 200 => Ok(()),
+                answer if answer.status == status && answer.body.contains("exit status: 73") => {
+                    Ok(())
+                }
+                answer => Err(answer.body),
+            }
+        });
+    };
+    is_ready(503);
+    fixture.put("/n", "1");
+    is_ready(200);
+    agent.stop();
+}
+
+#[test]
+fn a_program_starts_on_its_last_good_file() {
+    let mut fixture = Fixture::new(muster());
+    let template = "N={{ getv(key='/n') | must_match(pat='^([0-9]+|ten)$') }}\n";
+    fixture.confdir.add("app", "/n", template, "");
+    fixture.put("/n", "1");
+    let mut agent = agent(&fixture, "env").started();
+    agents_show(&fixture, "current");
+    let mut restart = |fixture: &mut Fixture, change: &dyn Fn(&mut Fixture)| {
+        agent.stop();
+        change(fixture);
+        agent.start();
+        runs_with(fixture, "1", Duration::from_secs(30));
+    };
+    // The template rejects the first value, and the program the second.
+    restart(&mut fixture, &|fixture| fixture.put("/n", "x"));
+    restart(&mut fixture, &|fixture| fixture.put("/n", "ten"));
+    agents_show(&fixture, "rolled-back");
+    restart(&mut fixture, &|fixture| {
+        fixture.confdir.add("app", "/n", "{% if %}", "")
+    });
+    restart(&mut fixture, &|fixture| {
+        fixture.confdir.add("app", "/n", template, "");
+        fixture.store.kill();
+        std::fs::remove_file(fixture.confdir.output("app")).expect("a file");
+    });
+    fixture.store.restart();
+    fixture.put("/n", "2");
+    runs_with(&fixture, "2", wait::LONG);
+    agent.stop();
+}
