@@ -46,7 +46,7 @@ pub struct Cli<E: Extension> {
 /// Runs a command line (without the program name) and returns its exit status.
 pub async fn run<E: Extension>(args: Vec<std::ffi::OsString>) -> ExitCode {
     if std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") {
-        return v2::run(args).await;
+        return Box::pin(v2::run(args)).await;
     }
     let cli = match cmdline::read::<Cli<E>>(args) {
         Ok(cli) => cli,
