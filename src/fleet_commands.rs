@@ -325,7 +325,7 @@ pub(crate) async fn recover(args: &RecoverArgs) -> Result<(), Failure> {
         .await?;
         match foreign {
             None => {
-                println!("restored; start `muster up`, and the other hosts follow by themselves")
+                println!("restored; start `muster up`, and the other hosts follow by themselves");
             }
             Some(ip) => println!(
                 "restored, but this machine does not have the host's saved address, {ip}\nUnless that address still \

@@ -163,7 +163,7 @@ impl Job {
         loop {
             match (Box::pin(self.obtain(step)).await, pauses.next()) {
                 (Err(Stop::Fault(fault)), Some(pause)) if fault.scope == Scope::Doubt => {
-                    sleep(pause).await
+                    sleep(pause).await;
                 }
                 (result, _) => return result,
             }

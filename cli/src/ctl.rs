@@ -9,7 +9,7 @@ pub type Cli = store_ctl::Cli<Recipe>;
 
 /// Runs a command line (without the program name) and returns its exit status.
 pub async fn run(args: Vec<OsString>) -> ExitCode {
-    store_ctl::run::<Recipe>(args).await
+    Box::pin(store_ctl::run::<Recipe>(args)).await
 }
 
 #[cfg(test)]

@@ -195,7 +195,7 @@ fn a_program_starts_on_its_last_good_file() {
     restart(&mut fixture, &|fixture| fixture.put("/n", "ten"));
     agents_show(&fixture, "rolled-back");
     restart(&mut fixture, &|fixture| {
-        fixture.confdir.add("app", "/n", "{% if %}", "")
+        fixture.confdir.add("app", "/n", "{% if %}", "");
     });
     restart(&mut fixture, &|fixture| {
         fixture.confdir.add("app", "/n", template, "");

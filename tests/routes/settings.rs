@@ -1,7 +1,5 @@
 //! The settings of the built-in proxy for all routes, and what it reports about its host.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;

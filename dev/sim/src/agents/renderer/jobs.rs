@@ -80,6 +80,10 @@ impl Renderer {
                 let done = self.restore(&name, content, manifest.as_deref());
                 (name, pass, Done::Restored(done))
             }
+            Effect::Withdraw { name, pass } => {
+                let done = files::remove(&self.disk, resources::dest(&name).as_ref());
+                (name, pass, Done::Withdrawn(done.map_err(Reason::from)))
+            }
             // These effects are not used here, or were performed when they were emitted.
             Effect::Compare { .. }
             | Effect::Save { .. }
@@ -173,7 +177,11 @@ impl Renderer {
             }
         }
         Ok(replaced
-            .map(|notes| Replaced { notes, original })
+            .map(|notes| Replaced {
+                notes,
+                original,
+                is_created: original.is_none(),
+            })
             .map_err(Reason::from))
     }
 

@@ -162,6 +162,7 @@ impl World {
             id: &node::id(node),
             certificate: "",
             invitation,
+            before_removal: &[],
             hosts,
             key: KEY,
             own_address: address.into(),
