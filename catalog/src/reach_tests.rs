@@ -53,7 +53,7 @@ fn a_bridge_address_is_used_exactly_on_its_host_for_every_kind_of_writer_and_rea
                 ..own.clone()
             };
             let mut records = vec![(None, &own)];
-            records.extend((!writer.is_container).then(|| (own.host.as_deref(), &of_engine)));
+            records.extend((!writer.is_container).then_some((own.host.as_deref(), &of_engine)));
             for (engine, origin) in records {
                 let source = Source {
                     node: &writer.node,
