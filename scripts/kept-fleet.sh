@@ -36,12 +36,14 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500
     -addext subjectAltName=DNS:kept.example.com -addext basicConstraints=CA:FALSE -keyout imported.key -out imported.pem 2>/dev/null
 "$program" certs import imported.pem imported.key >/dev/null
 "$program" certs trust --print >authority.pem
-# Nothing listens on port 1 of this address. 9,000,000,000 s is the maximum TTL.
-"$program" ctl service register kept --address 127.38.0.1 --port 1 --route kept.example.com --route kept.localhost \
-    --ttl 9000000000 >/dev/null &
+# Nothing listens on port 1 of this address. 24 h is the registrator's maximum TTL; it restarts when the store starts.
+echo "services: [{name: kept, address: 127.38.0.1, port: 1, route: 'kept.example.com,kept.localhost'}]" >services.yaml
+"$program" registrator --docker-host none --services services.yaml --node h1 --ttl 24h >registrator.log 2>&1 &
 processes+=($!)
 for host in h1 h2; do
-    until grep -qs kept.localhost "$host/confd/proxy-keys.json"; do sleep 0.1; done
+    for file in "$host"/confd/proxy-keys.json "$host"/dns/copy-127-38-0-"${host#h}"-21353; do
+        until grep -qs kept.localhost "$file"; do sleep 0.1; done
+    done
 done
 stop
 

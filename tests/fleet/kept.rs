@@ -69,6 +69,8 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
     tar.args(["--no-same-owner", "-xzf", ARCHIVE, "-C"])
         .arg(kept.path());
     assert!(tar.status().expect("tar runs").success());
+    // Declared first, so that it is dropped after the hosts.
+    let mut proxies = Proxies(Vec::new());
     let [mut h1, mut h2] = [1, 2].map(|number| {
         let address = Ipv4Addr::new(127, 38, 0, number);
         let mut host = Host::new(&format!("h{number}")).with(&[
@@ -79,9 +81,9 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
         ]);
         (host.address, host.endpoint) = (address, format!("http://{address}:21390"));
         fs::rename(kept.path().join(&host.name), host.data()).expect("moved");
+        proxies.0.push(host.data());
         host
     });
-    let _proxies = Proxies(vec![h1.data(), h2.data()]);
     // Without the voter, the second host has only its saved copies.
     h2.start();
     assert!(dig("+short -p 21353 @127.38.0.2 kept.muster.internal").contains("127.38.0.1"));

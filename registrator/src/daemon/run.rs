@@ -20,7 +20,7 @@ use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
 use crate::daemon::systemd;
 use crate::decide::agent::{
-    Agent as Machine, Effect, Input, Inspected, Level, Now, RegistryRequest, Settings,
+    Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
 };
 use crate::decide::status::{Fault, Status};
 use crate::decide::work::Work;
@@ -468,24 +468,13 @@ impl EventLoop {
             // Addresses can change, and detecting them takes microseconds.
             self.step(self.host_addresses(), effects);
         }
-        if self.may_have_new_networks(&input) {
+        if input.may_bring_networks(self.networks_nanos) {
             self.networks_nanos = wall_nanos();
             self.step(Input::Networks(place::networks()), effects);
         }
         self.step(input, effects);
         for effect in effects.drain(..) {
             self.perform(effect);
-        }
-    }
-
-    /// A container that has started since the last look may be on a new network.
-    fn may_have_new_networks(&self, input: &Input) -> bool {
-        match input {
-            Input::Inspected {
-                result: Inspected::Found(container),
-                ..
-            } => container.started_nanos > Some(self.networks_nanos),
-            _ => matches!(input, Input::Listed { .. }),
         }
     }
 

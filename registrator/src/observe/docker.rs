@@ -6,6 +6,7 @@
 mod client;
 mod errors;
 mod inspect;
+mod removal;
 mod socket;
 mod transport;
 mod wire;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use bollard::exec::StartExecResults;
 use bollard::models::ExecConfig;
-use bollard::query_parameters::{RemoveContainerOptions, StopContainerOptionsBuilder};
+use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt;
 use store_client::backoff::Backoff;
 use syntax::percent;
@@ -49,8 +50,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// 100 ms, 2 s: an engine that restarts is back within seconds, and a try costs it nothing.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// 100 polls, 10 s: a removal takes less than a second, unless the container has written many files.
-const REMOVAL_POLLS: usize = 100;
 
 /// The events to subscribe to. Others would fill the engine's queue of 1024 per listener (health probes cause exec
 /// events). `health_status` switches the filter to prefix matching, which matches no unwanted event. Podman's filter
@@ -257,24 +256,6 @@ impl Engine {
         let options = StopContainerOptionsBuilder::new().t(grace).build();
         let stopped = client.library.stop_container(name, Some(options)).await;
         stopped.map_err(|error| format!("stop {name}: {}", one_line(&error)))
-    }
-
-    /// Removes a stopped container, and keeps its volumes.
-    pub(crate) async fn remove_now(&self, container: &Container) -> Result<(), String> {
-        let client = self.connect().await?;
-        let options = None::<RemoveContainerOptions>;
-        let removed = client.library.remove_container(&container.id, options);
-        let Err(error) = removed.await else {
-            return Ok(());
-        };
-        // After `docker run --rm`, the engine is removing it already.
-        for _ in 0..REMOVAL_POLLS {
-            if self.inspect_now(&container.id).await?.is_none() {
-                return Ok(());
-            }
-            sleep(RETRY_MIN).await;
-        }
-        Err(format!("remove {}: {}", container.name, one_line(&error)))
     }
 
     /// Runs a shell command in a container. Fails unless it exits with 0.

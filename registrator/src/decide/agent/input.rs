@@ -205,3 +205,17 @@ impl Action {
         }
     }
 }
+
+impl Input {
+    /// Whether the host may have other container networks than at the wall time `read_nanos`. A container that has started
+    /// since then may be on a new one.
+    pub(crate) fn may_bring_networks(&self, read_nanos: i64) -> bool {
+        match self {
+            Self::Inspected {
+                result: Inspected::Found(container),
+                ..
+            } => container.started_nanos > Some(read_nanos),
+            _ => matches!(self, Self::Listed { .. }),
+        }
+    }
+}
