@@ -393,8 +393,10 @@ fn a_host_without_a_proxy_is_reached_only_at_its_own_address() {
     }
     echo::put_value(&endpoint, "/muster/fleet/hosts/damaged", &json!({}));
     let hosts = ["plain", "other", "damaged", "outside"];
+    // A fleet uses the loopback address of a host that it does not know only if the record ties it to this machine.
+    let tied = json!({"origin": {"host": agent::process::boot_id()}});
     for node in hosts {
-        put(&endpoint, (node, node), service.port, &json!({}));
+        put(&endpoint, (node, node), service.port, &tied);
     }
     let login = |host: &str| json!({"options": {"forward_auth": {"host": host, "port": service.port, "uri": "/"}}});
     put(

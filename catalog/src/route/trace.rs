@@ -343,8 +343,10 @@ impl Trace {
     /// Reports which clients a front end admits to an internal name.
     fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) {
         let (name, networks) = (&front_end.name, &front_end.proxy.private_networks);
-        self.is_limited = route.is_internal() && !networks.is_empty();
-        if self.is_limited {
+        let has_list = route.is_internal() && !networks.is_empty();
+        // The default list admits the hosts that run `explain`, so it is not the cause of a 403.
+        self.is_limited = has_list && !networks.iter().any(|one| one == "127.0.0.0/8");
+        if has_list {
             let text = format!(
                 "{name} serves this internal name only to {}; muster.route.allow or --private-networks admits others",
                 networks.join(", ")
