@@ -17,7 +17,7 @@ const BUILT_IN: [&str; 2] = ["files", "dns"];
 /// The other databases that a lookup of a user, a group or an address reads.
 const FILE_DATABASES: [&CStr; 5] = [c"passwd", c"group", c"initgroups", c"shadow", c"services"];
 
-/// The modules for host names in `nsswitch.conf`, separated by spaces. Unset if there are none.
+/// The modules for host names in `nsswitch.conf`, separated by spaces. Unset if it names no module.
 static MODULES: OnceLock<String> = OnceLock::new();
 
 /// glibc's `struct addrinfo`.

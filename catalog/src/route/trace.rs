@@ -54,7 +54,7 @@ pub struct Trace {
     pub has_failed: bool,
     /// The status of the last response.
     pub status: Option<u16>,
-    /// Whether the last front end limits the route to private networks.
+    /// Whether the last front end limits the route to networks that leave out loopback.
     is_limited: bool,
 }
 

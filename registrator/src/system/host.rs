@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use crate::rules::address::Preference;
 
-/// Addresses others can reach this host at, the fleet's or IPv4 first. Empty when there is none.
+/// The addresses at which others reach this host; may be empty. Its address in a fleet comes first, otherwise IPv4.
 #[must_use]
 pub(crate) fn addresses(
     interface: Option<&str>,

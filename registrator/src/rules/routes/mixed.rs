@@ -56,7 +56,7 @@ impl Guard {
 }
 
 impl Claims {
-    /// Notes that the kind being read keeps the public from these places, or from all if there are none.
+    /// Notes that the kind being read keeps the public from these places. An empty list stands for all places.
     pub(super) fn hide(&mut self, mut places: Vec<Route>, reason: &str, binds: Binds) {
         if places.is_empty() {
             places.extend(Route::new("", "/"));
