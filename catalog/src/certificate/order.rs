@@ -53,10 +53,13 @@ pub struct Pending {
     /// The value of a TXT record that may exist and must be removed.
     pub txt: Option<String>,
     /// The URL of the account that owns the order.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
     /// When the CA was last asked to issue. From then on, a certificate for `key` may exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub finalized_at: Option<i64>,
     /// Since when the CA has denied the order or garbled its answers, without a break.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub doubted_since: Option<i64>,
 }
 
