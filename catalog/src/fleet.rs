@@ -1,6 +1,7 @@
 //! The hosts of a fleet in the store. The table of hosts decides who may connect: a host is known by its key, and its
 //! self-signed certificate is trusted because it is listed here, whatever the date. Only the store's leader writes these keys.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,6 +22,9 @@ pub const SETTINGS_KEY: &str = "/muster/fleet/settings";
 
 /// The version written into values. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
+
+/// The length of [`Host::id`] before it is written in hex.
+pub const HOST_ID_BYTES: usize = 16;
 
 /// The default of [`Host::port`].
 pub const PORT_DEFAULT: u16 = 4380;
@@ -81,6 +85,9 @@ pub struct Host {
     /// The port on which its proxy takes their tunnels to HTTP/2 instances; `None` if it can neither take nor open one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel_port: Option<u16>,
+    /// Whether it runs a relay; see [`crate::relay`]. Version 0.2 has none, and its leader does not write this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relay: bool,
     /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] and the names one label below, as a server and
     /// as a client.
     pub certificate: String,
@@ -176,6 +183,13 @@ pub fn proxy_ports(port: u16) -> [Option<u16>; 2] {
     [1, 2].map(|step| port.checked_add(step))
 }
 
+/// The host id in a [`server_name`], or in a URL with one.
+#[must_use]
+pub fn id_in(url: &str) -> &str {
+    let name = url.strip_prefix("https://").unwrap_or(url);
+    name.split('.').next().unwrap_or_default()
+}
+
 /// The name in the certificate of the host with this id. It is never resolved.
 #[must_use]
 pub fn server_name(id: &str) -> String {
@@ -233,6 +247,9 @@ pub struct HostStatus {
     /// Why it does not answer, or a fault that it reports, in one line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// See [`crate::relay::State::unreached`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreached: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

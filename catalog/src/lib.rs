@@ -12,6 +12,7 @@ pub mod overrides;
 pub mod prometheus;
 pub mod reach;
 pub mod record;
+pub mod relay;
 pub mod route;
 pub mod timestamp;
 pub mod unconfirmed;

@@ -96,6 +96,8 @@ pub struct Application {
     pub socket: SocketAddr,
     pub hop_port: Option<u16>,
     pub tunnel_port: Option<u16>,
+    #[serde(default)]
+    pub relay: bool,
     pub program: String,
     pub now_ms: u64,
 }
@@ -243,6 +245,7 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
             port: socket.port(),
             hop_port: application.hop_port,
             tunnel_port: application.tunnel_port,
+            relay: application.relay,
             certificate: context.certificate.to_owned(),
             limits: terms.limits.clone(),
             leaving: false,

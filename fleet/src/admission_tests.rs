@@ -31,6 +31,7 @@ impl Case {
                 socket: "10.0.0.1:4380".parse().unwrap(),
                 hop_port: None,
                 tunnel_port: None,
+                relay: true,
                 program: "0.2.7".to_owned(),
                 now_ms: NOW,
             },

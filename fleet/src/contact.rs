@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::fleet::Host;
+use certs::identity::Identity;
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::address;
 use crate::folder::State;
-use crate::identity::Identity;
 use crate::keys::no_majority;
 use crate::leader::ROUND_PAUSE;
 use crate::message::{Hello, Problem, Reply, Report, Request};

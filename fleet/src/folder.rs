@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use agent::Failure;
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE, Role};
+use certs::identity::Identity;
 use serde::{Deserialize, Serialize};
 use store_wal::{OpenError, RealDisk, Wal};
 
 use crate::address::Given;
-use crate::identity::Identity;
 use crate::table::Table;
 
 /// The format of [`State`]. Fields may be added without raising it.

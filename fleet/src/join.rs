@@ -9,6 +9,7 @@ use std::time::Duration;
 use agent::Failure;
 use bytes::Bytes;
 use catalog::fleet::{PORT_DEFAULT, Role};
+use certs::identity::Identity;
 use store_machine::request::{KeyRange, RangeEnd, RangeRequest};
 use store_machine::revision::LeaseId;
 use tokio::net::TcpStream;
@@ -18,7 +19,6 @@ use transport::Listener;
 use crate::address::{self, Given};
 use crate::admission::Application;
 use crate::folder::{FLEET, FORMAT, PENDING_TOKEN, REFUSED, SEALING_KEY, STORE, State};
-use crate::identity::Identity;
 use crate::message::{Hello, Problem, Reply, Request};
 use crate::node::{Config, PROGRAM, SLOW_REPLY_TIMEOUT, now_ms};
 use crate::table::{Table, Version};
@@ -283,6 +283,7 @@ impl Applicant<'_> {
             socket: self.socket,
             hop_port: self.config.hop_port(self.socket),
             tunnel_port: self.config.tunnel_port(self.socket),
+            relay: true,
             program: PROGRAM.to_owned(),
             now_ms: now_ms(),
         };

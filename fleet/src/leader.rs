@@ -316,6 +316,7 @@ impl Leader {
                 let found = Host {
                     hop_port: report.hop_port,
                     tunnel_port: report.tunnel_port,
+                    relay: report.relay,
                     ..host.clone()
                 }
                 .at(*socket);

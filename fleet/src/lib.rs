@@ -13,7 +13,6 @@ mod contact;
 mod control;
 mod copy;
 mod folder;
-mod identity;
 mod join;
 mod keys;
 mod leader;

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use catalog::fleet::{Host, Role};
+use certs::identity::Caller;
 use tokio::time::timeout;
 use transport::{Listener, Remote, Socket, Stream};
 
-use crate::identity::Caller;
 use crate::message::{Command, Hello, PROTOCOL, Problem, RESTORE_REFUSAL, Reply, Request};
 use crate::node::{Node, PROGRAM, lock};
 use crate::welcome::Welcome;

@@ -131,6 +131,7 @@ pub(crate) struct Report {
     pub(crate) parts: Vec<String>,
     pub(crate) hop_port: Option<u16>,
     pub(crate) tunnel_port: Option<u16>,
+    pub(crate) relay: bool,
     /// The member id in its store's folder.
     pub(crate) copy: Option<u64>,
     /// The id of a member that its store has given up. It never starts that one again.

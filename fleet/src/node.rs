@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use catalog::fleet::{Host, Role, proxy_ports};
 use certs::SealingKey;
+use certs::identity::Identity;
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -21,7 +22,6 @@ use crate::admission::is_reachable;
 use crate::contact::ORDER_AGE_MAX;
 use crate::copy::LocalCopy;
 use crate::folder::{Folder, SEALING_KEY, State};
-use crate::identity::Identity;
 use crate::message::{Hello, Order, Problem, Reply, Report, Request};
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
@@ -320,6 +320,7 @@ impl Node {
             parts: self.config.parts.clone(),
             hop_port: self.config.hop_port(socket),
             tunnel_port: self.config.tunnel_port(socket),
+            relay: true,
             copy: copy.id,
             dismissed: copy.dismissed,
             applied: counters.map(|counters| counters.proposals_applied.get()),

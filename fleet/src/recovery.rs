@@ -6,13 +6,13 @@ use std::path::Path;
 
 use agent::Failure;
 use catalog::fleet::{Host, PREFIX, Role};
+use certs::identity::Identity;
 use futures::future::join_all;
 use store_machine::request::RangeRequest;
 use store_server::replica::handle::{Consistency, MemberInfo};
 use tokio::time::timeout;
 
 use crate::folder::{Folder, STORE, State};
-use crate::identity::Identity;
 use crate::keys::{self, Stored};
 use crate::message::{Hello, Outcome, Problem, RESTORE_REFUSAL, Reply, Report, Request};
 use crate::node::{Node, now_ms};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use agent::Failure;
 use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote, proxy_ports};
 use catalog::timestamp::format_millis;
+use certs::identity::Identity;
 use store_machine::command::{Command as StoreCommand, MemberChange};
 use store_server::process::fatal::Exit;
 use store_server::replica::handle::{Consistency, Handle};
@@ -24,7 +25,6 @@ use crate::admission::{Refusal, is_name};
 use crate::control::{self, Control};
 use crate::copy::LocalCopy;
 use crate::folder::{FORMAT, REFUSED, State};
-use crate::identity::Identity;
 use crate::keys::{self, Stored};
 use crate::message::{Command, Outcome, Problem};
 use crate::node::{Config, Node, lock, now_ms};
@@ -391,6 +391,7 @@ impl Service {
             port: socket.port(),
             hop_port: self.config.hop_port(socket),
             tunnel_port: self.config.tunnel_port(socket),
+            relay: true,
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,

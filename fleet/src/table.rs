@@ -1,6 +1,7 @@
 //! A host's copy of the table of hosts. Hosts pass it on, so that it also reaches those without a store.
 //! Every copy is the store's content at one revision, so the later of two copies is right.
 
+pub(crate) use catalog::fleet::id_in;
 use catalog::fleet::{Host, Role, server_name};
 use serde::{Deserialize, Serialize};
 
@@ -47,11 +48,4 @@ pub(crate) fn peer_url(id: &str) -> String {
         server_name(id),
         catalog::fleet::PORT_DEFAULT
     )
-}
-
-/// The host id in a peer URL or its host part.
-#[must_use]
-pub(crate) fn id_in(url: &str) -> &str {
-    let name = url.strip_prefix("https://").unwrap_or(url);
-    name.split('.').next().unwrap_or_default()
 }

@@ -7,13 +7,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use catalog::fleet::HOST_ID_BYTES;
 use catalog::fleet::Role;
 pub(crate) use certs::sealing::hex;
 use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "muster1_";
 pub(crate) const FLEET_ID_BYTES: usize = 8;
-pub(crate) const HOST_ID_BYTES: usize = 16;
 pub(crate) const SECRET_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
 

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use catalog::fleet::{Host, Role, Vote};
 use certs::SealingKey;
+use certs::identity::Caller;
 use store_server::replica::handle::{Consistency, Handle};
 use transport::Remote;
 
 use crate::admission::{self, Application, Context, Decision, Refusal};
 use crate::copy::adopt_stored;
-use crate::identity::Caller;
 use crate::keys::{self, Stored};
 use crate::message::{Problem, Reply};
 use crate::node::{Node, PROGRAM, lock, now_ms};

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use agent::Failure;
+use certs::identity::Identity;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use socket2::{SockRef, TcpKeepalive};
@@ -12,8 +13,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use transport::{Bound, Listener, Reuse, Socket, Stream};
-
-use crate::identity::Identity;
 
 /// For a message from a member: four times the table of the largest fleet.
 pub(crate) const MEMBER_BYTES_MAX: usize = 4 << 20;

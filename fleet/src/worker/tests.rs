@@ -31,6 +31,7 @@ impl Fleet {
             port: 4380,
             hop_port: Some(4381),
             tunnel_port: Some(4382),
+            relay: false,
             certificate: String::new(),
             limits: Limits::default(),
             leaving: false,

@@ -155,6 +155,7 @@ impl World {
             socket: SocketAddr::from((address, PORT_DEFAULT)),
             hop_port: None,
             tunnel_port: None,
+            relay: true,
             program: PROGRAM.to_owned(),
             now_ms: self.now / MS,
         };

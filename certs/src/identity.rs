@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use catalog::fleet::server_name;
+use catalog::fleet::{HOST_ID_BYTES, id_in, server_name};
 use ring::digest::{SHA256, digest};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -23,29 +23,28 @@ use transport::{Socket, Stream};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::table::id_in;
-use crate::token::{HOST_ID_BYTES, hex};
+use crate::sealing::hex;
 
 /// Twice the size of a host's certificate.
 const CERTIFICATE_BYTES_MAX: usize = 1024;
 
-pub(crate) struct Identity {
-    pub(crate) id: String,
+pub struct Identity {
+    pub id: String,
     /// PEM.
-    pub(crate) certificate: String,
+    pub certificate: String,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
 }
 
 /// The other side of an accepted connection.
-pub(crate) struct Caller {
-    pub(crate) id: String,
+pub struct Caller {
+    pub id: String,
     certificate: CertificateDer<'static>,
 }
 
 impl Identity {
     /// Returns a new certificate and its key, in PEM.
-    pub(crate) fn generate() -> Result<(String, String), rcgen::Error> {
+    pub fn generate() -> Result<(String, String), rcgen::Error> {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let id = id_of_key(key.public_key_raw());
         let mut params = rcgen::CertificateParams::new(names_of(&id))?;
@@ -63,7 +62,7 @@ impl Identity {
         Ok((pem(params.self_signed(&key)?.der()), key.serialize_pem()))
     }
 
-    pub(crate) fn new(certificate: &str, key: &str) -> io::Result<Self> {
+    pub fn new(certificate: &str, key: &str) -> io::Result<Self> {
         let der =
             CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(io::Error::other)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(io::Error::other)?;
@@ -78,13 +77,13 @@ impl Identity {
     }
 
     /// Fails with `InvalidData` unless the other side holds the key with this id.
-    pub(crate) async fn connect(&self, id: &str, socket: Socket) -> io::Result<Stream> {
+    pub async fn connect(&self, id: &str, socket: Socket) -> io::Result<Stream> {
         let name = ServerName::try_from(server_name(id)).map_err(io::Error::other)?;
         let session = self.connector.connect(name, socket).await?;
         Ok(Stream::Tls(Box::new(TlsStream::Client(session))))
     }
 
-    pub(crate) async fn accept(&self, socket: Socket) -> io::Result<(Stream, Caller)> {
+    pub async fn accept(&self, socket: Socket) -> io::Result<(Stream, Caller)> {
         let session = self.acceptor.accept(socket).await?;
         let presented = session
             .get_ref()
@@ -100,7 +99,7 @@ impl Identity {
 
 impl Caller {
     /// Its certificate in PEM, if it has the form of [`Identity::generate`]. Every front end will load and trust it.
-    pub(crate) fn checked_certificate(&self) -> Option<String> {
+    pub fn checked_certificate(&self) -> Option<String> {
         let (rest, parsed) = X509Certificate::from_der(&self.certificate).ok()?;
         let own = names_of(&self.id);
         let is_harmless = |extension: &ParsedExtension<'_>| match extension {
