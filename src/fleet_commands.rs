@@ -42,7 +42,7 @@ Examples:
   muster invite --worker --routes '*.example.com' for a host that may speak only for its own containers
   muster invite --replace h2                      for h2 after a reinstallation
 
-The first invitation opens this host's ports 4380 and 4381 to other hosts.")]
+The first invitation opens this host's port 4380 to other hosts.")]
 pub(crate) struct InviteArgs {
     /// Invite a worker: it runs containers, but gets no vote, no private keys and no front end
     #[arg(long)]
@@ -134,6 +134,7 @@ pub(crate) async fn invite(args: InviteArgs) -> Result<(), Failure> {
             invitation,
             host: (name, socket),
             has_proxy,
+            has_one_port,
         } => {
             let (terms, port) = (&invitation.terms, socket.port());
             let proxy = if has_proxy { " --proxy" } else { "" };
@@ -150,9 +151,12 @@ pub(crate) async fn invite(args: InviteArgs) -> Result<(), Failure> {
             println!(
                 "If muster runs there as a service, set MUSTER_JOIN to the token in /etc/default/muster or .env, and restart it."
             );
+            let ports = match has_one_port {
+                true => format!("port {port}"),
+                false => format!("ports {port} to {}", port.saturating_add(2)),
+            };
             println!(
-                "Open TCP ports {port} to {} between the hosts. They reach {name} at {}.",
-                port.saturating_add(2),
+                "Open TCP {ports} between the hosts. They reach {name} at {}.",
                 socket.ip()
             );
             let power = match terms.role {

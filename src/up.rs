@@ -4,6 +4,7 @@
 mod board;
 mod display;
 mod frame;
+mod hop;
 mod membership;
 mod parts;
 mod report;

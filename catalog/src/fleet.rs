@@ -1,6 +1,8 @@
 //! The hosts of a fleet in the store. The table of hosts decides who may connect: a host is known by its key, and its
 //! self-signed certificate is trusted because it is listed here, whatever the date. Only the store's leader writes these keys.
 
+pub mod hop;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -77,9 +79,10 @@ pub struct Host {
     pub role: Role,
     /// Where the other hosts reach it. A member has found the host's key there.
     pub address: IpAddr,
-    /// The port for joins, the store's clients and its peers.
+    /// The port for joins, the store's clients and peers, and the relays.
     pub port: u16,
-    /// The port on which its proxy takes requests from other hosts' front ends; `None` without a proxy.
+    /// The port on which its proxy takes requests from other hosts' front ends while the fleet has the [`hop`]; `None`
+    /// without a proxy, or if the port is taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hop_port: Option<u16>,
     /// The port on which its proxy takes their tunnels to HTTP/2 instances; `None` if it can neither take nor open one.
@@ -88,6 +91,9 @@ pub struct Host {
     /// Whether it runs a relay; see [`crate::relay`]. Version 0.2 has none, and its leader does not write this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relay: bool,
+    /// Whether a process of its proxy may still send requests by the [`hop`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_hop: bool,
     /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] and the names one label below, as a server and
     /// as a client.
     pub certificate: String,
@@ -163,7 +169,8 @@ impl Host {
 pub fn missing_tunnels(hosts: &[Host], instances: &[&Record]) -> Vec<String> {
     let is_way = |from: &Host, to: &Host| {
         let has_instance = || instances.iter().any(|one| one.node == to.name);
-        from.name != to.name && from.is_front_end() && to.hop_port.is_some() && has_instance()
+        let is_hop = !(from.relay && to.relay) && from.is_front_end() && to.hop_port.is_some();
+        from.name != to.name && is_hop && has_instance()
     };
     let is_end = |host: &Host| {
         hosts
@@ -250,6 +257,9 @@ pub struct HostStatus {
     /// See [`crate::relay::State::unreached`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreached: BTreeMap<String, String>,
+    /// Why its relay does not run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relay_fault: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

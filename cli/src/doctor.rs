@@ -16,6 +16,7 @@ pub(crate) mod members;
 pub(crate) mod page;
 mod prefixes;
 mod proxies;
+pub(crate) mod relays;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -224,6 +225,7 @@ async fn drains(globals: &Globals) -> Vec<Finding> {
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {
     let mut found = fleet::host_findings(hosts, now());
     found.extend([fleet::quorum(hosts), fleet::versions(hosts)]);
+    found.extend(relays::hop(hosts));
     found.extend(fleet::clocks(hosts));
     found.extend(exposure::client_ports(hosts, listed, globals).await);
     if let Some(probe) = members::probe_contacted(hosts, listed, globals).await {

@@ -246,6 +246,7 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
             hop_port: application.hop_port,
             tunnel_port: application.tunnel_port,
             relay: application.relay,
+            uses_hop: false,
             certificate: context.certificate.to_owned(),
             limits: terms.limits.clone(),
             leaving: false,

@@ -166,10 +166,11 @@ async fn join(config: &Config, token: &Token) -> Result<State, Problem> {
         ))
         .hint("check the network")
     })?;
+    config.hop.check_ports(socket, &[], "");
     let ports = [
         Some(socket.port()),
-        config.hop_port(socket),
-        config.tunnel_port(socket),
+        config.hop.port(socket),
+        config.hop.tunnel_port(socket),
     ]
     .into_iter()
     .flatten();
@@ -281,8 +282,8 @@ impl Applicant<'_> {
             secret: self.token.secret.clone(),
             name: self.config.name.clone(),
             socket: self.socket,
-            hop_port: self.config.hop_port(self.socket),
-            tunnel_port: self.config.tunnel_port(self.socket),
+            hop_port: self.config.hop.port(self.socket),
+            tunnel_port: self.config.hop.tunnel_port(self.socket),
             relay: true,
             program: PROGRAM.to_owned(),
             now_ms: now_ms(),

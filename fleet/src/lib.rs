@@ -4,7 +4,7 @@
 //! Pure: `token`, `admission` (who may join), `table` and `voters`. `node` is what a host knows, and `copy` its store.
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
 //! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
-//! `removal` has the writes that end a membership.
+//! `removal` has the writes that end a membership, and `hop` what hosts of version 0.2 need.
 
 mod address;
 pub mod admission;
@@ -13,6 +13,7 @@ mod contact;
 mod control;
 mod copy;
 mod folder;
+mod hop;
 mod join;
 mod keys;
 mod leader;
@@ -34,6 +35,7 @@ mod worker;
 pub use self::address::Given;
 pub use self::control::ask;
 pub use self::folder::{Folder, State};
+pub use self::hop::Hop;
 pub use self::join::enter;
 pub use self::message::{Command, Invite, Outcome};
 pub use self::node::Config;

@@ -132,6 +132,8 @@ pub(crate) struct Report {
     pub(crate) hop_port: Option<u16>,
     pub(crate) tunnel_port: Option<u16>,
     pub(crate) relay: bool,
+    /// See [`catalog::fleet::hop::is_used`].
+    pub(crate) uses_hop: Option<bool>,
     /// The member id in its store's folder.
     pub(crate) copy: Option<u64>,
     /// The id of a member that its store has given up. It never starts that one again.
@@ -195,7 +197,11 @@ pub enum Outcome {
         invitation: Box<Invitation>,
         /// The name and address of the host that made the token.
         host: (String, SocketAddr),
+        /// Whether the invited host should run a proxy.
         has_proxy: bool,
+        /// Whether the hosts need only one port. A member of version 0.2 does not send this field.
+        #[serde(default)]
+        has_one_port: bool,
     },
     Invitations(Vec<Invitation>),
     Revoked,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use catalog::fleet::{Host, Role, proxy_ports};
+use catalog::fleet::{Host, Role};
 use certs::SealingKey;
 use certs::identity::Identity;
 use rand::seq::SliceRandom as _;
@@ -22,6 +22,7 @@ use crate::admission::is_reachable;
 use crate::contact::ORDER_AGE_MAX;
 use crate::copy::LocalCopy;
 use crate::folder::{Folder, SEALING_KEY, State};
+use crate::hop::Hop;
 use crate::message::{Hello, Order, Problem, Reply, Report, Request};
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
@@ -49,24 +50,12 @@ pub struct Config {
     pub token: Option<Token>,
     /// See [`catalog::fleet::HostStatus::parts`].
     pub parts: Vec<String>,
-    /// Whether its proxy can take and open tunnels.
-    pub has_tunnels: bool,
+    pub hop: Arc<Hop>,
     /// The file of `--sealing-key`.
     pub sealing_key: Option<PathBuf>,
 }
 
 impl Config {
-    pub(crate) fn hop_port(&self, socket: SocketAddr) -> Option<u16> {
-        let has_proxy = self.parts.iter().any(|part| part == "proxy");
-        let [hop, _] = proxy_ports(socket.port());
-        hop.filter(|_| has_proxy)
-    }
-
-    pub(crate) fn tunnel_port(&self, socket: SocketAddr) -> Option<u16> {
-        let [_, tunnel] = proxy_ports(socket.port());
-        tunnel.filter(|_| self.has_tunnels && self.hop_port(socket).is_some())
-    }
-
     pub(crate) fn sealing_file(&self) -> PathBuf {
         self.sealing_key
             .clone()
@@ -314,19 +303,24 @@ impl Node {
             .as_ref()
             .map(|running| running.handle.counters());
         let socket = self.state().socket;
+        let taken_port = self.config.hop.problem(&self.state().table.hosts);
         Report {
             version: self.version(),
             program: PROGRAM.to_owned(),
             parts: self.config.parts.clone(),
-            hop_port: self.config.hop_port(socket),
-            tunnel_port: self.config.tunnel_port(socket),
+            hop_port: self.config.hop.port(socket),
+            tunnel_port: self.config.hop.tunnel_port(socket),
             relay: true,
+            uses_hop: self.config.hop.is_used(),
             copy: copy.id,
             dismissed: copy.dismissed,
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
-            problem: copy.fault().or_else(|| Some(self.unreached()?.message)),
+            problem: copy
+                .fault()
+                .or_else(|| Some(self.unreached()?.message))
+                .or(taken_port),
             socket: Some(socket),
             now_ms: Some(now_ms()),
             working_since_ms: self.working_since_ms(),

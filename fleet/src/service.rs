@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote, proxy_ports};
+use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote};
 use catalog::timestamp::format_millis;
 use certs::identity::Identity;
 use store_machine::command::{Command as StoreCommand, MemberChange};
@@ -247,9 +247,9 @@ impl Service {
             wire::listen(wanted.unwrap_or(state.socket))?,
             relay::bind(&self.config.store.listen_client)?,
         );
-        if let Some(socket) = wanted {
-            // A proxy that kept running has the old ports.
-            self.check_proxy_ports(socket, &proxy_ports(state.socket.port()))?;
+        let (hop, socket) = (&self.config.hop, wanted.unwrap_or(state.socket));
+        hop.check_ports(socket, &state.table.hosts, &identity.id);
+        if wanted.is_some() {
             (state.socket, state.is_own_address, state.home) = (socket, false, None);
             folder.save(&state)?;
         }
@@ -257,18 +257,6 @@ impl Service {
         self.copy.resume(&node).await?;
         self.run(&node, listener, clients);
         Ok(())
-    }
-
-    /// A taken port would make the proxy reject every later configuration.
-    fn check_proxy_ports(&self, socket: SocketAddr, except: &[Option<u16>]) -> Result<(), Failure> {
-        let ports = [
-            self.config.hop_port(socket),
-            self.config.tunnel_port(socket),
-        ];
-        let ports = ports.into_iter().filter(|port| !except.contains(port));
-        ports
-            .flatten()
-            .try_for_each(|port| wire::listen((socket.ip(), port).into()).map(drop))
     }
 
     fn node(&self, identity: Identity, state: State) -> Arc<Node> {
@@ -374,7 +362,7 @@ impl Service {
         }
         self.config.sealing_key()?;
         let listener = wire::listen(socket)?;
-        self.check_proxy_ports(socket, &[])?;
+        self.config.hop.check_ports(socket, &[], "");
         let handle = self
             .copy
             .state()
@@ -389,9 +377,10 @@ impl Service {
             role: Role::Member,
             address: socket.ip(),
             port: socket.port(),
-            hop_port: self.config.hop_port(socket),
-            tunnel_port: self.config.tunnel_port(socket),
+            hop_port: self.config.hop.port(socket),
+            tunnel_port: self.config.hop.tunnel_port(socket),
             relay: true,
+            uses_hop: false,
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,

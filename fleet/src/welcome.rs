@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use catalog::fleet::{Host, Role, Vote};
+use catalog::fleet::{Host, Role, Vote, hop};
 use certs::SealingKey;
 use certs::identity::Caller;
 use store_server::replica::handle::{Consistency, Handle};
@@ -81,7 +81,7 @@ impl Welcome {
         };
         let stored = Stored::read(&store.handle, Consistency::Linearizable).await?;
         if let Decision::Admit { host, replaces, .. } = decide(&stored)? {
-            check_ports(node, &host).await?;
+            check_ports(node, &host, !host.relay || hop::has_earlier(&stored.hosts)).await?;
             if let Some(old) = replaces {
                 check_gone(node, &old).await?;
             }
@@ -144,9 +144,9 @@ fn wait_after(wrong: u32) -> Duration {
     })
 }
 
-/// The joining host answers on all its ports with its key.
-async fn check_ports(node: &Node, host: &Host) -> Result<(), Problem> {
-    for port in host.ports() {
+/// The joining host answers with its key on each port that the fleet needs.
+async fn check_ports(node: &Node, host: &Host, has_earlier: bool) -> Result<(), Problem> {
+    for port in hop::ports_in_use(host, has_earlier) {
         if let Err(error) =
             wire::connect(&node.identity, &host.id, (host.address, port).into()).await
         {
@@ -176,7 +176,7 @@ async fn ports_to_reach(node: &Node, stored: &Stored) -> Vec<(String, SocketAddr
     let mut ports = Vec::new();
     for host in &stored.hosts {
         if host.id == node.identity.id {
-            let of_proxy = host.hop_port.into_iter().chain(host.tunnel_port);
+            let of_proxy = hop::ports_in_use(host, hop::has_earlier(&stored.hosts)).skip(1);
             ports.extend(of_proxy.map(|port| (host.name.clone(), (host.address, port).into())));
         } else if let Some(status) = stored.statuses.get(&host.name)
             && matches!(status.vote, Vote::Leader | Vote::Voter)

@@ -106,6 +106,28 @@ impl Process {
             .filter(|stat| stat.group == self.pid && !stat.has_ended)
     }
 
+    /// The workers that still run on an earlier configuration, each with its start time.
+    pub(crate) fn earlier_workers(&self) -> Vec<(i32, u64)> {
+        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let child = |pid| {
+            Some((
+                pid,
+                Stat::of(pid).filter(|one| one.parent == self.pid)?.started,
+            ))
+        };
+        let mut workers = Vec::from_iter(pids.filter_map(child));
+        workers.sort_by_key(|(_, started)| *started);
+        match self.proxy {
+            Proxy::Haproxy => drop(workers.pop()),
+            Proxy::Nginx => workers.retain(|(pid, _)| {
+                let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
+                title.is_ok_and(|title| title.contains("shutting down"))
+            }),
+        }
+        workers
+    }
+
     fn is_gone(&self) -> bool {
         !self.has_master() && self.members().next().is_none()
     }

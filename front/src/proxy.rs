@@ -103,7 +103,10 @@ impl Front {
     #[must_use]
     pub fn summary(&self) -> String {
         let Some(listen) = self.listen else {
-            return format!("{} serves the front ends of other hosts", self.proxy.name());
+            return format!(
+                "{} serves only front ends of version 0.2",
+                self.proxy.name()
+            );
         };
         let reason = self
             .fallback_reason

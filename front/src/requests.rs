@@ -72,10 +72,12 @@ impl Requests {
     pub(crate) fn detect(options: &RequestOptions, nginx: Option<&Path>) -> Self {
         let nginx = nginx.map(|program| {
             let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+            let build = build_of(program);
             Nginx {
+                stream: stream::find(program, &build),
                 resolvers: name_servers(&resolv_conf),
                 ca_file: CA_FILES.into_iter().find(|file| Path::new(file).exists()),
-                ..Nginx::parse(&build_of(program))
+                ..Nginx::parse(&build)
             }
         });
         let hard_limit = getrlimit(Resource::Nofile).maximum;
@@ -168,7 +170,6 @@ impl Nginx {
                     .unwrap_or(0)
             }),
             has_http2: build.contains("--with-http_v2_module"),
-            stream: stream::find(build),
             ..Self::default()
         }
     }

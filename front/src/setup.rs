@@ -106,6 +106,13 @@ impl Service {
     pub fn front(&self) -> &Front {
         &self.front
     }
+
+    /// The PID and start time of each worker that still runs on an earlier configuration.
+    #[must_use]
+    pub fn earlier_workers(&self) -> Vec<(i32, u64)> {
+        let process = Process::find(&self.front.folder);
+        process.map(|one| one.earlier_workers()).unwrap_or_default()
+    }
 }
 
 /// Resolves the requested proxy for a confd with this configuration. Blocks briefly to take the lock and to check the
@@ -190,7 +197,7 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
 #[must_use]
 pub fn has_tunnels(name: &str) -> bool {
     choose_program(Proxy::named(name)).is_ok_and(|(proxy, program)| {
-        proxy == Proxy::Haproxy || stream::find(&build_of(&program)).is_some()
+        proxy == Proxy::Haproxy || stream::find(&program, &build_of(&program)).is_some()
     })
 }
 

@@ -1,6 +1,7 @@
 //! The flags of `muster up` that concern a fleet, and what a host's place in one changes about its other settings.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use agent::Failure;
 use catalog::fleet::Role;
@@ -20,8 +21,7 @@ pub(crate) struct FleetArgs {
     )]
     join: Option<String>,
 
-    /// Where other hosts of a fleet reach this one; its proxy uses the next two ports [default: the address that leads to
-    /// them, port 4380]
+    /// Where other hosts of a fleet reach this one [default: the address that leads to them, port 4380]
     #[arg(long, value_name = "IP[:PORT]")]
     fleet_address: Option<Given>,
 }
@@ -97,7 +97,10 @@ impl Membership {
                 .filter(|(_, runs)| *runs)
                 .map(|(name, _)| (*name).to_owned())
                 .collect(),
-            has_tunnels: args.proxy.as_deref().is_some_and(front::has_tunnels),
+            hop: Arc::new(fleet::Hop::new(
+                runs(Kind::Confd) && args.proxy.is_some(),
+                args.proxy.as_deref().is_some_and(front::has_tunnels),
+            )),
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
         let membership = Self {

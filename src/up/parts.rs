@@ -117,6 +117,10 @@ impl Parts {
                 .await
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
+            if let Some((store, proxy)) = settings.store.as_ref().zip(settings.front.clone()) {
+                let hop = Arc::clone(&store.config.hop);
+                tokio::spawn(super::hop::report(hop, proxy, status.clone()));
+            }
             self.confd = Some((agent, status, location));
         }
         self.orderer = settings.acme.clone().map(acme::Orderer::start);

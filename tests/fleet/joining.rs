@@ -27,7 +27,7 @@ fn a_running_host_opens_no_port_until_it_invites_and_then_shares_its_keys() {
     h1.put("old", "kept");
     assert!(std::net::TcpStream::connect((h1.address, 4380)).is_err());
     let printed = h1.ask(&["invite"]);
-    assert!(printed.contains("ports 4380 to 4382"), "{printed}");
+    assert!(printed.contains("Open TCP port 4380 between"), "{printed}");
     assert!(printed.contains("MUSTER_JOIN"), "{printed}");
     let token = printed
         .split_whitespace()

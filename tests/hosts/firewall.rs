@@ -1,4 +1,4 @@
-//! A firewall drops one port in one direction while a host joins.
+//! A firewall drops one port in one direction, while a host joins or later.
 
 use end_to_end::host::Host;
 use end_to_end::net::Net;
@@ -8,14 +8,7 @@ use end_to_end::wait;
 use super::{await_instances, hosts_in};
 
 /// The chain and port that each joining host blocks.
-const BLOCKED: [(&str, u16); 6] = [
-    ("INPUT", 4380),
-    ("OUTPUT", 4380),
-    ("INPUT", 4381),
-    ("OUTPUT", 4381),
-    ("INPUT", 4382),
-    ("OUTPUT", 4382),
-];
+const BLOCKED: [(&str, u16); 2] = [("INPUT", 4380), ("OUTPUT", 4380)];
 
 #[test]
 #[ignore = "run by `make long`"]
@@ -31,10 +24,7 @@ fn a_join_through_a_blocked_port_names_it_and_leaves_nothing_behind() {
     let join = format!("muster up --proxy --join {token}");
     let traces = || {
         let keys = first.run("muster ctl get '' --prefix --keys-only");
-        let is_trace = |key: &&str| {
-            key.split('/')
-                .any(|part| ["h2", "h3", "h4", "h5", "h6", "h7"].contains(&part))
-        };
+        let is_trace = |key: &&str| key.split('/').any(|part| ["h2", "h3"].contains(&part));
         let keys: Vec<_> = keys.lines().filter(is_trace).map(str::to_owned).collect();
         (keys, first.run("muster ctl member list"))
     };
@@ -67,4 +57,40 @@ fn a_join_through_a_blocked_port_names_it_and_leaves_nothing_behind() {
     for host in &others {
         await_instances(host, "shop.test", &["h1"]);
     }
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_port_that_is_blocked_in_one_direction_is_named_with_both_hosts() {
+    let net = Net::new(3);
+    let mut hosts: [Host; 3] = hosts_in(&net);
+    let mut engine = PlayedEngine::start(&mut hosts[2]);
+    engine.run("shop");
+    let [first, second, third] = &mut hosts;
+    first.start("muster up --proxy");
+    first.muster().wait_line("muster is up", wait::LONG);
+    for (host, role) in [(&mut *second, ""), (&mut *third, "--worker")] {
+        let token = first.run(&format!("muster invite --quiet {role}"));
+        host.start(&format!("muster up --proxy --join {token}"));
+    }
+    await_instances(first, "shop.test", &["h3"]);
+    await_instances(second, "shop.test", &["h3"]);
+
+    // The leader and the host that asks both reach the port.
+    let to = third.address;
+    second.run(&format!(
+        "iptables --wait -A OUTPUT -d {to} -p tcp --dport 4380 -j DROP"
+    ));
+    let cause = format!("the relay of h2 does not reach h3 at {to}:4380");
+    for command in ["muster doctor", "muster explain shop.test"] {
+        wait::until(command, wait::LONG, || {
+            let printed = first.try_run(command).err().unwrap_or_default();
+            let is_named = printed.contains(&cause) && printed.contains("port 4380 from h2 to h3");
+            is_named.then_some(()).ok_or(printed)
+        });
+    }
+    second.run("iptables --wait --flush");
+    wait::until("the way to open", wait::LONG, || {
+        first.try_run("muster explain shop.test")
+    });
 }

@@ -1,7 +1,7 @@
 //! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `muster explain` and the
 //! web page collect the facts.
 
-mod hops;
+pub mod hops;
 
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;

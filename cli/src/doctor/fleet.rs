@@ -16,6 +16,7 @@ use crate::overview::table::{age, format_seconds};
 pub(crate) fn host_findings(fleet: &Fleet, now: i64) -> Vec<Finding> {
     let rows = fleet.rows.iter();
     let mut found: Vec<Finding> = rows.filter_map(|row| host(fleet, row, now)).collect();
+    found.extend(super::relays::faults(fleet));
     if found.is_empty() {
         let (answering, _) = fleet.hosts_text();
         let detail = format!("{answering}, and their ports are open from here");
@@ -102,7 +103,7 @@ pub(super) fn clocks(fleet: &Fleet) -> impl Iterator<Item = Finding> {
 }
 
 /// Such as `h1, h2 and h3`.
-fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
+pub(super) fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
     let wanted = fleet.rows.iter().filter(|row| is_wanted(row));
     let names: Vec<&str> = wanted.map(|row| row.host.name.as_str()).collect();
     match names.split_last() {
@@ -277,18 +278,24 @@ mod tests {
     fn a_proxy_without_tunnels_is_named_only_if_an_http2_route_needs_it() {
         let mut fleet = three();
         for row in &mut fleet.rows {
+            row.host.relay = row.host.name != "h1";
             row.host.tunnel_port = (row.host.name != "h2").then_some(4382);
         }
-        let details = |http2: bool| {
-            let record = serde_json::json!({"version": 1, "id": "i", "instance": "a", "name": "rpc", "node": "h3",
+        let details = |fleet: &Fleet, http2: bool| {
+            let record = serde_json::json!({"version": 1, "id": "i", "instance": "a", "name": "rpc", "node": "h2",
                 "address": "10.0.0.5", "addresses": [{"address": "10.0.0.5", "family": "ipv4"}], "port": 80, "proto": "tcp",
                 "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
                 "protected_routes": [{"host": "rpc.test", "path": "/", "options": {"http2": http2}}]});
             let record = Record::from_json(record.to_string().as_bytes()).unwrap();
-            Vec::from_iter(tunnels(&fleet, &[record]).map(|found| found.detail))
+            Vec::from_iter(tunnels(fleet, &[record]).map(|found| found.detail))
         };
-        assert_eq!(details(true), ["h2 cannot carry HTTP/2 between hosts"]);
-        assert_eq!(details(false), [""; 0]);
+        assert_eq!(
+            details(&fleet, true),
+            ["h2 cannot carry HTTP/2 between hosts"]
+        );
+        assert_eq!(details(&fleet, false), [""; 0]);
+        fleet.rows[0].host.relay = true;
+        assert_eq!(details(&fleet, true), [""; 0]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use store_client::majority::Port;
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
 use crate::doctor::fleet::{drain, quorum, versions};
+use crate::doctor::relays;
 
 const NO_FLEET: &str =
     "no fleet: this host is on its own. `muster invite` prints the command that adds another\n";
@@ -73,6 +74,10 @@ pub(crate) fn rows<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) ->
         status: statuses.get(name).cloned().map(|status| HostStatus {
             program: printable(&status.program),
             problem: status.problem.as_deref().map(printable),
+            relay_fault: status.relay_fault.as_deref().map(printable),
+            unreached: (status.unreached.iter())
+                .map(|(name, reason)| (printable(name), printable(reason)))
+                .collect(),
             ..status
         }),
         ports: Vec::new(),
@@ -254,6 +259,7 @@ impl Fleet {
         let rows = self.rows.iter();
         let drains = rows.filter_map(|row| Some(drain(&row.host.name, row.drained?)));
         let notes = drains.chain([quorum(self), versions(self)]);
+        let notes = notes.chain(relays::faults(self)).chain(relays::hop(self));
         for note in notes.filter(|note| !note.advice.is_empty()) {
             // Writing to a string cannot fail.
             let _ = write!(text, "\nnote: {}\nhint: {}", note.detail, note.advice);
@@ -273,6 +279,9 @@ impl Fleet {
                 "port": row.host.port,
                 "hop_port": row.host.hop_port,
                 "tunnel_port": row.host.tunnel_port,
+                "relay": row.host.relay,
+                "uses_hop": row.host.uses_hop,
+                "unreached": row.status.as_ref().map(|one| &one.unreached),
                 "role": row.host.role,
                 "leaving": row.host.leaving,
                 "override": row.drained,

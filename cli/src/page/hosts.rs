@@ -137,6 +137,7 @@ pub(super) fn hosts<'a>(
     let mut hosts = Vec::from_iter(hosts.into_iter().map(finish));
     hosts.sort_by_key(|host| std::cmp::Reverse(host.tone));
     let notes = [quorum(&fleet), versions(&fleet)].into_iter();
+    let notes = notes.chain(crate::doctor::relays::faults(&fleet));
     let notes = notes.filter(|note| !fleet.rows.is_empty() && !note.advice.is_empty());
     let notes = notes.map(|note| format!("{}; {}", note.detail, note.advice));
     (hosts, notes.collect())

@@ -69,6 +69,8 @@ pub(super) struct Keys {
     pub(super) front_ends: Vec<FrontEnd>,
     /// The fleet's hosts by name.
     pub(super) hosts: BTreeMap<String, hosts::Row>,
+    /// The same for a trace.
+    pub(super) fleet: catalog::route::trace::hops::Fleet,
     /// With the name of the host.
     pub(super) withheld: Vec<(String, Withheld)>,
     /// With the name of the host.
@@ -116,6 +118,9 @@ impl Keys {
         let hosts = hosts::rows(question.pairs());
         let table = Vec::from_iter(hosts.iter().map(|row| row.host.clone()));
         keys.front_ends = fleet::front_ends(&table, keys.proxies.clone());
+        let status = |row: &hosts::Row| Some((row.host.name.clone(), row.status.clone()?));
+        keys.fleet.statuses = hosts.iter().filter_map(status).collect();
+        keys.fleet.hosts = table;
         keys.hosts = hosts
             .into_iter()
             .map(|row| (row.host.name.clone(), row))

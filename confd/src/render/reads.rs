@@ -96,6 +96,8 @@ pub struct RoutesRead {
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
     /// See [`catalog::agent::Proxy::private_networks`].
     pub private_networks: Vec<String>,
+    /// See [`catalog::fleet::hop::has_earlier`].
+    pub has_earlier_host: bool,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
     /// Whether the certificates in the store were read.

@@ -32,6 +32,7 @@ impl Fleet {
             hop_port: Some(4381),
             tunnel_port: Some(4382),
             relay: false,
+            uses_hop: false,
             certificate: String::new(),
             limits: Limits::default(),
             leaving: false,

@@ -7,8 +7,9 @@ use std::time::Duration;
 use catalog::agent::{FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
-use catalog::fleet::{self, Host};
+use catalog::fleet;
 use catalog::record::Record;
+use catalog::route::trace::hops::Fleet;
 use catalog::route::trace::{Trace, request};
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
@@ -141,7 +142,7 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
             (requested, service),
             (&table, &records),
             front_ends,
-            &hops::hosts(&mut kv).await,
+            &hops::fleet(&mut kv).await,
         )
         .await;
     }
@@ -202,7 +203,7 @@ async fn trace_route(
     (requested, service): (&Route, Option<&str>),
     (table, records): (&Table<'_>, &[&Record]),
     front_ends: Result<Vec<FrontEnd>, String>,
-    hosts: &[Host],
+    fleet: &Fleet,
 ) -> Option<()> {
     let locks = lock::layout(&config.rules.layouts)
         .map(lock::prefix)
@@ -222,8 +223,8 @@ async fn trace_route(
             "grant the user read access to /muster/status/",
         )?,
     };
-    hops::trace(trace, hosts, served, &front_ends).await;
-    let front_ends = fleet::front_ends(hosts, front_ends);
+    hops::trace(trace, fleet, served, &front_ends).await;
+    let front_ends = fleet::front_ends(&fleet.hosts, front_ends);
     let mut statuses = Vec::new();
     for front_end in &front_ends {
         trace.status = None;
@@ -244,7 +245,7 @@ async fn trace_route(
         }
         statuses.extend(trace.status.map(|status| (front_end, status)));
     }
-    trace.failing_hop(hosts, served, &statuses);
+    trace.failing_hop(fleet, served, &statuses);
     let has_error = statuses
         .iter()
         .any(|(_, status)| matches!(status, 502..=504));

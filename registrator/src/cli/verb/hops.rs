@@ -1,13 +1,14 @@
-//! The facts for the steps of `muster explain` in a fleet: its hosts, and whether their hop ports are open.
+//! The facts for the steps of `muster explain` in a fleet: its hosts, and whether their ports are open.
 //! `catalog::route::trace` judges them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use catalog::agent::FrontEnd;
-use catalog::fleet::{HOSTS_PREFIX, Host};
+use catalog::fleet::{HOSTS_PREFIX, Host, STATUS_PREFIX};
 use catalog::route::ServedRoute;
 use catalog::route::trace::Trace;
+use catalog::route::trace::hops::Fleet;
 use etcd_client::{GetOptions, KvClient};
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -18,36 +19,51 @@ use crate::observe::probe;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Empty outside a fleet, and for a user who may not read the table.
-pub(super) async fn hosts(kv: &mut KvClient) -> Vec<Host> {
-    let options = GetOptions::new().with_prefix();
-    let found = kv.get(HOSTS_PREFIX, Some(options)).await;
-    let pairs = found.iter().flat_map(|found| found.kvs());
-    pairs
-        .filter_map(|pair| Host::from_json(pair.value()))
-        .collect()
+pub(super) async fn fleet(kv: &mut KvClient) -> Fleet {
+    let mut fleet = Fleet::default();
+    for prefix in [HOSTS_PREFIX, STATUS_PREFIX] {
+        let found = kv.get(prefix, Some(GetOptions::new().with_prefix())).await;
+        for pair in found.iter().flat_map(|found| found.kvs()) {
+            match pair
+                .key_str()
+                .unwrap_or_default()
+                .strip_prefix(STATUS_PREFIX)
+            {
+                Some(name) => {
+                    let status = serde_json::from_slice(pair.value()).ok();
+                    fleet
+                        .statuses
+                        .extend(status.map(|one| (name.to_owned(), one)));
+                }
+                None => fleet.hosts.extend(Host::from_json(pair.value())),
+            }
+        }
+    }
+    fleet
 }
 
-/// Adds a step for each host with an instance of the route.
+/// Adds the steps for each host with an instance of the route.
 pub(super) async fn trace(
     trace: &mut Trace,
-    hosts: &[Host],
+    fleet: &Fleet,
     served: &ServedRoute<'_>,
     proxies: &[FrontEnd],
 ) {
     let has_instance = |host: &&Host| served.instances.iter().any(|one| one.node == host.name);
-    let probes = hosts.iter().filter(has_instance).map(|host| async move {
-        let Some(port) = host.proxy_port(served.route.options.http2) else {
-            return (host, None);
-        };
-        let at = SocketAddr::new(host.address, port);
-        let fault = match timeout(CONNECT_TIMEOUT, probe::connect(at)).await {
-            Ok(connected) => connected.err(),
-            Err(_) => Some(format!("connect to {at}: timed out")),
-        };
-        (host, fault)
+    let hosts = fleet.hosts.iter().filter(has_instance);
+    let probes = hosts.map(|host| async move {
+        for port in fleet.ports(host, served) {
+            let at = SocketAddr::new(host.address, port);
+            match timeout(CONNECT_TIMEOUT, probe::connect(at)).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(fault)) => return (host, Some((port, fault))),
+                Err(_) => return (host, Some((port, format!("connect to {at}: timed out")))),
+            }
+        }
+        (host, None)
     });
-    trace.tunnels(hosts, served);
+    trace.tunnels(&fleet.hosts, served);
     for (host, fault) in join_all(probes).await {
-        trace.hop(host, served, proxies, fault);
+        trace.hop((fleet, host), served, proxies, fault);
     }
 }
