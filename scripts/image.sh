@@ -31,7 +31,7 @@ version=$(scripts/version.sh)
 revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
 
-mkdir -p "$root"/{etc/confd/conf.d,etc/confd/templates,etc/muster,usr/bin,usr/share/doc/muster,var/lib/muster}
+mkdir -p "$root"/{etc/confd/conf.d,etc/confd/templates,etc/muster,usr/bin,usr/share/doc/muster,usr/share/muster,var/lib/muster}
 sbom=''
 if [ -z "$binary" ]; then
     binary=$(scripts/dist.sh ${target:+"$target"})
@@ -49,6 +49,7 @@ case $target in
 esac
 for name in etcd etcdctl etcdutl registrator confd; do ln -s muster "$root/usr/bin/$name"; done
 install -m 644 LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/muster/"
+tar -c --exclude=cases templates | tar -x -C "$root/usr/share/muster" --no-same-owner
 scripts/notices.sh "$target" >"$root/usr/share/doc/muster/THIRD-PARTY-NOTICES"
 
 # The files that a base would bring.

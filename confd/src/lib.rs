@@ -1,6 +1,6 @@
 //! confd: renders configuration files from keys, keeps them up to date and reloads the services that read them.
 //!
-//! Each module imports only from those before it: `render`, `decide`, `system`, `backends`, `deliver`, `settings`, `daemon`, `cli`.
+//! Each module imports only from those before it: `routing`, `render`, `decide`, `system`, `backends`, `deliver`, `settings`, `daemon`, `cli`.
 //!
 //! ```text
 //!   store ─► backends ─► agent ─► engine (one snapshot) ─► files: stage ─► check_cmd ─► replace ─► reload_cmd
@@ -14,6 +14,7 @@ pub mod daemon;
 pub mod decide;
 pub mod deliver;
 pub mod render;
+pub mod routing;
 pub mod settings;
 pub mod system;
 

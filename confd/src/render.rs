@@ -6,6 +6,7 @@ pub mod explain;
 pub(crate) mod fleet;
 pub mod glob;
 pub mod hash;
+pub mod hop;
 pub(crate) mod interest;
 pub mod left_out;
 pub(crate) mod octets;

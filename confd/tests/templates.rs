@@ -307,6 +307,50 @@ fn a_template_reaches_a_protected_service_only_if_it_declares_auth() {
 }
 
 #[test]
+fn a_file_replaces_one_part_and_a_template_fills_a_block_of_the_outline() {
+    let (mut shipped, case) = (Shipped::read("nginx"), Case::default());
+    let before = shipped.text(&case);
+    shipped.resource.trim_blocks = false;
+    let words = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
+    assert_eq!(words(&shipped.text(&case)), words(&before));
+    shipped.resource.trim_blocks = true;
+
+    let part = std::fs::read_to_string(shipped.folder.join("nginx.d/http.tera")).unwrap();
+    let part = part.replace("65s", "5s").into_bytes();
+    shipped.sources.insert("nginx.d/http.tera".into(), part);
+    let own =
+        "{% extends 'nginx.conf.tera' %}{% block end %}# {{ proxy.routes | length }}{% endblock %}";
+    shipped.sources.insert("own.tera".into(), own.into());
+    shipped.resource.src = "own.tera".to_owned();
+    assert_eq!(shipped.text(&case), before.replace("65s", "5s") + "# 1");
+}
+
+#[test]
+fn every_part_is_built_in_and_short() {
+    for name in ["nginx", "haproxy"] {
+        for path in files(&folder(name).join(format!("{name}.d")), ".tera") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            let part = format!("{name}.d/{}", path.file_name().unwrap().display());
+            assert_eq!(engine::built_in_part(&part), Some(&*text), "{part}");
+            assert!(text.lines().count() <= 150, "{part}");
+        }
+    }
+}
+
+#[test]
+fn a_proxy_without_a_listener_has_no_routes() {
+    let case = Case::read(
+        "{vars: {listen: []}, services: [{name: web, instance: a, address: 10.0.0.1, port: 80, route: a.test}]}",
+    );
+    for name in ["nginx", "haproxy"] {
+        let text = Shipped::read(name).text(&case);
+        for word in ["10.0.0.1", "server {", "\nfrontend"] {
+            assert!(!text.contains(word), "{text}");
+        }
+    }
+}
+
+#[test]
 fn every_switch_reads_no_and_off_as_false() {
     for (name, case, switches) in [
         (
@@ -459,7 +503,7 @@ fn nginx_accepts_every_case_of_its_stream_module() {
 
 #[test]
 fn haproxy_accepts_every_case() {
-    let shipped = ["haproxy", "haproxy-dns"].map(Shipped::read);
+    let shipped = ["haproxy", "haproxy-dns", "haproxy-minimal"].map(Shipped::read);
     let cases = shipped.iter().flat_map(|shipped| {
         let paths = files(&shipped.folder.join("cases"), ".yaml");
         paths.into_iter().map(move |path| (shipped, path))

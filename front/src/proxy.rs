@@ -298,7 +298,9 @@ impl Front {
                     json!({"driver": "haproxy_runtime", "socket": socket, "master": master});
             }
         }
-        let sources = Sources::from([(name.to_owned(), template.as_bytes().to_vec())]);
+        let (main, mut sources) = confd::render::hop::templates(self.proxy.name());
+        sources.insert(name.to_owned(), template.into());
+        resource["src"] = json!(main);
         (resource.to_string(), sources)
     }
 }

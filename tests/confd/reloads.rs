@@ -2,8 +2,9 @@
 //! refused silently is noticed and taken back, and that server lines change without a reload.
 
 use std::collections::BTreeSet;
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixListener;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -263,19 +264,23 @@ fn backend(name: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
     std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let Ok(mut stream) = stream else { continue };
-            let mut head = [0; 4096];
-            // haproxy sends a small head in one piece.
-            let _ = stream.read(&mut head);
-            let length = name.len();
-            let _ = write!(
-                stream,
-                "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{name}"
-            );
-        }
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|one| answer(one, name));
     });
     address
+}
+
+fn answer(mut stream: impl Read + Write, name: &str) {
+    let mut head = [0; 4096];
+    // haproxy sends a small head in one piece.
+    let _ = stream.read(&mut head);
+    let length = name.len();
+    let _ = write!(
+        stream,
+        "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{name}"
+    );
 }
 
 const HAPROXY: &str = "global\n  stats socket DIR/admin.sock level admin\ndefaults\n  mode http\n  timeout connect 10s\n  \
@@ -439,6 +444,30 @@ fn haproxy_scales_out_and_in_without_a_reload() {
         }
     });
     balanced.serve(&["d", "e"]);
+    balanced.agent.stop();
+}
+
+#[test]
+fn haproxy_gains_and_loses_a_unix_socket_without_a_reload() {
+    let mut balanced =
+        Balanced::new("driver: haproxy_runtime, socket: DIR/admin.sock, master: MASTER");
+    let (worker, fixture) = (balanced.haproxy.worker(), &balanced.fixture);
+    let path = balanced.file.with_file_name("b.sock");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    std::thread::spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|one| answer(one, "b"));
+    });
+    fixture.put("/servers/b", &format!("unix@{}", path.display()));
+    balanced.serve(&["a", "b"]);
+    fixture.delete("/servers/a");
+    balanced.serve(&["b"]);
+    fixture.put("/servers/c", &backend("c").to_string());
+    fixture.delete("/servers/b");
+    balanced.serve(&["c"]);
+    assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
     balanced.agent.stop();
 }
 

@@ -2,7 +2,7 @@
 //! ports and an image that needs no network in their place, so that the guides can show the plain commands.
 
 use end_to_end::docker::{Engine, OWNER_LABEL, WEB_IMAGE};
-use end_to_end::port;
+use end_to_end::{port, programs};
 
 use crate::guides::script::{Block, Shell, blocks};
 use crate::guides::{TIMEOUT, path_with};
@@ -12,6 +12,7 @@ const BEGIN: &str = r#"
 ```sh run
 docker() { if [ "$1" = run ]; then command docker "${@:1:$#-1}" "$IMAGE"; else command docker "$@"; fi; }
 curl() { command curl --noproxy '*' --connect-to ":80:127.0.0.1:$HTTP" --connect-to ":443:127.0.0.1:$HTTPS" "$@"; }
+cp() { command cp "${@/#\/usr\/share\/muster/$SOURCE}"; }
 dig() { command dig -p "$DNS" "$@"; }
 mkdir -p "$DATA/confd/conf.d" "$DATA/confd/templates"
 START --data-dir "$DATA/data" --confdir "$DATA/confd" --listen-client-urls "$MUSTER_ENDPOINTS" --routes '*.localhost' \
@@ -48,6 +49,7 @@ pub(crate) fn walk(name: &str, start: &str, guide: Vec<Block>) -> usize {
         ("PATH", path_with(&[])),
         ("IMAGE", image.tag.clone()),
         ("DATA", data.path().display().to_string()),
+        ("SOURCE", programs::source().display().to_string()),
         ("MUSTER_ENDPOINTS", store),
         ("MUSTER_DNS_FORWARD", "off".to_owned()),
     ];

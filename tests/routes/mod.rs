@@ -14,6 +14,7 @@ mod https;
 mod internal;
 mod life_cycle;
 mod login_service;
+mod minimal;
 mod moving;
 mod neighbours;
 mod options;

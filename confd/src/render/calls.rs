@@ -51,6 +51,7 @@ const FUNCTIONS: &[(&str, Kind)] = &[
     ("services", Kind::Tree),
     ("service_names", Kind::Tree),
     ("routes", Kind::Tree),
+    ("routing", Kind::Tree),
     ("lookup_ip", Kind::Host),
     ("lookupIP", Kind::Host),
     ("lookupIPV4", Kind::Host),
@@ -82,7 +83,7 @@ pub fn calls<'a>(
             for (at, function, kind) in function_names(tag) {
                 // Go's `json` parses a string and reads no key. Tera filters read no keys either.
                 let filter = tag[..at].trim_end().ends_with('|');
-                if (go && function == "json") || (!go && filter) {
+                if (go && matches!(function, "json" | "routing")) || (!go && filter) {
                     continue;
                 }
                 let rest = &tag[at + function.len()..];
@@ -94,7 +95,10 @@ pub fn calls<'a>(
                     tera_argument(rest)
                 };
                 let Some(path) = argument else { continue };
-                let named = matches!(function, "services" | "service_names" | "routes");
+                let named = matches!(
+                    function,
+                    "services" | "service_names" | "routes" | "routing"
+                );
                 found.push(Call {
                     file: file.to_owned(),
                     line: text[..start + at].matches('\n').count() + 1,

@@ -8,6 +8,7 @@ mod gotmpl;
 mod host;
 mod limits;
 mod lines;
+mod parts;
 mod quote;
 mod routes;
 mod tera;
@@ -22,13 +23,15 @@ use jiff::ZonedDateTime;
 pub use self::gotmpl::GoTemplates;
 pub use self::host::{EmptyHost, Host, SrvRecord};
 pub use self::limits::Timer;
+pub use self::parts::built_in_part;
+pub(crate) use self::parts::source;
 pub(crate) use self::quote::encoded_forms;
 pub use self::quote::shell_quote;
-pub use self::routes::RouteDefaults;
 pub use self::tera::Tera;
 use crate::render::left_out::LeftOut;
 use crate::render::reads::ReadSet;
 use crate::render::tree::{ReadLog, Reader};
+pub use crate::routing::RouteDefaults;
 
 /// Lists every function, filter and test as `(kind, "language name")`, for `muster reference`.
 pub(crate) fn names() -> Vec<(&'static str, String)> {

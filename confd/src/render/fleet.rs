@@ -1,5 +1,5 @@
 //! Pure: The table of hosts as one render sees it, and the way from this host to each record.
-//! `reach.rs` marks the records without a way, and `engine/routes/hop.rs` leads the others through their host's proxy.
+//! `reach.rs` marks the records without a way, and `hop.rs` leads the others through their host's proxy.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

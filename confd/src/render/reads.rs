@@ -14,9 +14,10 @@ use catalog::route::lock;
 use store_client::mirror::{Change, ChangeKind};
 
 use crate::render::glob::Glob;
-use crate::render::hash::ContentHash;
 use crate::render::interest::Interest;
 use crate::render::left_out::Fingerprints;
+pub(crate) use crate::routing::SideFileKind;
+pub use crate::routing::{Expiry, HttpsRead};
 
 /// Reads of one render, as paths of the resource's view.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,45 +44,6 @@ pub struct ReadSet {
 
 /// The files that an output refers to: their contents by folder and name.
 pub type SideFiles = BTreeMap<PathBuf, BTreeMap<String, String>>;
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum SideFileKind {
-    Passwords,
-    RouteMap,
-    Certificate,
-    /// Names certificate files, or holds a key itself.
-    CertificateList,
-}
-
-impl SideFileKind {
-    pub(crate) const ALL: [Self; 4] = [
-        Self::Passwords,
-        Self::RouteMap,
-        Self::Certificate,
-        Self::CertificateList,
-    ];
-
-    /// Whether only the proxy's master may read the file.
-    pub(crate) fn is_secret(name: &str) -> bool {
-        let kinds = [Self::Certificate, Self::CertificateList];
-        kinds.iter().any(|kind| name.ends_with(kind.suffix()))
-    }
-
-    pub(crate) fn suffix(self) -> &'static str {
-        match self {
-            Self::Passwords => ".htpasswd",
-            Self::RouteMap => ".map",
-            // No file of the user's has such a name, so none is removed.
-            Self::Certificate => ".served.pem",
-            Self::CertificateList => ".served.list",
-        }
-    }
-
-    /// A file is named by the hash of its content.
-    pub(crate) fn name(self, text: &str) -> String {
-        format!("{}{}", ContentHash::of(text.as_bytes()), self.suffix())
-    }
-}
 
 /// The part of a render's routes that is needed after the render.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -111,30 +73,6 @@ pub struct RoutesRead {
     pub side_files: SideFiles,
     /// Present for a worker's proxy, which depends on only some of the records that it reads.
     pub(crate) interest: Option<Interest>,
-}
-
-/// What a proxy serves over HTTPS.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HttpsRead {
-    /// Whether it has the local CA.
-    pub signs: bool,
-    /// The hosts that have a certificate: true if the operator provided it, false for a local leaf or the stand-in.
-    pub hosts: BTreeMap<String, bool>,
-    /// One for each certificate from the folder or the store.
-    pub expiries: Vec<Expiry>,
-    /// The leaves that come from the folder, in PEM.
-    pub files: Vec<String>,
-}
-
-/// The validity of a served certificate, in Unix seconds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expiry {
-    /// The first host that it serves.
-    pub host: String,
-    /// The kind of its key.
-    pub key: &'static str,
-    pub not_before: i64,
-    pub not_after: i64,
 }
 
 /// One entry of a [`ReadSet`].

@@ -2,7 +2,6 @@
 //! recorded. The functions match those of confd's key store, including edge cases.
 
 mod optional;
-mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,13 +12,13 @@ use catalog::route::Table;
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 pub(crate) use self::optional::optional_path;
-pub use self::registration::Registration;
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
 use crate::render::interest::Interest;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
+pub use crate::routing::Registration;
 
 /// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
 /// marked as read by a key equal to its name.
@@ -508,6 +507,7 @@ impl Reader {
                     key,
                     record,
                     created: entry.create_revision,
+                    socket: None,
                 }),
                 Err(error) => notes.push(format!("{key} left out: {error}")),
             }

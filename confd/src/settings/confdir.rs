@@ -145,7 +145,7 @@ fn warn_of_vars(compiled: &mut CompiledResource, sources: &Sources, resource_tex
     {
         let used = compiled.template.files().iter();
         let used: Vec<&str> = used
-            .filter_map(|name| str::from_utf8(sources.get(name)?).ok())
+            .filter_map(|name| str::from_utf8(engine::source(sources, name)?).ok())
             .collect();
         warnings = vars::warnings(resource, &used, resource_text);
     }
@@ -282,7 +282,7 @@ fn compile_resource(
         all.push(0);
         all.extend(file.bytes());
         all.push(0);
-        all.extend(sources.get(file).into_iter().flatten());
+        all.extend(engine::source(sources, file).unwrap_or_default());
     }
     let parts = resource.files.iter().cloned();
     let files: Vec<CompiledResource> = parts

@@ -3,14 +3,19 @@
 
 use std::path::Path;
 
-use crate::render::engine::Location;
+use crate::render::engine::{Location, built_in_part};
 
 /// Returns `None` unless the place is a position in a readable template.
 pub(super) fn excerpt(confdir: &Path, location: Option<&Location>) -> Option<String> {
     let Location { file, position } = location?;
     let (line, column) = (*position)?;
-    let text = std::fs::read_to_string(confdir.join("templates").join(file)).ok()?;
-    mark_position(&text, line, column)
+    mark_position(&template_text(confdir, file)?, line, column)
+}
+
+/// The text of a file in the template directory, or else of a built-in part.
+pub(super) fn template_text(confdir: &Path, name: &str) -> Option<String> {
+    let own = std::fs::read_to_string(confdir.join("templates").join(name)).ok();
+    own.or_else(|| built_in_part(name).map(str::to_owned))
 }
 
 /// Line and column count from 1, columns in characters.

@@ -77,10 +77,7 @@ fn sets(compiled_resources: &CompiledResources) -> BTreeMap<String, String> {
 
 /// The calls in the template of a resource and what it includes.
 pub(super) fn calls_of(confdir: &Path, compiled: &CompiledResource) -> Vec<Call> {
-    let read = |name: &String| {
-        let text = std::fs::read_to_string(confdir.join("templates").join(name)).ok()?;
-        Some((name.clone(), text))
-    };
+    let read = |name: &String| Some((name.clone(), super::excerpt::template_text(confdir, name)?));
     let sources: BTreeMap<String, String> =
         compiled.template.files().iter().filter_map(read).collect();
     let engine = EngineName::select(&compiled.resource.src, compiled.resource.engine);

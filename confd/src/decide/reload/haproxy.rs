@@ -232,9 +232,9 @@ fn diff_server(
 }
 
 fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
-    if socket(&line.address).is_none() {
+    if socket(&line.address).is_none() && !line.address.starts_with("unix@/") {
         return Err(format!(
-            "{} of {server} is not an IP address and port",
+            "{} of {server} is not an IP address and port, or a Unix socket",
             line.address
         ));
     }

@@ -7,13 +7,14 @@ use std::cell::RefCell;
 
 use super::{Globals, Host};
 use crate::render::tree::{ReadLog, Reader};
+use crate::routing::PortCertificates;
 
 /// The inputs of one render.
 pub(super) struct Frame {
     pub(super) reader: Reader,
     pub(super) globals: Globals,
     /// The value of `route_certificates()`, once `routes()` has been called.
-    pub(super) certificates: Option<serde_json::Value>,
+    pub(super) certificates: Option<PortCertificates>,
     /// The value of `route_hop()`.
     pub(super) hop: Option<serde_json::Value>,
 }

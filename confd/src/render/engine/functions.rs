@@ -7,13 +7,13 @@
 )]
 
 mod lists;
+mod routing;
 
 use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
-use self::lists::{certificates, fixed_routes};
+use self::routing::{route_allow, route_certificates, route_hop, routes, routing};
 use super::host::{SrvRecord, sorted_services, srv_name};
-use super::routes::{self, AuthSupport, FixedRoute, Format, Selection, Setup};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 
@@ -47,6 +47,7 @@ pub(super) const NAMES: &[&str] = &[
     "services",
     "service_names",
     "routes",
+    "routing",
     "route_allow",
     "route_certificates",
     "route_hop",
@@ -77,6 +78,7 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_function("services", services);
     tera.register_function("service_names", service_names);
     tera.register_function("routes", routes);
+    tera.register_function("routing", routing);
     tera.register_function("route_allow", route_allow);
     tera.register_function("route_certificates", route_certificates);
     tera.register_function("route_hop", route_hop);
@@ -439,103 +441,4 @@ fn service_names(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("service_names", &kwargs, &["root"])?;
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     with_frame(|frame| Ok(Value::from(frame.reader.service_names(root))))
-}
-
-/// The routes that records claim. The routes in `fixed`, a list of maps with `host`, `path` and `service`, take
-/// precedence.
-fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check(
-        "routes",
-        &kwargs,
-        &[
-            "root",
-            "fixed",
-            "certificates",
-            "per_host",
-            "held",
-            "auth",
-            "auth_folder",
-            "enforces",
-            "map_folder",
-            "certificate_folder",
-            "https",
-            "hop_sockets",
-        ],
-    )?;
-    let auth = AuthSupport::new(
-        kwargs.get("auth")?,
-        kwargs.get("auth_folder")?,
-        kwargs.get("enforces")?,
-    )
-    .map_err(Error::message)?;
-    let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
-    let given: Option<Value> = kwargs.get("fixed")?;
-    let fixed = fixed_routes(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
-    let given: Option<Value> = kwargs.get("certificates")?;
-    let certificates = certificates(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
-    let map_folder = kwargs.get("map_folder")?.map(routes::folder_name);
-    let selection = Selection {
-        certificates: &certificates,
-        map_folder: map_folder.transpose().map_err(Error::message)?,
-        fixed: &fixed,
-        per_host: kwargs.get("per_host")?.unwrap_or(false),
-        held: kwargs.get("held")?.unwrap_or(false),
-        https: None,
-        hop_sockets: kwargs
-            .get("hop_sockets")?
-            .filter(|path: &&str| !path.is_empty()),
-    };
-    let folder = kwargs.get("certificate_folder")?.map(routes::folder_name);
-    let folder = folder.transpose().map_err(Error::message)?;
-    let format = Format::parse(kwargs.get("https")?.unwrap_or_default()).map_err(Error::message)?;
-    let found = with_frame(|frame| {
-        let supply = frame.globals.host.certificates();
-        let https = folder.zip(supply).map(|(folder, supply)| Setup {
-            folder,
-            format,
-            supply,
-        });
-        let selection = Selection { https, ..selection };
-        let (found, certificates, hop) = routes::routes(
-            &mut frame.reader,
-            root,
-            selection,
-            &auth,
-            &frame.globals.route_defaults,
-        );
-        (frame.certificates, frame.hop) = (Some(certificates), hop);
-        Ok(found)
-    })?;
-    let value = |route: routes::TemplateRoute| {
-        let fields = Value::try_from_serializable(&route.fields)?;
-        let mut map = fields.into_map().unwrap_or_default();
-        let relays = route.relays.iter().map(Value::try_from_serializable);
-        let instances = route.instances.iter().map(service_value).chain(relays);
-        let instances: TeraResult<Vec<Value>> = instances.collect();
-        map.insert("instances".into(), Value::from(instances?));
-        Ok(Value::from(map))
-    };
-    let found: TeraResult<Vec<Value>> = found.into_iter().map(value).collect();
-    found.map(Value::from)
-}
-
-/// The clients of a host that a template serves without `routes()`; empty for all.
-fn route_allow(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("route_allow", &kwargs, &["host"])?;
-    let host = FixedRoute::new(kwargs.must_get("host")?, "", "").host;
-    with_frame(|frame| Value::try_from_serializable(&frame.globals.route_defaults.allow(&host)))
-}
-
-/// The files that the last call of `routes()` chose for the HTTPS port as a whole: `default` and `list`.
-fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("route_certificates", &kwargs, &[])?;
-    let found = with_frame(|frame| Ok(frame.certificates.clone()))?;
-    let found = found.ok_or_else(|| Error::message("call `routes` before `route_certificates`"))?;
-    Value::try_from_serializable(&found)
-}
-
-/// The relays, the listener and the pools that the last call of `routes()` found; none outside a fleet.
-fn route_hop(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("route_hop", &kwargs, &[])?;
-    Value::try_from_serializable(&with_frame(|frame| Ok(frame.hop.clone()))?)
 }

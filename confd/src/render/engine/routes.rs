@@ -1,351 +1,172 @@
-//! Pure: Builds the route list for both engines from the template's fixed routes and the routes that records claim.
-//! Each rejected claim becomes a note of the render.
+//! Pure: Connects both engines with `crate::routing`: reads records, locks and certificates for it, and records its side
+//! files and notes in the render.
 
-mod defaults;
-mod hop;
-mod hosts;
-mod https;
-mod listing;
-mod protection;
+use std::collections::BTreeMap;
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use catalog::fleet::Role;
 use catalog::record::Record;
-use catalog::route::{ANY_HOST, Claim, Route, Table};
-use serde_json::{Map, Value, json};
+use catalog::route::{Claim, Table};
 
-pub use self::defaults::RouteDefaults;
-use self::hop::{Group, Hop};
-pub(super) use self::hosts::Certificate;
-use self::https::Https;
-pub(super) use self::https::Setup;
-pub(super) use self::listing::Format;
-pub(super) use self::protection::AuthSupport;
-use self::protection::Login;
-use crate::render::hash::ContentHash;
-use crate::render::reads::SideFileKind;
-use crate::render::tree::{Reader, Registration};
+use super::frame::Frame;
+use crate::render::fleet::Fleet;
+use crate::render::hop::Hop;
+use crate::render::interest::Interest;
+use crate::render::left_out;
+use crate::render::tree::Reader;
+use crate::routing::{
+    self, AuthSupport, Certificate, FixedRoute, Format, Hosts, Https, Output, Registration,
+    Registry, Route, Routing, Selection, Setup,
+};
 
-/// 80 bits: no label can be made to give another route's id.
-const ID_CHARS: usize = 20;
-
-/// A route for a template.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct TemplateRoute {
-    /// All fields except `instances`.
-    pub(super) fields: Map<String, Value>,
-    /// The instances that serve the route, in any state.
-    pub(super) instances: Vec<Registration>,
-    /// The pools of other hosts that stand for further instances; see [`Hop::relays`].
-    pub(super) relays: Vec<Value>,
-}
-
-impl TemplateRoute {
-    fn text(&self, field: &str) -> &str {
-        self.fields[field].as_str().unwrap_or_default()
-    }
-
-    /// The fields and the instances as one JSON object.
-    pub(super) fn to_json(&self) -> Value {
-        let mut fields = self.fields.clone();
-        let instances = self.instances.iter().map(|one| {
-            // Cannot fail: all map keys of a record are strings.
-            let mut record = serde_json::to_value(&one.record).unwrap_or_default();
-            record["key"] = one.key.as_str().into();
-            record["hostport"] = one.hostport().into();
-            record
-        });
-        fields.insert("instances".to_owned(), instances.collect());
-        Value::Object(fields)
-    }
-}
-
-/// A route from the template's variables: a host and path that lead to all instances of a service. It takes precedence
-/// over claims.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct FixedRoute {
-    pub(super) host: String,
-    pub(super) path: String,
-    pub(super) service: String,
-}
-
-impl FixedRoute {
-    /// An empty path matches all paths; an empty host matches all hosts.
-    pub(super) fn new(host: &str, path: &str, service: &str) -> Self {
-        let path = if path.is_empty() { "/" } else { path };
-        // A host that fails our validation is passed through: the operator controls the template's variables.
-        let host = match Route::new(host, "/") {
-            Ok(route) => route.host,
-            Err(_) => host.to_owned(),
-        };
-        Self {
-            host,
-            path: path.to_owned(),
-            service: service.to_owned(),
-        }
-    }
-}
-
-/// The routes that a template wants besides the claimed ones.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Selection<'a> {
-    pub(super) fixed: &'a [FixedRoute],
-    /// Repeat wildcard routes for each host that they cover, for proxies that select one host first and never fall back
-    /// to another.
+/// The arguments of a template's call.
+#[derive(Debug, Default)]
+pub(super) struct Request<'a> {
+    pub(super) root: &'a str,
+    pub(super) fixed: Vec<FixedRoute>,
+    pub(super) certificates: Vec<Certificate>,
+    pub(super) support: AuthSupport,
     pub(super) per_host: bool,
     /// Include the routes that have an owner but no instance.
     pub(super) held: bool,
-    pub(super) certificates: &'a [Certificate],
-    /// The folder for a map of the claimed routes, next to the destination.
     pub(super) map_folder: Option<&'a str>,
-    pub(super) https: Option<Setup<'a>>,
-    /// The folder of the Unix sockets, for a proxy that takes part in a fleet's hop.
+    pub(super) certificate_folder: Option<&'a str>,
+    pub(super) format: Option<Format>,
+    /// The folder of the hop's Unix sockets. Only the built-in proxy has one.
     pub(super) hop_sockets: Option<&'a str>,
 }
 
-/// Returns all routes in matching order, and the values of `route_certificates()` and `route_hop()`.
-pub(super) fn routes(
-    reader: &mut Reader,
-    root: &str,
-    selection: Selection<'_>,
-    support: &AuthSupport,
-    defaults: &RouteDefaults,
-) -> (Vec<TemplateRoute>, Value, Option<Value>) {
-    let Selection {
-        fixed,
-        per_host,
-        held,
-        map_folder,
-        ..
-    } = selection;
-    let sockets = selection.hop_sockets;
-    let folders = [
-        support.folder.as_deref(),
-        map_folder,
-        sockets.map(|_| hop::FOLDER),
-    ];
-    for folder in folders.into_iter().flatten() {
-        // The folder is cleaned even when no route needs it any more.
-        reader.side_files(folder);
+pub(super) struct Found {
+    pub(super) routing: Routing,
+    registrations: Vec<Registration>,
+    /// See [`crate::render::hop::Outcome::instances`].
+    pools: BTreeMap<String, serde_json::Value>,
+}
+
+impl Found {
+    pub(super) fn instances(&self, route: &Route) -> impl Iterator<Item = &Registration> {
+        route.instances.iter().map(|at| &self.registrations[*at])
     }
+
+    /// The servers that the templates of 0.2 expect among a route's instances.
+    pub(super) fn pools(&self, route: &Route) -> impl Iterator<Item = &serde_json::Value> {
+        let names = route.servers.iter().map(|one| &one.name);
+        names.filter_map(|name| self.pools.get(name))
+    }
+}
+
+/// Also sets the values of `route_certificates()` and `route_hop()`.
+pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
+    let (reader, globals) = (&mut frame.reader, &frame.globals);
+    let mut output = Output::default();
     let fleet = reader.fleet();
-    let mut hop = sockets.and_then(|sockets| Hop::new(reader, sockets));
-    let found = reader.registrations(root, None, hop.is_some());
-    reader.record_routes(root);
-    let is_direct = |one: &&Registration| !hop.as_ref().is_some_and(|hop| hop.carries(&one.record));
-    let direct: Vec<&Registration> = found.iter().filter(is_direct).collect();
-    let claims = found.iter().map(|one| Claim {
+    let own = request
+        .hop_sockets
+        .and(fleet.as_deref())
+        .and_then(Fleet::own);
+    let worker = own.filter(|own| own.role == Role::Worker);
+    let mut hop = Hop::new(fleet.as_deref(), request.hop_sockets, &mut output);
+    let registrations = reader.registrations(request.root, None, hop.is_some());
+    reader.record_routes(request.root);
+    let mut table = Table::new(registrations.iter().map(|one| Claim {
         since: one.created,
         record: &one.record,
-    });
-    let is_worker = hop.as_ref().is_some_and(Hop::is_worker);
-    let locks = if held && !is_worker {
-        reader.held_routes(root)
-    } else {
-        Vec::new()
+    }));
+    let locks = match request.held && worker.is_none() {
+        true => reader.held_routes(request.root),
+        false => Vec::new(),
     };
-    let mut table = Table::new(claims);
     table.hold(&locks);
-    let https = Https::read(reader, selection, &table);
-    let fixed_places = Vec::from_iter(fixed.iter().map(|one| (&*one.host, &*one.path)));
-    let removal = reader.leave_out(&mut table, &fixed_places);
+    let supply = globals.host.certificates();
+    let setup = request.certificate_folder.zip(supply);
+    let setup = setup.map(|(folder, supply)| Setup {
+        folder,
+        format: request.format,
+        supply,
+    });
+    let https = read_https(reader, request, setup, &table, &mut output);
+    let places = Vec::from_iter(request.fixed.iter().map(|one| (&*one.host, &*one.path)));
+    let removal = reader.leave_out(&mut table, &places);
     table.hold(&removal.held);
-    let mut fixed = fixed.to_vec();
+    let mut fixed = request.fixed.clone();
     fixed.retain(|one| !removal.has_fixed(&one.host, &one.path));
-    for refused in &table.rejected {
-        reader.note(format!(
-            "route {} of {} is ignored: {}",
-            refused.route, refused.record.instance, refused.reason
-        ));
-    }
-    let folder = |service: &str| format!("{}/{service}/", root.trim_end_matches('/'));
-    let upstreams = defaults.upstreams(&fixed);
-    let fixed_routes = fixed.iter().zip(upstreams).map(|(route, upstream)| {
-        let folder = folder(&route.service);
-        let instances = direct.iter().filter(|one| one.key.starts_with(&folder));
-        let location = json!({"path": route.path, "exact": false});
-        let mut fields = fields(
-            &route.host,
-            &route.path,
-            &route.service,
-            &upstream,
-            &[location],
-        );
-        defaults.apply(&mut fields, &route.host);
-        TemplateRoute {
-            fields,
-            instances: instances.map(|one| (*one).clone()).collect(),
-            relays: Vec::new(),
-        }
-    });
-    let by_record: BTreeMap<*const Record, &Registration> = direct
-        .iter()
-        .map(|one| (std::ptr::from_ref(&one.record), *one))
-        .collect();
-    let records: Vec<&Record> = found.iter().map(|one| &one.record).collect();
-    let mut taken: BTreeSet<_> = fixed
-        .iter()
-        .map(|route| (route.host.as_str(), route.path.clone(), false))
-        .collect();
-    let own = table
-        .routes
-        .iter()
-        .map(|served| (served.route.host.as_str(), served));
-    let inherited = if per_host {
-        hosts::inherited(&table)
-    } else {
-        Vec::new()
+    output.notes.extend(table.rejected.iter().map(|refused| {
+        let (route, instance) = (refused.route, &refused.record.instance);
+        format!("route {route} of {instance} is ignored: {}", refused.reason)
+    }));
+
+    let hosts = fleet.as_deref().map(|fleet| fleet as &dyn Hosts);
+    let registry = Registry::new(&registrations, &table, hosts);
+    let selection = Selection {
+        root: request.root,
+        fixed: &fixed,
+        per_host: request.per_host,
+        map_folder: request.map_folder,
+        support: &request.support,
+        defaults: &globals.route_defaults,
+        spans_hosts: own.is_some(),
     };
-    let claimed = own.chain(inherited).filter(|_| !is_worker);
-    let claimed = claimed.filter_map(|(host, served)| {
-        let route = served.route;
-        // `/api` with `strip` matches the same paths as `/api/`, and nginx refuses a file that has a location twice.
-        let places = locations(route)
-            .into_iter()
-            .filter(|(path, exact)| taken.insert((host, path.clone(), *exact)));
-        let places: Vec<Value> = places
-            .map(|(path, exact)| json!({"path": path, "exact": exact}))
-            .collect();
-        if places.is_empty() {
-            return None;
+    // A worker's proxy serves no route itself.
+    let no_routes = Table::default();
+    let empty = worker.map(|_| Registry::new(&[], &no_routes, hosts));
+    let claimed = empty.as_ref().unwrap_or(&registry);
+    let mut routing = routing::build(claimed, &https, selection, &mut hop, &mut output);
+    let hop = hop.map(|hop| hop.finish(&registry, &mut output));
+    let hop = hop.unwrap_or_default();
+
+    if let Some(own) = worker {
+        reader.record_interest(Interest::new(&own.name, &registry.records));
+    }
+    if request.support.enforces_allow() {
+        reader.record_private_networks(&globals.route_defaults.private_networks);
+    }
+    if let Some((served, supply)) = routing.served.take().zip(supply) {
+        supply.set_served(served.ids);
+        if let Some(time) = served.next_change {
+            supply.expect_change(time);
         }
-        let mut fields = fields(
-            host,
-            &route.path,
-            served.service,
-            &route.upstream(),
-            &places,
-        );
-        fields["claimed"] = true.into();
-        if served.instances.is_empty() {
-            fields["held"] = true.into();
-            // A lock's text is not validated, and a template may look up instances by this name.
-            fields["service"] = route.upstream().into();
-        }
-        add_options(&mut fields, route);
-        defaults.apply(&mut fields, &route.host);
-        fields["log_name"] = log_name(host, &route.path, served.service).into();
-        if let Some(login) = Login::find(served, &records, &table, fleet.as_deref()) {
-            fields["forward_auth"] = login.fields(served, hop.as_mut(), reader);
-        }
-        let relays = hop.as_mut().map(|hop| hop.relays(&Group::of_route(served)));
-        let own = served.instances.iter();
-        let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
-        let mut template_route = TemplateRoute {
-            fields,
-            instances: own.map(|one| (*one).clone()).collect(),
-            relays: relays.unwrap_or_default(),
+        reader.record_https(served.summary);
+    }
+    for (folder, files) in output.files {
+        reader.side_files(&folder).extend(files);
+    }
+    output.notes.into_iter().for_each(|note| reader.note(note));
+    (frame.certificates, frame.hop) = (Some(routing.certificates.clone()), hop.view);
+    Found {
+        routing,
+        registrations,
+        pools: hop.instances,
+    }
+}
+
+/// `table` must still have the routes that are left out, so that every render of a search suspects the same certificates.
+fn read_https<'a>(
+    reader: &mut Reader,
+    request: &'a Request<'_>,
+    setup: Option<Setup<'a>>,
+    table: &Table<'_>,
+    output: &mut Output,
+) -> Https<'a> {
+    let mut https = Https::new(&request.certificates, setup);
+    if let Some(setup) = setup {
+        let stored = reader.served_certificates(setup.format.is_some());
+        let stored = stored.as_ref().map(|all| {
+            let pairs = all.iter().map(|one| (&*one.key, &*one.value));
+            Vec::from_iter(pairs)
+        });
+        let admits = |name: &str, fingerprint| {
+            reader.admits(format!("{}{name}", left_out::CERTIFICATE), fingerprint)
         };
-        support.protect(&mut template_route, route, reader);
-        Some(template_route)
-    });
-    let mut all: Vec<TemplateRoute> = fixed_routes.chain(claimed).collect();
-    support.report_internal(&all, defaults, reader);
-    let certificates = https.apply(reader, &mut all, per_host);
-    hosts::add_path_rules(&mut all);
-    let map = map_folder.map(|folder| (folder, hosts::map_text(&all)));
-    if let Some((folder, text)) = map.filter(|(_, text)| !text.is_empty()) {
-        let file = add_side_file(reader, folder, SideFileKind::RouteMap, text);
-        hosts::add_map(&mut all, &file);
+        https.load(stored, table, &request.fixed, admits, output);
     }
-    let hop = hop.and_then(|hop| hop.finish(reader, &table, &records));
-    (all, certificates, hop)
+    https
 }
 
-fn add_options(fields: &mut Map<String, Value>, route: &Route) {
-    let options = &route.options;
-    fields["tls"] = json!(options.tls);
-    if options.https {
-        fields["scheme"] = "https".into();
+impl Hosts for Fleet {
+    fn may_connect(&self, record: &Record) -> bool {
+        !self.is_other(&record.node, 0) || self.is_direct(record, record.address)
     }
-    fields["http2"] = options.http2.into();
-    fields["request_headers"] = json!(options.request_headers);
-    fields["response_headers"] = json!(options.response_headers);
-    fields["priority"] = options.priority.into();
-    fields["strip"] = route.strip.into();
-    fields["timeout"] = route.timeout_seconds.into();
-    fields["body_max"] = route.body_bytes_max.into();
-    fields["allow"] = json!(options.allow);
-    fields["rate_limit"] = json!(options.rate_limit);
-    fields["compress"] = options.compress.into();
-    // Unlike in a record, every field is present.
-    if let Some(redirect) = &options.redirect {
-        fields["redirect"] =
-            json!({"to": redirect.to, "keep": redirect.keep, "permanent": redirect.permanent});
-    }
-    if let Some(sticky) = &options.sticky {
-        fields["sticky"] = json!({"cookie": sticky.cookie, "secure": sticky.secure, "http_only": sticky.http_only,
-            "same_site": sticky.same_site});
-    }
-}
 
-/// Checks the name of a folder for side files.
-pub(super) fn folder_name(name: &str) -> Result<&str, String> {
-    let is_odd = |char: char| !char.is_ascii_alphanumeric() && char != '-';
-    match name.is_empty() || name.contains(is_odd) {
-        true => Err(format!(
-            "the folder name {name:?} must consist of letters, digits and dashes"
-        )),
-        false => Ok(name),
-    }
-}
-
-/// Has a file written next to the destination, and returns its relative path.
-fn add_side_file(reader: &mut Reader, folder: &str, kind: SideFileKind, text: String) -> String {
-    let name = kind.name(&text);
-    let path = format!("{folder}/{name}");
-    reader.side_files(folder).insert(name, text);
-    path
-}
-
-/// Route and service as two words that need no escaping in a proxy's configuration or log.
-fn log_name(host: &str, path: &str, service: &str) -> String {
-    let word = |text: &str| {
-        let is_odd = |char: char| !char.is_ascii_alphanumeric() && !"/-._~@+=:*".contains(char);
-        // A name in a record may be of any length, and proxies limit a line.
-        let text: String = text.chars().take(1024).collect();
-        text.replace(is_odd, "_")
-    };
-    format!("{} {}", word(&format!("{host}{path}")), word(service))
-}
-
-fn id_of(text: &str) -> String {
-    let mut id = ContentHash::of(text.as_bytes()).to_string();
-    id.truncate(ID_CHARS);
-    id
-}
-
-fn fields(
-    host: &str,
-    path: &str,
-    service: &str,
-    upstream: &str,
-    locations: &[Value],
-) -> Map<String, Value> {
-    let any_host = host == ANY_HOST;
-    let id = id_of(upstream);
-    let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
-        "places": locations, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
-        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0,
-        "held": false, "by_path": false, "lookalikes": [], "id": id, "log_name": log_name(host, path, service),
-        "protected": false, "allow": [], "forward_auth": null, "redirect": null, "rate_limit": null, "compress": false,
-        "sticky": null, "http2": false, "map": null, "certificates": [], "own_certificate": false, "certified": [],
-        "thumbprint": null, "internal": false});
-    match value {
-        Value::Object(fields) => fields,
-        // Unreachable: the literal above is an object.
-        _ => Map::new(),
-    }
-}
-
-/// The `(path, exact)` pairs that a proxy must match. A stripped prefix must end at a slash, so `strip` needs both the
-/// exact path and everything below it.
-fn locations(route: &Route) -> Vec<(String, bool)> {
-    match route.strip {
-        false => vec![(route.path.clone(), route.exact)],
-        true => vec![
-            (route.path.clone(), true),
-            (format!("{}/", route.path), false),
-        ],
+    fn is_confined(&self, record: &Record) -> bool {
+        Self::is_confined(self, record)
     }
 }

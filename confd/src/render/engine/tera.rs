@@ -12,7 +12,7 @@ use super::limits::limited;
 use super::lines::Trimmed;
 use super::{
     CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError, filters,
-    functions, zeros,
+    functions, parts, zeros,
 };
 use crate::render::tree::Reader;
 
@@ -98,7 +98,7 @@ fn collect_sources(
             format!("includes are nested more than {INCLUDE_DEPTH_MAX} levels deep"),
         ));
     }
-    let Some(source) = sources.get(name) else {
+    let Some(source) = parts::source(sources, name) else {
         let error =
             TemplateError::in_file(included_by, format!("template {name:?} does not exist"));
         return Err(
@@ -109,9 +109,10 @@ fn collect_sources(
         );
     };
     // Strip a byte-order mark: programs that read the rendered file may not expect one.
-    let source = syntax::textfile::decode(source.clone())
+    let source = syntax::textfile::decode(source.to_vec())
         .map_err(|reason| TemplateError::in_file(name, reason.to_string()))?;
-    let trimmed = if options.trim_blocks {
+    // The built-in parts are written for trimming, whatever the resource says of its own files.
+    let trimmed = if options.trim_blocks || !sources.contains_key(name) {
         Trimmed::new(&source)
     } else {
         Trimmed::unchanged(&source)
@@ -180,18 +181,23 @@ impl Template for Compiled {
     }
 
     fn optional_prefixes(&self) -> Vec<&'static str> {
+        let calls = |function: &'static str| {
+            let sources = self.sources.iter();
+            sources.flat_map(move |(_, source)| source.text.split(function).skip(1))
+        };
         let is_given = |argument: &str| {
-            let mut calls = self
-                .sources
-                .iter()
-                .flat_map(|(_, source)| source.text.split("routes(").skip(1));
-            calls.any(|call| call.contains(argument))
+            let mut all = calls("routes(").chain(calls("routing("));
+            all.any(|call| call.contains(argument))
         };
         let all = [
-            ("held", catalog::route::lock::PREFIX),
-            ("certificate_folder", catalog::certificate::SERVED_PREFIX),
+            (is_given("held"), catalog::route::lock::PREFIX),
+            (
+                is_given("certificate_folder")
+                    || calls("routing(").any(|call| call.contains("https=")),
+                catalog::certificate::SERVED_PREFIX,
+            ),
         ];
-        let given = all.into_iter().filter(|(argument, _)| is_given(argument));
+        let given = all.into_iter().filter(|(is_read, _)| *is_read);
         given.map(|(_, prefix)| prefix).collect()
     }
 }

@@ -8,14 +8,19 @@ use tera::{Kwargs, State, Value};
 pub(super) const FILTER: &str = "__condition";
 
 pub(super) fn condition(value: Value, _: Kwargs, _: &State) -> Value {
+    match is_zero(&value) {
+        true => Value::from(0_u64),
+        false => value,
+    }
+}
+
+/// Whether the value is such a text.
+pub(super) fn is_zero(value: &Value) -> bool {
     let number = value
         .as_str()
         .filter(|_| value.is_safe())
         .and_then(syntax::yaml::inexact_number);
-    match number.and_then(|number| number.as_f64()) {
-        Some(0.0) => Value::from(0_u64),
-        _ => value,
-    }
+    number.and_then(|number| number.as_f64()) == Some(0.0)
 }
 
 /// Converts a value and marks the texts at these paths.

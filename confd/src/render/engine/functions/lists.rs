@@ -1,13 +1,18 @@
-//! Pure: Parses the lists that a template passes to `routes()`: its certificates and its fixed routes.
+//! Pure: Parses the lists that a template passes to `routes()` and `routing()`: certificates, fixed routes, addresses
+//! and switches.
 
-use tera::{TeraResult, Value};
+use tera::{Error, TeraResult, Value};
 
 use super::error_with_hint;
-use crate::render::engine::routes::{Certificate, FixedRoute};
+use crate::render::engine::{quote, zeros};
+use crate::routing::{Addresses, Certificate, FixedRoute};
+
+/// YAML leaves these as text.
+const OFF: [&str; 4] = ["no", "off", "false", "0"];
 
 /// Parses a list of maps with `names` and `file`.
-pub(super) fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
-    let all = given.iter().map(|one| {
+pub(super) fn certificates(given: Option<&Value>) -> TeraResult<Vec<Certificate>> {
+    let all = items(given).iter().map(|one| {
         let one = serde_json::to_value(one).unwrap_or_default();
         let names = one["names"].as_array().into_iter().flatten();
         let names: Vec<String> = names
@@ -27,8 +32,8 @@ pub(super) fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
     all.collect()
 }
 
-pub(super) fn fixed_routes(given: &[Value]) -> TeraResult<Vec<FixedRoute>> {
-    let routes = given.iter().map(|route| {
+pub(super) fn fixed_routes(given: Option<&Value>) -> TeraResult<Vec<FixedRoute>> {
+    let routes = items(given).iter().map(|route| {
         let route = serde_json::to_value(route).unwrap_or_default();
         let text = |name: &str| route[name].as_str().unwrap_or_default();
         match text("service") {
@@ -40,4 +45,49 @@ pub(super) fn fixed_routes(given: &[Value]) -> TeraResult<Vec<FixedRoute>> {
         }
     });
     routes.collect()
+}
+
+/// Each variable is one address or a list.
+pub(super) fn addresses(vars: &Value) -> TeraResult<Addresses> {
+    let names = [
+        "listen",
+        "listen_tls",
+        "proxy_protocol",
+        "proxy_protocol_tls",
+    ];
+    let given = names.map(|name| vars.get_from_path(name).filter(|one| !one.is_none()));
+    if given[..2].iter().all(Option::is_none) {
+        return Err(error_with_hint(
+            "the variable `listen` is not defined",
+            "add an address such as `listen: 0.0.0.0:80` to the resource's vars",
+        ));
+    }
+    let [plain, tls, balanced, balanced_tls] = given.map(|one| match one {
+        Some(one) if !one.is_array() && one.is_truthy() => vec![one.to_string()],
+        list => items(list).iter().map(Value::to_string).collect(),
+    });
+    let port = vars.get_from_path("tls_port");
+    let port = port.map(|port| quote::must_int(&port.to_string(), None, None));
+    let invalid = |one: quote::InvalidValue| Error::message(format!("tls_port: {}", one.message));
+    Ok(Addresses {
+        plain,
+        tls,
+        balanced,
+        balanced_tls,
+        tls_port: port.transpose().map_err(invalid)?,
+    })
+}
+
+/// The names of the variables that are switched on.
+pub(super) fn switches(vars: &Value) -> Vec<String> {
+    let is_off = |text: &str| OFF.iter().any(|word| word.eq_ignore_ascii_case(text));
+    let all = vars.as_map().into_iter().flatten();
+    let on = all.filter(|(_, value)| {
+        value.is_truthy() && !zeros::is_zero(value) && !value.as_str().is_some_and(is_off)
+    });
+    on.map(|(name, _)| name.to_string()).collect()
+}
+
+fn items(list: Option<&Value>) -> &[Value] {
+    list.and_then(Value::as_array).unwrap_or_default()
 }

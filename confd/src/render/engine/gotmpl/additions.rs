@@ -7,11 +7,12 @@ use regex::Regex;
 use template_runtime::limits;
 
 use super::super::frame::with_frame;
-use super::super::routes::{AuthSupport, Selection, TemplateRoute, routes};
+use super::super::routes::{Found, Request, find};
 use super::super::text::{self, TEXT_BYTES_MAX};
 use super::arguments::{Arguments, Function, function, no_frame_error, string, variadic};
 use super::functions::map;
 use super::json;
+use crate::routing::{AuthSupport, Route};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
 
@@ -141,27 +142,36 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let root = root.as_deref().unwrap_or("/services");
         let (kinds, folder) = (args.text_or_none(1)?, args.text_or_none(2)?);
         let enforces = args.text_or_none(3)?;
-        let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref(), enforces.as_deref())
-            .map_err(Failure::new)?;
-        let found = with_frame(|frame| {
-            let defaults = &frame.globals.route_defaults;
-            routes(
-                &mut frame.reader,
-                root,
-                Selection::default(),
-                &auth,
-                defaults,
-            )
-        });
-        let (found, ..) = found.ok_or_else(no_frame_error)?;
+        let support = AuthSupport::new(kinds.as_deref(), folder.as_deref(), enforces.as_deref());
+        let request = Request {
+            root,
+            support: support.map_err(Failure::new)?,
+            ..Request::default()
+        };
+        let found = with_frame(|frame| find(frame, &request)).ok_or_else(no_frame_error)?;
+        let routes = found.routing.routes.iter();
         Ok(json::from_json(
-            found.iter().map(TemplateRoute::to_json).collect(),
+            routes.map(|route| route_json(&found, route)).collect(),
         ))
     }),
     function("sha256sum", STRING, |args| {
         Ok(string(text::sha256(&args.text(0)?)))
     }),
 ];
+
+/// A route with its instances, each a record with `key` and `hostport`.
+fn route_json(found: &Found, route: &Route) -> serde_json::Value {
+    let instances = found.instances(route).map(|one| {
+        // Cannot fail: all map keys of records and routes are strings.
+        let mut record = serde_json::to_value(&one.record).unwrap_or_default();
+        record["key"] = one.key.as_str().into();
+        record["hostport"] = one.hostport().into();
+        record
+    });
+    let mut value = serde_json::to_value(route).unwrap_or_default();
+    value["instances"] = instances.collect();
+    value
+}
 
 /// The first IPv4 or IPv6 address of an interface, or an empty string.
 fn interface(args: &Arguments<'_>, wanted: fn(&IpAddr) -> bool) -> Result {

@@ -7,31 +7,70 @@ use std::sync::Arc;
 
 use catalog::certificate::{self, CHALLENGE_KEY, Challenge, is_managed, is_private};
 use catalog::hash::fnv_1a;
-use catalog::route::{ANY_HOST, Table, covers};
+use catalog::route::{ANY_HOST, Table, Tls, covers};
 use certs::choice::Index;
 use certs::supply::Signed;
 use certs::{Bundle, Supply};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::hosts::{self, Certificate, is_pattern};
 use super::listing::{self, Choice, Format};
-use super::{Selection, TemplateRoute, add_side_file};
-use crate::render::left_out;
-use crate::render::reads::{Expiry, HttpsRead, SideFileKind};
-use crate::render::tree::Reader;
+use super::{FixedRoute, Output, Route, SideFileKind};
 
 /// The certificates that a template wants besides those of its variables.
 #[derive(Debug, Clone, Copy)]
-pub(in super::super) struct Setup<'a> {
+pub(crate) struct Setup<'a> {
     /// The folder for their files, next to the destination.
-    pub(in super::super) folder: &'a str,
+    pub(crate) folder: &'a str,
     /// `None` for a proxy without an HTTPS port, which only answers challenges.
-    pub(in super::super) format: Option<Format>,
-    pub(in super::super) supply: &'a Supply,
+    pub(crate) format: Option<Format>,
+    pub(crate) supply: &'a Supply,
 }
 
-#[derive(Default)]
-pub(super) struct Https<'a> {
+/// The files for the HTTPS port as a whole.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct PortCertificates {
+    /// For unknown names.
+    pub(super) default: Vec<String>,
+    /// See [`Format`].
+    list: Option<String>,
+}
+
+/// What the supply and the status need to know of a render.
+#[derive(Debug)]
+pub(crate) struct Served {
+    /// The certificates in use.
+    pub(crate) ids: BTreeSet<String>,
+    /// When the choice of certificates changes by itself, in Unix seconds.
+    pub(crate) next_change: Option<i64>,
+    pub(crate) summary: HttpsRead,
+}
+
+/// What a proxy serves over HTTPS.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HttpsRead {
+    /// Whether it has the local CA.
+    pub signs: bool,
+    /// The hosts that have a certificate: true if the operator provided it, false for a local leaf or the stand-in.
+    pub hosts: BTreeMap<String, bool>,
+    /// One for each certificate from the folder or the store.
+    pub expiries: Vec<Expiry>,
+    /// The leaves that come from the folder, in PEM.
+    pub files: Vec<String>,
+}
+
+/// The validity of a served certificate, in Unix seconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expiry {
+    /// The first host that it serves.
+    pub host: String,
+    /// The kind of its key.
+    pub key: &'static str,
+    pub not_before: i64,
+    pub not_after: i64,
+}
+
+pub(crate) struct Https<'a> {
     given: &'a [Certificate],
     setup: Option<Setup<'a>>,
     /// The certificates that some host may get.
@@ -40,28 +79,42 @@ pub(super) struct Https<'a> {
     challenge: Option<(BTreeSet<String>, String)>,
 }
 
+impl PortCertificates {
+    pub(super) fn is_on(&self) -> bool {
+        !self.default.is_empty() || self.list.is_some()
+    }
+}
+
 impl<'a> Https<'a> {
-    /// `table` must still have the routes that are left out, so that every render of a search suspects the same
-    /// certificates.
-    pub(super) fn read(reader: &mut Reader, selection: Selection<'a>, table: &Table<'_>) -> Self {
-        let mut https = Self {
-            given: selection.certificates,
-            setup: selection.https,
-            ..Self::default()
-        };
-        let Some(setup) = selection.https else {
-            return https;
-        };
-        reader.side_files(setup.folder);
-        let entries = reader.served_certificates(setup.format.is_some());
-        let entries = entries.as_ref().map(|all| {
-            let all = all.iter().map(|one| (&*one.key, &*one.value));
+    pub(crate) fn new(given: &'a [Certificate], setup: Option<Setup<'a>>) -> Self {
+        Self {
+            given,
+            setup,
+            bundles: Vec::new(),
+            challenge: None,
+        }
+    }
+
+    /// Takes the challenge and the certificates that the routes may need from the supply and from the store's `entries`.
+    /// `admits` gets the name and fingerprint of each certificate, and refuses one that the proxy rejects.
+    pub(crate) fn load(
+        &mut self,
+        entries: Option<Vec<(&str, &[u8])>>,
+        table: &Table<'_>,
+        fixed: &[FixedRoute],
+        mut admits: impl FnMut(&str, u64) -> bool,
+        output: &mut Output,
+    ) {
+        let Some(setup) = self.setup else { return };
+        output.folder(setup.folder);
+        let entries = entries.map(|all| {
+            let all = all.into_iter();
             all.partition::<Vec<_>, _>(|(key, _)| *key == CHALLENGE_KEY)
         });
         let routes = table.routes.iter().map(|served| served.route);
         if let Some((_, value)) = entries.as_ref().and_then(|(found, _)| found.first()) {
             let further = setup.supply.private_domains();
-            https.challenge = Challenge::from_json(value).map(|one| {
+            self.challenge = Challenge::from_json(value).map(|one| {
                 let managed = routes
                     .clone()
                     .filter(|route| is_managed(route, further, &one.domains));
@@ -72,41 +125,39 @@ impl<'a> Https<'a> {
                     one.thumbprint,
                 )
             });
-            if https.challenge.is_none() {
-                reader.note(format!("{CHALLENGE_KEY} left out: its value is damaged"));
+            if self.challenge.is_none() {
+                output.note(format!("{CHALLENGE_KEY} left out: its value is damaged"));
             }
         }
         if setup.format.is_none() {
-            return https;
+            return;
         }
         let stored = entries.as_ref().map(|(_, stored)| &stored[..]);
         let stock = setup.supply.stock(stored);
         for fault in stock.faults {
-            reader.note(fault);
+            output.note(fault);
         }
-        let fixed = selection.fixed.iter().map(|route| &*route.host);
+        let fixed = fixed.iter().map(|route| &*route.host);
         let hosts = BTreeSet::from_iter(routes.map(|route| &*route.host).chain(fixed));
         let is_wanted = name_filter(&hosts);
         for slot in stock.slots {
             if slot.current.leaf.names.iter().any(|name| is_wanted(name)) {
-                let name = format!("{}{}", left_out::CERTIFICATE, slot.name);
-                let bundle = match reader.admits(name, fnv_1a(slot.current.id.bytes())) {
+                let bundle = match admits(&slot.name, fnv_1a(slot.current.id.bytes())) {
                     true => Some(slot.current),
                     false => slot.previous,
                 };
-                https.bundles.extend(bundle);
+                self.bundles.extend(bundle);
             }
         }
-        https
     }
 
-    /// Sets the routes' fields, and has the files written. Returns the value of `route_certificates()`.
+    /// Sets the routes' fields, and has the files written.
     pub(super) fn apply(
         &self,
-        reader: &mut Reader,
-        all: &mut Vec<TemplateRoute>,
+        all: &mut Vec<Route>,
         per_host: bool,
-    ) -> Value {
+        output: &mut Output,
+    ) -> (PortCertificates, Option<Served>) {
         let port = self.setup.and_then(|setup| Some((setup, setup.format?)));
         let now = port.map_or(0, |(setup, _)| setup.supply.now());
         let index = Index::new(self.bundles.iter().map(|bundle| &**bundle));
@@ -114,49 +165,46 @@ impl<'a> Https<'a> {
             Some(file) => Choice::Given(file),
             None => Choice::Issued(index.choose(host, now)),
         };
-        let mut names = BTreeSet::from_iter(all.iter().map(|route| route.text("host").to_owned()));
+        let mut names = BTreeSet::from_iter(all.iter().map(|route| route.host.clone()));
         let further = self.names_below_patterns(&names, port.is_some());
         if per_host {
             hosts::add_certified_hosts(all, &further, |host| choose(host).is_real());
         }
         names.extend(further);
         let mut choices = BTreeMap::from_iter(names.iter().map(|host| (&**host, choose(host))));
-        let signed = port.and_then(|(setup, _)| sign(reader, setup.supply, &choices, now));
+        let signed = port.and_then(|(setup, _)| sign(output, setup.supply, &choices, now));
         if let Some(signed) = &signed {
             add_own(&mut choices, signed, all);
         }
         let folder = self.setup.map_or("", |setup| setup.folder);
         self.set_fields(all, &choices, folder);
         if let Some(setup) = self.setup {
-            note_uncertified(reader, all, setup);
+            note_uncertified(output, all, setup);
         }
         let default = match self.given.first() {
             Some(first) => Some(Choice::Given(&first.file)),
             None => most_used(&choices),
         };
         let default_files = default.as_ref().map(|one| one.real_files(folder));
-        let mut list = None;
-        if let Some((setup, format)) = port {
+        let (mut list, mut served) = (None, None);
+        if let Some((_, format)) = port {
             if signed.is_none() && default.is_none() {
-                reader.note("HTTPS is off: there is no certificate, and no --sealing-key".into());
+                output.note("HTTPS is off: there is no certificate, and no --sealing-key".into());
             }
             let stand_in = signed.as_ref().map(|signed| &*signed.stand_in);
             let files = listing::files(format, folder, &choices, default.as_ref(), stand_in);
-            reader.side_files(folder).extend(files.bundles);
+            output.folder(folder).extend(files.bundles);
             let kind = SideFileKind::CertificateList;
-            list = files
-                .list
-                .map(|text| add_side_file(reader, folder, kind, text));
-            let served = choices.values().flat_map(Choice::bundles);
-            setup
-                .supply
-                .set_served(served.map(|one| one.id.clone()).collect());
-            if let Some(time) = index.next_change(now) {
-                setup.supply.expect_change(time);
-            }
-            reader.record_https(summary(&choices, signed.is_some()));
+            list = files.list.map(|text| output.add_file(folder, kind, text));
+            let bundles = choices.values().flat_map(Choice::bundles);
+            served = Some(Served {
+                ids: bundles.map(|one| one.id.clone()).collect(),
+                next_change: index.next_change(now),
+                summary: summary(&choices, signed.is_some()),
+            });
         }
-        json!({"default": default_files.unwrap_or_default(), "list": list})
+        let default = default_files.unwrap_or_default();
+        (PortCertificates { default, list }, served)
     }
 
     /// The names that have a certificate of their own, and that only a wildcard route serves.
@@ -173,49 +221,42 @@ impl<'a> Https<'a> {
             .collect()
     }
 
-    fn set_fields(
-        &self,
-        all: &mut [TemplateRoute],
-        choices: &BTreeMap<&str, Choice<'_>>,
-        folder: &str,
-    ) {
+    fn set_fields(&self, all: &mut [Route], choices: &BTreeMap<&str, Choice<'_>>, folder: &str) {
         for route in all {
-            let Some((&host, choice)) = choices.get_key_value(route.text("host")) else {
+            let Some((&host, choice)) = choices.get_key_value(route.host.as_str()) else {
                 continue;
             };
-            let files = choice.real_files(folder);
-            route.fields["certificate"] = json!(files.first());
-            route.fields["certificates"] = json!(files);
-            route.fields["own_certificate"] = matches!(choice, Choice::Own(_)).into();
+            route.certificates = choice.real_files(folder);
+            route.certificate = route.certificates.first().cloned();
+            route.own_certificate = matches!(choice, Choice::Own(_));
             if is_pattern(host) && choice.is_real() {
                 let deeper = choices.iter().filter(|(name, choice)| {
                     covers(host, name) && !certificate::covers(host, name) && choice.is_real()
                 });
                 let names = deeper.map(|(name, _)| *name);
-                route.fields["certified"] = json!(Vec::from_iter(names.chain([host])));
+                route.certified = names.chain([host]).map(str::to_owned).collect();
             }
             if let Some((hosts, thumbprint)) = &self.challenge
                 && hosts.contains(host)
             {
-                route.fields["thumbprint"] = thumbprint.as_str().into();
+                route.thumbprint = Some(thumbprint.clone());
             }
         }
     }
 }
 
 /// Names the hosts that require TLS, and that neither have a certificate nor get one by ACME.
-fn note_uncertified(reader: &mut Reader, all: &[TemplateRoute], setup: Setup<'_>) {
+fn note_uncertified(output: &mut Output, all: &[Route], setup: Setup<'_>) {
     let is_local =
         |host| setup.format.is_some() && is_private(host, setup.supply.private_domains());
     let bare = all.iter().filter(|route| {
-        let fields = &route.fields;
-        fields["tls"] == "required"
-            && fields["certificate"].is_null()
-            && fields["thumbprint"].is_null()
-            && !is_local(route.text("host"))
+        route.tls == Tls::Required
+            && route.certificate.is_none()
+            && route.thumbprint.is_none()
+            && !is_local(route.host.as_str())
     });
-    for host in BTreeSet::from_iter(bare.map(|route| route.text("host"))) {
-        reader.note(format!(
+    for host in BTreeSet::from_iter(bare.map(|route| route.host.as_str())) {
+        output.note(format!(
             "{host} requires TLS and has no certificate; {}",
             certificate::NO_CERTIFICATE_HINT
         ));
@@ -238,7 +279,7 @@ fn name_filter<'a>(hosts: &'a BTreeSet<&'a str>) -> impl Fn(&str) -> bool + 'a {
 
 /// Signs leaves for the private hosts that have no certificate.
 fn sign(
-    reader: &mut Reader,
+    output: &mut Output,
     supply: &Supply,
     choices: &BTreeMap<&str, Choice<'_>>,
     now: i64,
@@ -248,17 +289,13 @@ fn sign(
         .map(|(host, _)| *host)
         .filter(|host| listing::is_plain(host) && is_private(host, supply.private_domains()));
     let signed = supply.sign(&Vec::from_iter(names), now)?;
-    signed.map_err(|error| reader.note(error.to_string())).ok()
+    signed.map_err(|error| output.note(error.to_string())).ok()
 }
 
 /// Gives private hosts their leaves, and the other hosts that require TLS the stand-in.
-fn add_own<'a>(
-    choices: &mut BTreeMap<&str, Choice<'a>>,
-    signed: &'a Signed,
-    all: &[TemplateRoute],
-) {
-    let required = all.iter().filter(|route| route.fields["tls"] == "required");
-    let required = required.map(|route| (route.text("host"), &*signed.stand_in));
+fn add_own<'a>(choices: &mut BTreeMap<&str, Choice<'a>>, signed: &'a Signed, all: &[Route]) {
+    let required = all.iter().filter(|route| route.tls == Tls::Required);
+    let required = required.map(|route| (route.host.as_str(), &*signed.stand_in));
     let leaves = signed.leaves.iter().flat_map(|leaf| {
         let names = leaf.leaf.names.iter();
         names.map(move |name| (name.as_str(), &**leaf))

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use catalog::route::internal::{self, DOMAINS_TEXT};
-use serde_json::{Map, Value, json};
 
-use super::{FixedRoute, id_of};
+use super::{FixedRoute, Route, id_of};
 
 /// The settings of a front end for all its routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +28,7 @@ impl Default for RouteDefaults {
 
 impl RouteDefaults {
     /// The clients of a host without an address list; empty for all.
-    pub(in super::super) fn allow(&self, host: &str) -> &[String] {
+    pub(crate) fn allow(&self, host: &str) -> &[String] {
         match internal::is_internal(host) {
             true => &self.private_networks,
             false => &[],
@@ -37,18 +36,14 @@ impl RouteDefaults {
     }
 
     /// Fills the fields that a route leaves open. `host` is the route's own, also where it is repeated for another one.
-    pub(super) fn apply(&self, fields: &mut Map<String, Value>, host: &str) {
+    pub(super) fn apply(&self, route: &mut Route, host: &str) {
         let allow = self.allow(host);
-        if !allow.is_empty() && fields["allow"] == json!([]) {
-            fields["allow"] = json!(allow);
-            fields["internal"] = true.into();
+        if !allow.is_empty() && route.allow.is_empty() {
+            route.allow = allow.to_vec();
+            route.internal = true;
         }
-        if fields["timeout"].is_null() {
-            fields["timeout"] = self.timeout_seconds.into();
-        }
-        if fields["body_max"].is_null() {
-            fields["body_max"] = self.body_bytes_max.into();
-        }
+        route.timeout_seconds = route.timeout_seconds.or(self.timeout_seconds);
+        route.body_bytes_max = route.body_bytes_max.or(self.body_bytes_max);
     }
 
     /// The upstream of each fixed route. Templates attach an address list to the upstream, so a service with internal and

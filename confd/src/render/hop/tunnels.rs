@@ -15,11 +15,29 @@ use catalog::fleet::{Host, TUNNEL_HINT};
 use catalog::record::Record;
 use serde_json::{Value, json};
 
-use super::{Group, hostport, id_of, server, takes_requests};
+use super::{Group, Pool, hostport, id_of, server, takes_requests};
 use crate::render::fleet::Fleet;
+use crate::routing::Tuning;
 
 /// A relay gives up after 5 s, and a host that has vanished takes 2 s of them.
 const STAND_INS_MAX: usize = 2;
+
+/// haproxy's options for a tunnel's server. A tunnel may have reached another instance than its own, so it does not stay open
+/// for ever. An idle one would delay a drain.
+pub(super) const CHECK: &str =
+    "check inter 3s fastinter 1s downinter 1s fall 2 rise 1 max-reuse 100 pool-purge-delay 500ms";
+
+/// A host takes the tunnel to a dead instance too, so a check waits for the instance's greeting. Without TLS, it sends the
+/// client's preface and expects a frame of the type SETTINGS (RFC 9113 3.4).
+const CHECK_RULES: [&str; 4] = [
+    "timeout check 6s",
+    "option tcp-check",
+    "tcp-check send-binary 505249202a20485454502f322e300d0a0d0a534d0d0a0d0a000000040000000000",
+    "tcp-check expect rbinary ^......04",
+];
+
+/// The handshake with an instance waits for the tunnel.
+const HANDSHAKE_SECONDS: u32 = 6;
 
 /// Collects the tunnels that a render's routes use.
 #[derive(Default)]
@@ -34,7 +52,7 @@ pub(super) struct Tunnels {
 
 impl Tunnels {
     /// Returns a server for each instance on another host. Its socket is in `folder`.
-    pub(super) fn add(&mut self, fleet: &Fleet, folder: &str, group: &Group<'_>) -> Vec<Value> {
+    pub(super) fn add(&mut self, fleet: &Fleet, folder: &str, group: &Group<'_>) -> Vec<Pool> {
         let Some(own) = fleet.own() else {
             return Vec::new();
         };
@@ -107,6 +125,15 @@ impl Tunnels {
         let checks = checks.map(|(name, (at, _))| json!({"name": name, "hostport": at}));
         json!({"relays": Vec::from_iter(self.relays.values()), "checks": checks.collect::<Value>(),
             "trusted": (!trusted.is_empty()).then(|| file(trusted))})
+    }
+}
+
+/// What a route with a tunnel needs.
+pub(super) fn tuning(https: bool) -> Tuning {
+    Tuning {
+        connect_seconds: https.then_some(HANDSHAKE_SECONDS),
+        check_rules: &CHECK_RULES[..if https { 1 } else { CHECK_RULES.len() }],
+        ..Tuning::default()
     }
 }
 

@@ -8,14 +8,14 @@ use catalog::route::ANY_HOST;
 use certs::Bundle;
 use certs::leaf::KeyKind;
 
-use crate::render::reads::SideFileKind;
+use super::SideFileKind;
 
 /// haproxy reads at most 64 KiB in a line, which holds 200 names of any length.
 const LINE_NAMES_MAX: usize = 200;
 const LOCALHOST: &str = "localhost";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Format {
+pub(crate) enum Format {
     /// A file to include, which sets `$muster_own_chain` and `$muster_own_key` by the name in the handshake. nginx would
     /// load a file once for each host at every reload.
     Nginx,
@@ -25,7 +25,7 @@ pub(in super::super) enum Format {
 
 impl Format {
     /// An empty name selects none.
-    pub(in super::super) fn parse(name: &str) -> Result<Option<Self>, String> {
+    pub(crate) fn parse(name: &str) -> Result<Option<Self>, String> {
         match name {
             "" => Ok(None),
             "nginx" => Ok(Some(Self::Nginx)),

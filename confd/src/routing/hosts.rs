@@ -4,16 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::route::lookalike::{Place, lookalikes};
-use catalog::route::{ANY_HOST, Route, ServedRoute, Table, covers};
-use serde_json::json;
+use catalog::route::{self, ANY_HOST, ServedRoute, Table, Tls, covers};
 
-use super::TemplateRoute;
+use super::{Output, Route, SideFileKind};
 
 /// A certificate from the template's variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Certificate {
-    pub(in super::super) names: Vec<String>,
-    pub(in super::super) file: String,
+pub(crate) struct Certificate {
+    pub(crate) names: Vec<String>,
+    pub(crate) file: String,
 }
 
 /// Finds the certificate file for a host. An exact name wins over a wildcard (RFC 6125 6.4.3).
@@ -39,7 +38,7 @@ pub(super) fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a ServedRou
     let mut found = Vec::new();
     for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {
         let host = own[0].route.host.as_str();
-        let mut before: Vec<&Route> = own.iter().map(|served| served.route).collect();
+        let mut before: Vec<&route::Route> = own.iter().map(|served| served.route).collect();
         for wildcard in patterns
             .iter()
             .filter(|wildcard| wildcard.route.host != host && covers(&wildcard.route.host, host))
@@ -58,13 +57,13 @@ pub(super) fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a ServedRou
 
 /// Repeats the routes of a wildcard host for each of `names` below it, which have a certificate but no routes of their own.
 pub(super) fn add_certified_hosts(
-    all: &mut Vec<TemplateRoute>,
+    all: &mut Vec<Route>,
     names: &BTreeSet<String>,
     has_certificate: impl Fn(&str) -> bool,
 ) {
-    let mut patterns: BTreeMap<&str, Vec<&TemplateRoute>> = BTreeMap::new();
-    for route in all.iter().filter(|route| is_pattern(route.text("host"))) {
-        patterns.entry(route.text("host")).or_default().push(route);
+    let mut patterns: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
+    for route in all.iter().filter(|route| is_pattern(&route.host)) {
+        patterns.entry(&route.host).or_default().push(route);
     }
     let mut added = Vec::new();
     for name in names {
@@ -75,11 +74,11 @@ pub(super) fn add_certified_hosts(
         let is_redirected = has_certificate(nearest);
         for &route in routes {
             let mut route = route.clone();
-            route.fields["host"] = name.as_str().into();
-            route.fields["any_host"] = false.into();
+            route.host.clone_from(name);
+            route.any_host = false;
             // Plain HTTP is treated as for the wildcard's other names.
-            if route.fields["tls"] == "auto" && !is_redirected {
-                route.fields["tls"] = "optional".into();
+            if route.tls == Tls::Auto && !is_redirected {
+                route.tls = Tls::Optional;
             }
             added.push(route);
         }
@@ -88,25 +87,23 @@ pub(super) fn add_certified_hosts(
 }
 
 /// Gives the first route of each host whose requests are divided by path the rules that keep that division safe.
-pub(super) fn add_path_rules(all: &mut [TemplateRoute]) {
+pub(super) fn add_path_rules(all: &mut [Route]) {
     // Another spelling of a path that requires TLS must not reach a route that does not.
-    let plain = all.iter().filter(|route| route.fields["tls"] != "required");
-    let plain = BTreeSet::from_iter(plain.map(|route| route.text("host")));
+    let plain = all.iter().filter(|route| route.tls != Tls::Required);
+    let plain = BTreeSet::from_iter(plain.map(|route| route.host.as_str()));
     let patterns = Vec::from_iter(plain.iter().filter(|host| is_pattern(host)));
     let has_plain =
         |host: &str| plain.contains(host) || patterns.iter().any(|one| covers(one, host));
     let mut hosts: BTreeMap<&str, (usize, Vec<Place<'_>>)> = BTreeMap::new();
-    for (at, TemplateRoute { fields, .. }) in all.iter().enumerate() {
-        let host = fields["host"].as_str().unwrap_or_default();
-        let places = fields["places"].as_array().into_iter().flatten();
-        let (_, known) = hosts.entry(host).or_insert((at, Vec::new()));
-        known.extend(places.map(|place| Place {
-            path: place["path"].as_str().unwrap_or_default(),
-            exact: place["exact"] == true,
+    for (at, route) in all.iter().enumerate() {
+        let (_, known) = hosts.entry(&route.host).or_insert((at, Vec::new()));
+        known.extend(route.places.iter().map(|place| Place {
+            path: &place.path,
+            exact: place.exact,
             // A lock does not say whether its route has a password.
-            is_protected: fields["protected"] == true
-                || fields["held"] == true
-                || (fields["tls"] == "required" && has_plain(host)),
+            is_protected: route.protected
+                || route.held
+                || (route.tls == Tls::Required && has_plain(&route.host)),
         }));
     }
     let divided = hosts
@@ -116,45 +113,37 @@ pub(super) fn add_path_rules(all: &mut [TemplateRoute]) {
         .map(|(first, places)| (first, lookalikes(&places)))
         .collect();
     for (first, lookalikes) in rules {
-        all[first].fields["by_path"] = true.into();
-        all[first].fields["lookalikes"] = json!(lookalikes);
+        all[first].by_path = true;
+        all[first].lookalikes = lookalikes;
     }
 }
 
 /// One line for each place of a claimed route: host and path, a `?` if the path is exact, and the upstream. The longest
 /// key that a request's `HOST/PATH?` begins with is its route.
-pub(super) fn map_text(all: &[TemplateRoute]) -> String {
-    let claimed = all.iter().filter(|route| route.fields["claimed"] == true);
-    let lines = claimed.flat_map(|route| {
-        let places = route.fields["places"].as_array().into_iter().flatten();
-        places.map(move |place| {
-            let path = place["path"].as_str().unwrap_or_default();
-            let end = if place["exact"] == true { "?" } else { "" };
-            [
-                route.text("host"),
-                path,
-                end,
-                " ",
-                route.text("upstream"),
-                "\n",
-            ]
-            .concat()
+fn map_text(all: &[Route]) -> String {
+    let lines = all.iter().filter(|route| route.claimed).flat_map(|route| {
+        route.places.iter().map(move |place| {
+            let end = if place.exact { "?" } else { "" };
+            format!("{}{}{end} {}\n", route.host, place.path, route.upstream)
         })
     });
     lines.collect()
 }
 
-/// Names the map on the routes after which it must be searched: the last one with a plain host, and the last one of each
-/// wildcard host.
-pub(super) fn add_map(all: &mut [TemplateRoute], file: &str) {
+/// Has the map written, and names it on the routes after which it must be searched: the last one with a plain host, and
+/// the last one of each wildcard host.
+pub(super) fn add_map(all: &mut [Route], folder: &str, output: &mut Output) {
+    let text = map_text(all);
+    if text.is_empty() {
+        return;
+    }
+    let file = output.add_file(folder, SideFileKind::RouteMap, text);
     let mut last = BTreeMap::new();
-    for (at, route) in all.iter().enumerate() {
-        if route.fields["claimed"] == true {
-            last.insert(Some(route.text("host")).filter(|host| is_pattern(host)), at);
-        }
+    for (at, route) in all.iter().enumerate().filter(|(_, route)| route.claimed) {
+        last.insert(Some(&route.host).filter(|host| is_pattern(host)), at);
     }
     for at in last.into_values().collect::<Vec<_>>() {
-        all[at].fields["map"] = file.into();
+        all[at].map = Some(file.clone());
     }
 }
 

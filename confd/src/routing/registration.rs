@@ -11,11 +11,16 @@ pub struct Registration {
     pub record: Record,
     /// Revision at which the key was created.
     pub created: i64,
+    /// The Unix socket through which a proxy reaches an instance on another host. `record` keeps the real address.
+    pub socket: Option<String>,
 }
 
 impl Registration {
-    /// Formats the address like `10.0.0.1:80` or `[::1]:80`.
+    /// Formats the address like `10.0.0.1:80`, `[::1]:80` or `unix:PATH`.
     pub fn hostport(&self) -> String {
-        std::net::SocketAddr::new(self.record.address, self.record.port).to_string()
+        match &self.socket {
+            Some(path) => format!("unix:{path}"),
+            None => std::net::SocketAddr::new(self.record.address, self.record.port).to_string(),
+        }
     }
 }

@@ -1,5 +1,6 @@
-//! Pure: The hop between the built-in proxies of a fleet. A front end chooses a pool: the instances of one route on one
-//! host. That host's proxy chooses the instance. Both derive a pool's id from the same records.
+//! Pure: The hop of 0.2 between the built-in proxies of a fleet. A front end chooses a pool: the instances of one route on
+//! one host. That host's proxy chooses the instance. Both derive a pool's id from the same records, so the ids and the
+//! requests on the wire must not change.
 //!
 //! ```text
 //!   route ─► Unix socket of the pool ─► relay ══ mutual TLS, header Musterhop: ID ══► hop listener ─► instance
@@ -10,31 +11,46 @@
 //! A front end may learn of a pool before its host does. The hop listener then pauses and hands the request to itself over
 //! the socket `again`, where the workers of the next configuration accept it. Each round adds a dash to the id.
 //!
-//! HTTP/2 routes use [`tunnels`] instead.
+//! HTTP/2 routes use [`tunnels`] instead. Routes see pools as ordinary servers, and [`templates`] has the proxies' text.
 
 mod tunnels;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 
-use catalog::fleet::{Host, Role};
+use catalog::fleet::Host;
 use catalog::record::{Proto, Record, State};
-use catalog::route::{ServedRoute, Table};
+use catalog::route::ServedRoute;
 use serde_json::{Value, json};
 
 use self::tunnels::Tunnels;
-use super::protection::Login;
-use super::{add_side_file, id_of};
+use crate::render::engine::Sources;
 use crate::render::fleet::Fleet;
-use crate::render::interest::Interest;
-use crate::render::reads::SideFileKind;
-use crate::render::tree::Reader;
+use crate::routing::{Detour, Endpoint, Login, Output, Registry, SideFileKind, Tuning, id_of};
 
 /// The folder for the hosts' certificates, next to the destination.
-pub(super) const FOLDER: &str = "muster-hosts";
+const FOLDER: &str = "muster-hosts";
 /// A socket's path has at most 107 bytes. Its name takes 21 of them, and haproxy's temporary suffix 12.
 const SOCKETS_BYTES_MAX: usize = 74;
+
+/// A host also fails when it is a moment behind with a new instance, so nginx avoids it only briefly.
+const AVOID_SECONDS: u32 = 1;
+
+/// The main template of the built-in `proxy`, and its sources. It extends the shipped one, and adds text only if there is a hop.
+#[must_use]
+pub fn templates(proxy: &str) -> (String, Sources) {
+    let all = [
+        ("hop/nginx.tera", include_str!("hop/nginx.tera")),
+        ("hop/nginx-http.tera", include_str!("hop/nginx-http.tera")),
+        (
+            "hop/nginx-stream.tera",
+            include_str!("hop/nginx-stream.tera"),
+        ),
+        ("hop/haproxy.tera", include_str!("hop/haproxy.tera")),
+    ];
+    let sources = all.map(|(name, text)| (name.to_owned(), text.into()));
+    (format!("hop/{proxy}.tera"), sources.into())
+}
 
 /// How the instances of a pool are spoken to.
 #[derive(Debug, Clone, Copy)]
@@ -44,7 +60,7 @@ struct Protocol {
 }
 
 /// Instances, and how they divide into pools.
-pub(super) struct Group<'a> {
+struct Group<'a> {
     /// Differs between routes, and between the owners of one.
     name: String,
     records: Vec<&'a Record>,
@@ -56,7 +72,7 @@ pub(super) struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    pub(super) fn of_route(served: &ServedRoute<'a>) -> Self {
+    fn of_route(served: &ServedRoute<'a>) -> Self {
         let options = &served.route.options;
         Self {
             name: format!("{} {:?}", served.route.upstream(), served.service),
@@ -70,10 +86,10 @@ impl<'a> Group<'a> {
         }
     }
 
-    pub(super) fn of_login(served: &ServedRoute<'_>, login: &'a Login) -> Self {
+    fn of_login(served: &ServedRoute<'_>, login: &'a Login) -> Self {
         Self {
             name: format!("login {} {:?}", served.route.upstream(), login.address),
-            records: login.records.iter().collect(),
+            records: login.instances.iter().map(|one| &one.record).collect(),
             protocol: Protocol {
                 https: login.https,
                 http2: false,
@@ -107,21 +123,45 @@ impl<'a> Group<'a> {
 
 /// Collects the relays that a render's routes use.
 pub(super) struct Hop<'a> {
-    fleet: Arc<Fleet>,
+    fleet: &'a Fleet,
     /// The folder of the Unix sockets.
     sockets: &'a str,
     /// By the host's name: whether each pool's instances speak HTTPS, by its id.
     relays: BTreeMap<String, BTreeMap<String, bool>>,
     tunnels: Tunnels,
+    /// See [`Outcome::instances`].
+    instances: BTreeMap<String, Value>,
+}
+
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// The value of `route_hop()`.
+    pub(super) view: Option<Value>,
+    /// By the name of a pool's server: the fields of an instance, which the templates of 0.2 use.
+    pub(super) instances: BTreeMap<String, Value>,
+}
+
+/// A socket that stands for instances on another host.
+struct Pool {
+    endpoint: Endpoint,
+    /// The name of the haproxy section that leads to its host.
+    relay: String,
 }
 
 impl<'a> Hop<'a> {
-    /// `None` unless the table lists this host.
-    pub(super) fn new(reader: &mut Reader, sockets: &'a str) -> Option<Self> {
-        let fleet = reader.fleet().filter(|fleet| fleet.own().is_some())?;
+    /// `None` unless the proxy has a folder for `sockets`, and the table lists this host.
+    pub(super) fn new(
+        fleet: Option<&'a Fleet>,
+        sockets: Option<&'a str>,
+        output: &mut Output,
+    ) -> Option<Self> {
+        let sockets = sockets?;
+        // The folder is cleaned even when there is no hop any more.
+        output.folder(FOLDER);
+        let fleet = fleet.filter(|fleet| fleet.own().is_some())?;
         let is_plain = |char: char| char.is_ascii_alphanumeric() || "/._-".contains(char);
         if sockets.len() > SOCKETS_BYTES_MAX || !sockets.chars().all(is_plain) {
-            reader.note(format!(
+            output.note(format!(
                 "no requests pass between this proxy and other hosts: the path {sockets} must be at most \
                  {SOCKETS_BYTES_MAX} letters, digits and /._-; choose another --data-dir"
             ));
@@ -132,23 +172,32 @@ impl<'a> Hop<'a> {
             sockets,
             relays: BTreeMap::new(),
             tunnels: Tunnels::default(),
+            instances: BTreeMap::new(),
         })
     }
 
-    /// Whether this host's proxy serves only other hosts' front ends.
-    pub(super) fn is_worker(&self) -> bool {
-        self.fleet.own().is_some_and(|own| own.role == Role::Worker)
-    }
-
     /// Whether the record is reached through its host's proxy.
-    pub(super) fn carries(&self, record: &Record) -> bool {
+    fn carries(&self, record: &Record) -> bool {
         self.fleet.hop(record).is_some()
     }
 
-    /// The other hosts' pools, or the tunnels to their instances; see [`server`].
-    pub(super) fn relays(&mut self, group: &Group<'_>) -> Vec<Value> {
+    fn endpoints(&mut self, group: &Group<'_>) -> Vec<Endpoint> {
+        let pools = self.pools(group).into_iter();
+        let endpoints = pools.map(|Pool { endpoint, relay }| {
+            let path = endpoint.socket.as_deref().unwrap_or_default();
+            let instance = json!({"state": State::Up, "proto": Proto::Tcp, "weight": endpoint.weight,
+                "priority": endpoint.priority, "node": endpoint.node, "hostport": format!("unix:{path}"), "socket": path,
+                "pool": endpoint.name, "target": group.is_sticky.then_some(endpoint.address), "relay": relay});
+            self.instances.insert(endpoint.name.clone(), instance);
+            endpoint
+        });
+        endpoints.collect()
+    }
+
+    /// The other hosts' pools, or the tunnels to their instances.
+    fn pools(&mut self, group: &Group<'_>) -> Vec<Pool> {
         if group.protocol.http2 {
-            return self.tunnels.add(&self.fleet, self.sockets, group);
+            return self.tunnels.add(self.fleet, self.sockets, group);
         }
         let (mut found, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
         for (id, records) in group.pools(|one| takes_requests(one) && self.carries(one)) {
@@ -157,31 +206,30 @@ impl<'a> Hop<'a> {
                 continue;
             };
             let path = format!("{}/{id}", self.sockets);
-            let fields = server(group, &records, &id, &path, &relay_name(host));
+            let pool = server(group, &records, &id, &path, &relay_name(host));
             let count = counts.entry(&first.node).or_default();
             *count += 1;
-            found.push(((*count, &first.node), fields));
+            found.push(((*count, &first.node), pool));
             let relay = self.relays.entry(first.node.clone());
             relay.or_default().insert(id, group.protocol.https);
         }
         // The hosts alternate, because a retry goes to the next entry.
         found.sort_by_key(|(place, _)| *place);
-        found.into_iter().map(|(_, fields)| fields).collect()
+        found.into_iter().map(|(_, pool)| pool).collect()
     }
 
-    /// The value of `route_hop()`. Has the certificates written.
-    pub(super) fn finish<'r>(
-        self,
-        reader: &mut Reader,
-        table: &Table<'r>,
-        records: &[&'r Record],
-    ) -> Option<Value> {
-        let (fleet, own) = (&self.fleet, self.fleet.own()?);
-        if self.is_worker() {
-            reader.record_interest(Interest::new(&own.name, records));
+    /// Has the certificates written.
+    pub(super) fn finish(self, registry: &Registry<'_>, output: &mut Output) -> Outcome {
+        Outcome {
+            view: self.view(registry, output),
+            instances: self.instances,
         }
-        self.tunnels.notes().for_each(|note| reader.note(note));
-        let mut file = |text| add_side_file(reader, FOLDER, SideFileKind::Certificate, text);
+    }
+
+    fn view(&self, registry: &Registry<'_>, output: &mut Output) -> Option<Value> {
+        let (fleet, own) = (self.fleet, self.fleet.own()?);
+        output.notes.extend(self.tunnels.notes());
+        let mut file = |text| output.add_file(FOLDER, SideFileKind::Certificate, text);
         let mut relays = Vec::new();
         for (node, pools) in &self.relays {
             let host = fleet.hosts().find(|host| host.name == *node)?;
@@ -199,8 +247,8 @@ impl<'a> Hop<'a> {
             front_ends.clone_from(&own.certificate);
         }
         let (mut pools, mut tunnelled) = (Vec::new(), Vec::new());
-        for served in &table.routes {
-            let login = Login::find(served, records, table, Some(fleet));
+        for served in &registry.table.routes {
+            let login = Login::find(served, registry);
             let login = login.as_ref().map(|login| Group::of_login(served, login));
             for group in [Group::of_route(served)].iter().chain(&login) {
                 let found = group.pools(|one| one.node == own.name && one.state != State::Down);
@@ -223,13 +271,48 @@ impl<'a> Hop<'a> {
     }
 }
 
-/// A socket that stands for instances on another host, with the fields of an instance that templates use.
-fn server(group: &Group<'_>, records: &[&Record], name: &str, path: &str, relay: &str) -> Value {
+impl Detour for Option<Hop<'_>> {
+    fn carries(&self, record: &Record) -> bool {
+        self.as_ref().is_some_and(|hop| hop.carries(record))
+    }
+
+    fn route(&mut self, served: &ServedRoute<'_>) -> (Vec<Endpoint>, Tuning) {
+        let Some(hop) = self else {
+            return Default::default();
+        };
+        let group = Group::of_route(served);
+        let endpoints = hop.endpoints(&group);
+        match group.protocol.http2 && !endpoints.is_empty() {
+            true => (endpoints, tunnels::tuning(group.protocol.https)),
+            false => (endpoints, Tuning::default()),
+        }
+    }
+
+    fn login(&mut self, served: &ServedRoute<'_>, login: &Login) -> Vec<Endpoint> {
+        let endpoints = |hop: &mut Hop<'_>| hop.endpoints(&Group::of_login(served, login));
+        self.as_mut().map(endpoints).unwrap_or_default()
+    }
+}
+
+fn server(group: &Group<'_>, records: &[&Record], name: &str, path: &str, relay: &str) -> Pool {
     let first = records[0];
-    let weight: u64 = records.iter().map(|one| u64::from(one.weight)).sum();
-    json!({"state": State::Up, "proto": Proto::Tcp, "weight": weight, "priority": first.priority, "node": first.node,
-        "hostport": format!("unix:{path}"), "socket": path, "pool": name,
-        "target": group.is_sticky.then(|| hostport(first)), "relay": relay})
+    let check = match group.protocol.http2 {
+        true => tunnels::CHECK.to_owned(),
+        false => format!("track {relay}/host"),
+    };
+    let endpoint = Endpoint {
+        name: name.to_owned(),
+        socket: Some(path.to_owned()),
+        node: first.node.clone(),
+        address: hostport(first),
+        state: State::Up,
+        weight: records.iter().map(|one| u64::from(one.weight)).sum(),
+        priority: first.priority,
+        check: Some(check),
+        avoid_seconds: Some(AVOID_SECONDS),
+    };
+    let relay = relay.to_owned();
+    Pool { endpoint, relay }
 }
 
 /// One of this host's pools. If no instance takes requests, the starting and draining ones get them: a front end that

@@ -1,0 +1,155 @@
+//! Pure: Turns records, locks and certificates into the routes that templates print, and the files that they refer to.
+//! It knows neither keys nor template engines: `render/engine/routes.rs` reads its input and records its output.
+//!
+//! ```text
+//!   Registry, Https ─► build ─► Routing: a Route for each host and path, with its Servers ─► Proxy: hosts, upstreams, listeners
+//! ```
+
+mod defaults;
+mod hosts;
+mod https;
+mod listeners;
+mod listing;
+mod login;
+mod output;
+mod protection;
+mod proxy;
+mod registration;
+mod registry;
+mod route;
+mod rules;
+mod servers;
+
+use std::collections::BTreeSet;
+
+use catalog::route::ServedRoute;
+
+pub use self::defaults::RouteDefaults;
+pub(crate) use self::hosts::Certificate;
+pub use self::https::{Expiry, HttpsRead};
+pub(crate) use self::https::{Https, PortCertificates, Served, Setup};
+pub(crate) use self::listeners::Addresses;
+pub(crate) use self::listing::Format;
+pub(crate) use self::login::Login;
+pub(crate) use self::output::{Output, SideFileKind, folder_name, id_of};
+pub(crate) use self::protection::AuthSupport;
+pub(crate) use self::proxy::Proxy;
+pub use self::registration::Registration;
+pub(crate) use self::registry::{Hosts, Registry};
+use self::route::Place;
+pub(crate) use self::route::{FixedRoute, Route};
+pub(crate) use self::servers::{Detour, Endpoint, Tuning};
+
+/// What a template asks for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Selection<'a> {
+    /// The folder of the records in the resource's view.
+    pub(crate) root: &'a str,
+    pub(crate) fixed: &'a [FixedRoute],
+    /// Repeat wildcard routes for each host that they cover, for proxies that select one host first and never fall back
+    /// to another.
+    pub(crate) per_host: bool,
+    /// The folder for a map of the claimed routes, next to the destination.
+    pub(crate) map_folder: Option<&'a str>,
+    pub(crate) support: &'a AuthSupport,
+    pub(crate) defaults: &'a RouteDefaults,
+    /// Whether the proxy serves all hosts of a fleet, which give out the same addresses.
+    pub(crate) spans_hosts: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Routing {
+    /// In matching order.
+    pub(crate) routes: Vec<Route>,
+    pub(crate) certificates: PortCertificates,
+    /// Present if the proxy has an HTTPS port and gets its certificates from confd.
+    pub(crate) served: Option<Served>,
+}
+
+/// Adds the side files and the notes to `output`.
+pub(crate) fn build(
+    registry: &Registry<'_>,
+    https: &Https<'_>,
+    selection: Selection<'_>,
+    detour: &mut dyn Detour,
+    output: &mut Output,
+) -> Routing {
+    let folders = [selection.support.folder.as_deref(), selection.map_folder];
+    for folder in folders.into_iter().flatten() {
+        // The folder is cleaned even when no route needs it any more.
+        output.folder(folder);
+    }
+    let mut routes = fixed_routes(registry, selection, detour);
+    for (host, served, places) in claims(registry, selection) {
+        let mut route = Route::claimed(host, served, places);
+        selection.defaults.apply(&mut route, &served.route.host);
+        if let Some(login) = Login::find(served, registry) {
+            route.forward_auth = Some(login.view(served, detour, output));
+        }
+        let direct = served.instances.iter().filter(|one| !detour.carries(one));
+        route.instances = direct.filter_map(|one| registry.position(one)).collect();
+        let (others, tuning) = detour.route(served);
+        route.tuning = tuning;
+        route.set_servers(registry, others, selection.spans_hosts);
+        selection.support.protect(&mut route, served.route, output);
+        routes.push(route);
+    }
+    selection.support.note_internal(&routes, output);
+    let (certificates, served) = https.apply(&mut routes, selection.per_host, output);
+    for route in &mut routes {
+        route.set_plain(certificates.is_on());
+    }
+    hosts::add_path_rules(&mut routes);
+    if let Some(folder) = selection.map_folder {
+        hosts::add_map(&mut routes, folder, output);
+    }
+    Routing {
+        routes,
+        certificates,
+        served,
+    }
+}
+
+fn fixed_routes(
+    registry: &Registry<'_>,
+    selection: Selection<'_>,
+    detour: &dyn Detour,
+) -> Vec<Route> {
+    let upstreams = selection.defaults.upstreams(selection.fixed);
+    let routes = selection.fixed.iter().zip(upstreams);
+    let routes = routes.map(|(fixed, upstream)| {
+        let mut route = Route::fixed(fixed, upstream);
+        selection.defaults.apply(&mut route, &fixed.host);
+        let root = selection.root.trim_end_matches('/');
+        let folder = format!("{root}/{}/", fixed.service);
+        let all = registry.registrations.iter().enumerate();
+        let own =
+            all.filter(|(_, one)| one.key.starts_with(&folder) && !detour.carries(&one.record));
+        route.instances = own.map(|(at, _)| at).collect();
+        route.set_servers(registry, Vec::new(), selection.spans_hosts);
+        route
+    });
+    routes.collect()
+}
+
+/// The claimed routes, each with the host that it is listed for and the places that no earlier route has.
+fn claims<'a>(
+    registry: &Registry<'a>,
+    selection: Selection<'a>,
+) -> Vec<(&'a str, &'a ServedRoute<'a>, Vec<Place>)> {
+    let fixed = selection.fixed.iter();
+    let mut taken = BTreeSet::from_iter(fixed.map(|one| (&*one.host, Place::below(&one.path))));
+    let own = registry.table.routes.iter();
+    let own = own.map(|served| (served.route.host.as_str(), served));
+    let inherited = match selection.per_host {
+        true => hosts::inherited(registry.table),
+        false => Vec::new(),
+    };
+    let all = own.chain(inherited).filter_map(|(host, served)| {
+        // `/api` with `strip` matches the same paths as `/api/`, and nginx refuses a file that has a location twice.
+        let mut places = Place::all_of(served.route);
+        places.retain(|place| taken.insert((host, place.clone())));
+        (!places.is_empty()).then_some((host, served, places))
+    });
+    all.collect()
+}

@@ -1,0 +1,155 @@
+//! Pure: The login service of a route: its instances, and how a proxy reaches it.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use catalog::record::{Record, State};
+use catalog::route::{self, Headers, ServedRoute};
+use serde::Serialize;
+
+use super::route::Scheme;
+use super::servers::servers;
+use super::{Detour, Endpoint, Hosts, Output, Registration, Registry};
+
+/// Where the login service of a route is reached.
+pub(crate) struct Login {
+    option: route::ForwardAuth,
+    /// The host and port as the option names them.
+    pub(crate) address: String,
+    pub(crate) https: bool,
+    /// Its instances, with equal weights and priorities. For an IP address, each instance of the route stands for that
+    /// address as its own host sees it.
+    pub(crate) instances: Vec<Registration>,
+    /// The option's IP address, if this host may connect to it.
+    direct: Option<SocketAddr>,
+    is_literal: bool,
+    /// Whether the proxy resolves the name itself.
+    is_external: bool,
+}
+
+/// The field `forward_auth` of a route.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct ForwardAuth {
+    https: bool,
+    host: String,
+    port: u16,
+    uri: String,
+    headers: BTreeSet<String>,
+    request_headers: Headers,
+    authority: String,
+    /// The `hostport` of each server.
+    servers: Vec<String>,
+    scheme: Scheme,
+    external: bool,
+}
+
+impl Login {
+    /// `None` for a route without the option.
+    pub(crate) fn find<'a>(served: &ServedRoute<'a>, registry: &Registry<'a>) -> Option<Self> {
+        let option = served.route.options.forward_auth.clone()?;
+        let literal = match option.host.as_str() {
+            "localhost" => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),
+            host => host.parse().ok(),
+        };
+        let askers = &served.instances;
+        let asker = askers.first().filter(|_| literal.is_none());
+        let registered =
+            asker.and_then(|asker| option.instances(asker, &registry.records, registry.table));
+        let equal = |record: &&Record| {
+            let mut instance = registry.registration(record)?.clone();
+            (instance.record.weight, instance.record.priority) = (1, 0);
+            Some(instance)
+        };
+        let instances: Vec<Registration> = match (literal, &registered) {
+            (Some(address), _) => {
+                let askers = askers.iter().filter_map(equal);
+                Vec::from_iter(askers.map(|asker| stand_in(asker, address, option.port)))
+            }
+            (None, Some(found)) => found.records.iter().filter_map(equal).collect(),
+            (None, None) => Vec::new(),
+        };
+        let hosts = registry.hosts.filter(|_| !askers.is_empty());
+        let is_direct = |all: &dyn Hosts| instances.iter().any(|one| all.may_connect(&one.record));
+        // A worker must not make a front end connect to a host of its choice.
+        let is_trusted = hosts.is_none_or(|all| !askers.iter().all(|one| all.is_confined(one)));
+        let direct = literal.filter(|_| hosts.is_none_or(is_direct));
+        Some(Self {
+            address: format!("{}:{}", option.host, option.port),
+            https: registered.as_ref().map_or(option.https, |one| one.https),
+            direct: direct.map(|address| SocketAddr::new(address, option.port)),
+            is_literal: literal.is_some(),
+            is_external: literal.is_none()
+                && registered.is_none()
+                && option.host.contains('.')
+                && is_trusted,
+            instances,
+            option,
+        })
+    }
+
+    pub(super) fn view(
+        &self,
+        served: &ServedRoute<'_>,
+        detour: &mut dyn Detour,
+        output: &mut Output,
+    ) -> ForwardAuth {
+        let servers = match self.direct {
+            Some(address) => vec![address.to_string()],
+            None => self.servers(served, detour),
+        };
+        if servers.is_empty() && !self.is_external {
+            output.note(format!(
+                "route {} answers 503: its login service {} has no instance",
+                served.route, self.address
+            ));
+        }
+        let login = self.option.clone();
+        let authority = match (login.host.parse(), login.port) {
+            (Ok(IpAddr::V6(address)), port) => format!("[{address}]:{port}"),
+            (_, port) if port == if login.https { 443 } else { 80 } => login.host.clone(),
+            _ => self.address.clone(),
+        };
+        ForwardAuth {
+            https: login.https,
+            host: login.host,
+            port: login.port,
+            uri: login.uri,
+            headers: login.headers,
+            request_headers: login.request_headers,
+            authority,
+            servers,
+            scheme: Scheme::of(self.https),
+            external: self.is_external,
+        }
+    }
+
+    fn servers(&self, served: &ServedRoute<'_>, detour: &mut dyn Detour) -> Vec<String> {
+        let is_reached = |one: &&Registration| {
+            let has_address = !self.is_literal || one.socket.is_some();
+            one.record.state == State::Up && has_address && !detour.carries(&one.record)
+        };
+        let reached = self.instances.iter().filter(is_reached);
+        let mut endpoints = Vec::from_iter(reached.map(Endpoint::of));
+        endpoints.sort_by_key(|one| (one.socket.is_some(), one.address));
+        endpoints.extend(detour.login(served, self));
+        let servers = servers(endpoints, false, false).into_iter();
+        servers.map(|one| one.hostport).collect()
+    }
+}
+
+/// The IP address of a login service, as the host of an instance of the route sees it.
+fn stand_in(asker: Registration, address: IpAddr, port: u16) -> Registration {
+    let record = Record {
+        address,
+        port,
+        state: State::Up,
+        container: None,
+        origin: None,
+        ..asker.record
+    };
+    Registration {
+        record,
+        socket: None,
+        ..asker
+    }
+}

@@ -1,0 +1,157 @@
+//! Pure: A route's protection as a template sees it. A template declares what it enforces, and a route that needs more
+//! keeps its place but leads nowhere.
+
+use catalog::route::{self, HASH_KINDS};
+use serde::Serialize;
+
+use super::defaults::unenforced_note;
+use super::{Output, Route, SideFileKind, Tuning, folder_name};
+
+const ALLOW: &str = "allow";
+const FORWARD_AUTH: &str = "forward-auth";
+
+/// The protection that a template declares to implement.
+#[derive(Debug, Default)]
+pub(crate) struct AuthSupport {
+    /// The kinds of hashes that its proxy checks.
+    kinds: Vec<String>,
+    /// The folder for htpasswd files, next to the destination.
+    pub(super) folder: Option<String>,
+    /// The protections besides passwords.
+    enforces: Vec<String>,
+}
+
+/// The field `auth` of a route.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Auth {
+    /// Empty if the route is closed.
+    users: Vec<User>,
+    htpasswd: String,
+    file: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct User {
+    name: String,
+    hash: String,
+}
+
+impl AuthSupport {
+    /// `kinds` and `enforces` are comma-separated lists.
+    pub(crate) fn new(
+        kinds: Option<&str>,
+        folder: Option<&str>,
+        enforces: Option<&str>,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            kinds: words(kinds, "hash kind", &HASH_KINDS)?,
+            folder: folder.map(folder_name).transpose()?.map(str::to_owned),
+            enforces: words(enforces, "protection", &[ALLOW, FORWARD_AUTH])?,
+        })
+    }
+
+    /// Sets `protected` and `auth`, and closes the route if the template cannot protect it.
+    pub(super) fn protect(&self, view: &mut Route, route: &route::Route, output: &mut Output) {
+        let options = &route.options;
+        if !options.is_protected() {
+            return;
+        }
+        view.protected = true;
+        // Routes and upstreams may be in separate files. A route without the protection must not find this upstream.
+        view.upstream = format!("auth_{}", route.upstream());
+        let needs = [
+            (ALLOW, !options.allow.is_empty()),
+            (FORWARD_AUTH, options.forward_auth.is_some()),
+        ];
+        let missing = needs
+            .into_iter()
+            .find(|(name, is_needed)| *is_needed && !self.enforces.iter().any(|one| one == name));
+        let users = match (missing, &options.auth) {
+            (Some((name, _)), _) => {
+                output.note(format!(
+                    "route {route} is closed: it has the option {name}, which this proxy's template does not enforce"
+                ));
+                Vec::new()
+            }
+            (None, Some(auth)) => self.users(route, auth, output),
+            (None, None) => return,
+        };
+        if users.is_empty() {
+            return view.close(route.upstream());
+        }
+        let lines = users.iter().map(|(name, hash)| format!("{name}:{hash}\n"));
+        let htpasswd = String::from_iter(lines);
+        let write = |folder| output.add_file(folder, SideFileKind::Passwords, htpasswd.clone());
+        let file = self.folder.as_deref().map(write);
+        let users = users.into_iter().map(|(name, hash)| User {
+            name: name.to_owned(),
+            hash: hash.to_owned(),
+        });
+        view.auth = Some(Auth {
+            users: users.collect(),
+            htpasswd,
+            file,
+        });
+    }
+
+    /// Whether the proxy limits routes to their address lists.
+    pub(crate) fn enforces_allow(&self) -> bool {
+        self.enforces.iter().any(|one| one == ALLOW)
+    }
+
+    /// Notes that the proxy cannot limit the clients of its internal names.
+    pub(super) fn note_internal(&self, all: &[Route], output: &mut Output) {
+        if !self.enforces_allow() && all.iter().any(|route| route.internal) {
+            output.note(unenforced_note());
+        }
+    }
+
+    /// The users whose hashes the proxy can check. Reports the others.
+    fn users<'a>(
+        &self,
+        route: &route::Route,
+        auth: &'a route::Auth,
+        output: &mut Output,
+    ) -> Vec<(&'a str, &'a str)> {
+        if self.kinds.is_empty() {
+            output.note(format!("route {route} is closed: it needs a password, and the template declares no hash kinds"));
+        } else if let Some(reason) = auth.locked_out(&self.kinds) {
+            output.note(format!(
+                "route {route}: this proxy {reason}; use {}",
+                self.kinds.join(" or ")
+            ));
+        }
+        auth.users(&self.kinds)
+    }
+}
+
+impl Route {
+    /// Leaves it no way to an instance. A template may look those up by the service, so that becomes `upstream` too.
+    fn close(&mut self, upstream: String) {
+        self.closed = true;
+        self.auth = Some(Auth::default());
+        self.instances.clear();
+        self.servers.clear();
+        self.serving = 0;
+        self.avoids_failed = false;
+        self.tuning = Tuning::default();
+        self.service.clone_from(&upstream);
+        self.upstream = upstream;
+    }
+}
+
+/// Splits a comma-separated list whose words must be `known`.
+fn words(list: Option<&str>, noun: &str, known: &[&str]) -> Result<Vec<String>, String> {
+    let words = list
+        .unwrap_or_default()
+        .split_terminator(',')
+        .map(str::trim);
+    let checked = words.map(|word| match known.contains(&word) {
+        true => Ok(word.to_owned()),
+        false => Err(format!(
+            "unknown {noun} {word:?}; expected {}",
+            known.join(", ")
+        )),
+    });
+    checked.collect()
+}

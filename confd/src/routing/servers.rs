@@ -1,0 +1,210 @@
+//! Pure: The servers of a route: which instances a proxy lists, which of them are backups, and their names, weights and
+//! cookies. An instance on another host is a server like any other, with a Unix socket as its address.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
+
+use catalog::record::{Proto, Record, State};
+use catalog::relay::instance_id;
+use catalog::route::ServedRoute;
+use serde::Serialize;
+
+use super::output::digest;
+use super::{Login, Registration, Registry, Route};
+
+/// haproxy's maximum.
+const SCALED_WEIGHT_MAX: u64 = 256;
+const STICKY_ID_BYTES: usize = 8;
+/// A request has three tries.
+const FALLBACKS_MAX: usize = 3;
+
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Server {
+    /// Unique within its route, also across hosts.
+    pub(crate) name: String,
+    /// `10.0.0.1:80`, `[::1]:80` or `unix:PATH`.
+    pub(super) hostport: String,
+    /// Like `hostport`, with `unix@PATH` for a socket.
+    haproxy_address: String,
+    weight: u64,
+    /// At most [`SCALED_WEIGHT_MAX`], and 0 while it drains.
+    scaled_weight: u64,
+    /// Whether it takes new requests.
+    serves: bool,
+    /// Whether servers of another priority are preferred.
+    backup: bool,
+    /// Whether a proxy that lists it must send it no request, not even for its cookie.
+    disabled: bool,
+    /// The value of its cookie, on a sticky route.
+    sticky_id: Option<String>,
+    /// On a sticky route: the `hostport` of the servers that get its clients if it fails.
+    fallbacks: Vec<String>,
+    /// See [`Endpoint::check`].
+    check: Option<String>,
+    /// See [`Endpoint::avoid_seconds`].
+    avoid_seconds: Option<u32>,
+}
+
+/// An address at which a proxy reaches instances.
+#[derive(Debug, Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) name: String,
+    /// The Unix socket that stands for `address`.
+    pub(crate) socket: Option<String>,
+    /// The instance's host, and its address there.
+    pub(crate) node: String,
+    pub(crate) address: SocketAddr,
+    pub(crate) state: State,
+    pub(crate) weight: u64,
+    pub(crate) priority: u32,
+    /// haproxy's options for its health check, if the usual ones do not fit.
+    pub(crate) check: Option<String>,
+    /// How long nginx avoids it after a failure, if the usual time does not fit.
+    pub(crate) avoid_seconds: Option<u32>,
+}
+
+/// What the servers of a route need beyond a template's usual settings.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(crate) struct Tuning {
+    /// The tries of a request, if there are too few servers for three.
+    pub(crate) tries: Option<u32>,
+    pub(crate) connect_seconds: Option<u32>,
+    /// Lines of a haproxy backend.
+    pub(crate) check_rules: &'static [&'static str],
+}
+
+/// Replaces some instances with endpoints of its own.
+pub(crate) trait Detour {
+    /// Whether it replaces this instance.
+    fn carries(&self, record: &Record) -> bool;
+
+    fn route(&mut self, served: &ServedRoute<'_>) -> (Vec<Endpoint>, Tuning);
+
+    fn login(&mut self, served: &ServedRoute<'_>, login: &Login) -> Vec<Endpoint>;
+}
+
+impl Endpoint {
+    pub(super) fn of(instance: &Registration) -> Self {
+        let record = &instance.record;
+        Self {
+            name: match instance.socket {
+                Some(_) => instance_id(record),
+                None => format!("{}:{}", record.address, record.port),
+            },
+            socket: instance.socket.clone(),
+            node: record.node.clone(),
+            address: SocketAddr::new(record.address, record.port),
+            state: record.state,
+            weight: record.weight.into(),
+            priority: record.priority,
+            check: None,
+            avoid_seconds: None,
+        }
+    }
+
+    fn serves(&self) -> bool {
+        self.state == State::Up && self.weight > 0
+    }
+
+    fn spelling(&self, socket_prefix: &str) -> String {
+        match &self.socket {
+            Some(path) => [socket_prefix, path].concat(),
+            None => self.address.to_string(),
+        }
+    }
+
+    /// Every front end must derive the same cookie, whichever way it reaches the instance. So must every version.
+    fn sticky_id(&self, spans_hosts: bool) -> String {
+        let seat = match spans_hosts || self.socket.is_some() {
+            true => format!("{} {}", self.node, self.address),
+            false => self.address.to_string(),
+        };
+        digest(&seat, STICKY_ID_BYTES)
+    }
+}
+
+impl Route {
+    /// Derives the servers from `instances`, followed by `others`.
+    pub(super) fn set_servers(
+        &mut self,
+        registry: &Registry<'_>,
+        others: Vec<Endpoint>,
+        spans_hosts: bool,
+    ) {
+        let own = self.instances.iter().map(|at| &registry.registrations[*at]);
+        let own = own.filter(|one| one.record.proto == Proto::Tcp);
+        // Where a server is avoided only briefly, the other one may be tried twice first.
+        let avoids_briefly = others.iter().any(|one| one.avoid_seconds.is_some());
+        let endpoints = Vec::from_iter(own.map(Endpoint::of).chain(others));
+        self.serving = endpoints.iter().filter(|one| one.serves()).count();
+        self.tuning.tries = (self.serving == 2 && !avoids_briefly).then_some(2);
+        self.servers = servers(endpoints, self.sticky.is_some(), spans_hosts);
+        let mut serving = self.servers.iter().filter(|one| one.serves);
+        self.avoids_failed = serving.clone().count() > 1
+            && !serving.any(|one| one.backup)
+            && self.timeout_seconds.is_none();
+    }
+}
+
+/// Instances that drain or are in maintenance stay listed, so that haproxy needs no reload when their state changes.
+pub(super) fn servers(endpoints: Vec<Endpoint>, is_sticky: bool, spans_hosts: bool) -> Vec<Server> {
+    let listed = distinct(endpoints);
+    // If none takes requests, all count, so that the backups stay the same.
+    let is_any_serving = listed.iter().any(Endpoint::serves);
+    let ranked = listed.iter().filter(|one| one.serves() || !is_any_serving);
+    let best = ranked.map(|one| one.priority).min();
+    let weight_max = listed.iter().map(|one| one.weight).max().unwrap_or(0);
+    let servers = listed.into_iter().map(|one| Server {
+        hostport: one.spelling("unix:"),
+        haproxy_address: one.spelling("unix@"),
+        weight: one.weight,
+        scaled_weight: match one.state {
+            State::Draining => 0,
+            // Rounded up, so that none becomes 0.
+            _ => (one.weight * SCALED_WEIGHT_MAX).div_ceil(weight_max.max(SCALED_WEIGHT_MAX)),
+        },
+        serves: one.serves(),
+        backup: Some(one.priority) != best,
+        disabled: one.state == State::Maintenance || (one.state == State::Draining && is_sticky),
+        sticky_id: is_sticky.then(|| one.sticky_id(spans_hosts)),
+        fallbacks: Vec::new(),
+        name: one.name,
+        check: one.check,
+        avoid_seconds: one.avoid_seconds,
+    });
+    let mut servers = Vec::from_iter(servers);
+    if is_sticky {
+        add_fallbacks(&mut servers);
+    }
+    servers
+}
+
+/// One endpoint for each address: the first that takes requests, or else the first.
+fn distinct(endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
+    let (mut listed, mut positions) = (Vec::<Endpoint>::new(), BTreeMap::new());
+    let is_listed = |one: &Endpoint| !matches!(one.state, State::Starting | State::Down);
+    for one in endpoints.into_iter().filter(is_listed) {
+        match positions.entry(one.socket.clone().ok_or(one.address)) {
+            Entry::Vacant(place) => {
+                place.insert(listed.len());
+                listed.push(one);
+            }
+            Entry::Occupied(at) if one.serves() && !listed[*at.get()].serves() => {
+                listed[*at.get()] = one;
+            }
+            Entry::Occupied(_) => {}
+        }
+    }
+    listed
+}
+
+/// The servers that follow each one, so that the clients of failed servers do not all meet on the first.
+fn add_fallbacks(servers: &mut [Server]) {
+    let serving = servers.iter().filter(|one| one.serves);
+    let serving = Vec::from_iter(serving.map(|one| one.hostport.clone()));
+    for (at, server) in servers.iter_mut().filter(|one| one.serves).enumerate() {
+        let following = serving[at + 1..].iter().chain(&serving[..at]);
+        server.fallbacks = following.take(FALLBACKS_MAX).cloned().collect();
+    }
+}
