@@ -72,6 +72,21 @@ impl Logging {
         })
     }
 
+    /// The flags that make another process of this program log in the same way.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let format = self.json.map(|json| if json { "json" } else { "text" });
+        let values = [
+            (FORMAT, format.map(str::to_owned)),
+            (LEVEL, self.directives.clone()),
+            (
+                FILE,
+                self.file.as_ref().map(|file| file.display().to_string()),
+            ),
+        ];
+        let flag = |(name, value): (_, Option<_>)| Some(format!("--{name}={}", value?));
+        values.into_iter().filter_map(flag).collect()
+    }
+
     /// Uses a component's configured format if neither flag nor environment set one.
     pub(crate) fn or_json(&self, json: Option<bool>) -> Self {
         Self {

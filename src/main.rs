@@ -92,6 +92,9 @@ enum Command {
     Health(health::Args),
     /// Hold PID and network namespaces for other containers to join
     Pause,
+    /// Carry connections between the hosts of a fleet; `muster up` starts it
+    #[command(hide = true)]
+    Relay(relay::Args),
     /// Print shell completions for muster or one of its aliases
     Completions(manual::Completions),
     /// Print a manual page, or write all of them to a folder
@@ -155,7 +158,7 @@ fn run(
         Command::Up(args) => {
             // The status block shows the state, so the log needs only warnings and errors.
             logging.start("warn");
-            runtime()?.block_on(up::run(&args))
+            runtime()?.block_on(up::run(&args, logging))
         }
         // The store sets up logging from its own flags.
         Command::Store(store) => {
@@ -206,6 +209,10 @@ fn run(
             Ok(runtime()?.block_on(store_proxy::grpc_proxy(proxy.words)))
         }
         Command::Health(health) => health.run(),
+        Command::Relay(args) => {
+            logging.start("warn");
+            relay::run(&args).map(|()| ExitCode::SUCCESS)
+        }
         Command::Pause => pause::run(),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),

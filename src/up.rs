@@ -7,6 +7,7 @@ mod frame;
 mod hop;
 mod membership;
 mod parts;
+mod relay;
 mod report;
 mod settings;
 
@@ -17,6 +18,7 @@ use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
 use store_server::process::fatal::Exit;
 
+use crate::logging::Logging;
 use crate::up::display::Display;
 use crate::up::parts::Parts;
 use crate::up::settings::Settings;
@@ -30,10 +32,15 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
 /// others are stopped.
-pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(args: &Args, logging: &Logging) -> Result<ExitCode, Failure> {
     if args.proxy_stop {
-        return crate::confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")));
+        let status = crate::confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
+        if ::relay::stop(&args.data_dir()?, Duration::ZERO).await {
+            print_line("the relay has stopped");
+        }
+        return Ok(status);
     }
+    relay::LOG_FLAGS.get_or_init(|| logging.flags());
     // Before validation, which creates the proxy's folder.
     let mut signals = Shutdown::listen()?;
     loop {

@@ -4,7 +4,7 @@
 //! | file | writer | content |
 //! |---|---|---|
 //! | [`HOSTS_FILE`] | `muster up` | [`Hosts`]: who may call, and where the others listen |
-//! | [`INSTANCES_FILE`] | `muster up` | [`Instances`]: where this host delivers |
+//! | [`INSTANCES_PREFIX`]… | `muster up`, for its registrator and for the store | [`Instances`]: where this host delivers |
 //! | [`listeners_file`] | confd, for each resource | [`Listeners`]: the local addresses of other hosts' instances |
 //!
 //! A writer replaces its file in one step, and sends [`SYNC`] to [`CONTROL_SOCKET`] to have it read at once.
@@ -24,7 +24,8 @@ use crate::record::Record;
 /// Below the data folder of `muster up`. Only its owner may enter it.
 pub const FOLDER: &str = "relay";
 pub const HOSTS_FILE: &str = "hosts.json";
-pub const INSTANCES_FILE: &str = "instances.json";
+/// The start of the name of each file with [`Instances`]. If two name an instance, the later name wins.
+pub const INSTANCES_PREFIX: &str = "instances-";
 /// The start of the name of each [`listeners_file`].
 pub const LISTENERS_PREFIX: &str = "listeners-";
 /// The Unix socket of the current relay.

@@ -18,6 +18,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig,
     SignatureScheme,
 };
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use transport::{Socket, Stream};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
@@ -77,13 +78,18 @@ impl Identity {
     }
 
     /// Fails with `InvalidData` unless the other side holds the key with this id.
-    pub async fn connect(&self, id: &str, socket: Socket) -> io::Result<Stream> {
+    pub async fn open<T>(&self, id: &str, socket: T) -> io::Result<TlsStream<T>>
+    where
+        T: AsyncRead + AsyncWrite + Unpin,
+    {
         let name = ServerName::try_from(server_name(id)).map_err(io::Error::other)?;
-        let session = self.connector.connect(name, socket).await?;
-        Ok(Stream::Tls(Box::new(TlsStream::Client(session))))
+        Ok(self.connector.connect(name, socket).await?.into())
     }
 
-    pub async fn accept(&self, socket: Socket) -> io::Result<(Stream, Caller)> {
+    pub async fn answer<T>(&self, socket: T) -> io::Result<(TlsStream<T>, Caller)>
+    where
+        T: AsyncRead + AsyncWrite + Unpin,
+    {
         let session = self.acceptor.accept(socket).await?;
         let presented = session
             .get_ref()
@@ -92,8 +98,18 @@ impl Identity {
             .and_then(<[_]>::first);
         let certificate = presented.ok_or(io::ErrorKind::InvalidData)?.clone();
         let id = id_of(&certificate).ok_or(io::ErrorKind::InvalidData)?;
-        let stream = Stream::Tls(Box::new(TlsStream::Server(session)));
-        Ok((stream, Caller { id, certificate }))
+        Ok((session.into(), Caller { id, certificate }))
+    }
+
+    /// [`Identity::open`] for a [`Socket`].
+    pub async fn connect(&self, id: &str, socket: Socket) -> io::Result<Stream> {
+        Ok(Stream::Tls(Box::new(self.open(id, socket).await?)))
+    }
+
+    /// [`Identity::answer`] for a [`Socket`].
+    pub async fn accept(&self, socket: Socket) -> io::Result<(Stream, Caller)> {
+        let (session, caller) = self.answer(socket).await?;
+        Ok((Stream::Tls(Box::new(session)), caller))
     }
 }
 

@@ -376,6 +376,9 @@ impl Leader {
             Ok((report, _)) => HostStatus {
                 program: line(&report.program),
                 parts: report.parts.iter().map(line).collect(),
+                unreached: (report.unreached.iter())
+                    .map(|(name, reason)| (line(name), line(reason)))
+                    .collect(),
                 // One second is rounding, and not worth a write.
                 clock_ahead_seconds: match report
                     .clock_ahead_seconds

@@ -5,6 +5,7 @@
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
 //! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
 //! `removal` has the writes that end a membership, and `hop` what hosts of version 0.2 need.
+//! `relay_port` connects the relay between hosts, which is a process of its own.
 
 mod address;
 pub mod admission;
@@ -22,6 +23,7 @@ mod message;
 mod node;
 mod recovery;
 mod relay;
+mod relay_port;
 mod removal;
 mod service;
 mod table;
@@ -40,6 +42,7 @@ pub use self::join::enter;
 pub use self::message::{Command, Invite, Outcome};
 pub use self::node::Config;
 pub use self::recovery::restore;
+pub use self::relay_port::{RelayPort, RelayReport};
 pub use self::service::{Fleet, Status};
 pub use self::token::{Token, TokenError};
 pub use self::worker::below;

@@ -85,6 +85,9 @@ impl Service {
             .handshakes
             .enter(address, HANDSHAKES_MAX)
             .ok_or(io::ErrorKind::ResourceBusy)?;
+        let Some(socket) = timeout(HELLO_TIMEOUT, self.node.relay.sort(socket)).await?? else {
+            return Ok(());
+        };
         let (mut stream, caller, hello) = timeout(HELLO_TIMEOUT, self.open(socket)).await??;
         let node = &self.node;
         let refusal = |text: String| Reply::Refused(Problem::new(text));
@@ -156,7 +159,7 @@ impl Service {
                 let is_later = node.version() > hello.version && node.is_member();
                 let table = is_later.then(|| node.state().table.clone());
                 Reply::Pong {
-                    report: node.report(),
+                    report: Box::new(node.report()),
                     table,
                 }
             }

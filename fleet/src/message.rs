@@ -1,6 +1,7 @@
 //! What hosts say to each other. A connection opens with a [`Hello`] and a [`Reply`]. After that it ends, or carries the
 //! store's own protocol. Within one [`PROTOCOL`], fields are only ever added, so that hosts can be upgraded one by one.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
@@ -86,7 +87,7 @@ pub(crate) enum Reply {
     },
     /// The table is included if it is later than the sender's.
     Pong {
-        report: Report,
+        report: Box<Report>,
         table: Option<Table>,
     },
     /// The join would succeed. The joining host must be able to reach these ports of these hosts.
@@ -143,6 +144,8 @@ pub(crate) struct Report {
     /// It votes and knows a leader.
     pub(crate) has_leader: bool,
     pub(crate) problem: Option<String>,
+    /// See [`catalog::relay::State::unreached`].
+    pub(crate) unreached: BTreeMap<String, String>,
     /// The address that it announces.
     pub(crate) socket: Option<SocketAddr>,
     /// Its wall clock.

@@ -24,6 +24,7 @@ use crate::copy::LocalCopy;
 use crate::folder::{Folder, SEALING_KEY, State};
 use crate::hop::Hop;
 use crate::message::{Hello, Order, Problem, Reply, Report, Request};
+use crate::relay_port::RelayEnds;
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
 use crate::wire;
@@ -72,6 +73,7 @@ pub(crate) struct Node {
     pub(crate) config: Arc<Config>,
     pub(crate) identity: Identity,
     pub(crate) copy: Arc<LocalCopy>,
+    pub(crate) relay: Arc<RelayEnds>,
     state: Mutex<State>,
     /// The hosts of the table. Also signals a new generation.
     pub(crate) hosts: watch::Sender<Arc<Vec<Host>>>,
@@ -103,6 +105,7 @@ impl Node {
         config: Arc<Config>,
         identity: Identity,
         copy: Arc<LocalCopy>,
+        relay: Arc<RelayEnds>,
         state: State,
         removed: CancellationToken,
         own_address: watch::Sender<Option<IpAddr>>,
@@ -111,6 +114,7 @@ impl Node {
             config,
             identity,
             copy,
+            relay,
             hosts: watch::Sender::new(Arc::new(state.table.hosts.clone())),
             state: Mutex::new(state),
             moved: Mutex::default(),
@@ -304,6 +308,9 @@ impl Node {
             .map(|running| running.handle.counters());
         let socket = self.state().socket;
         let taken_port = self.config.hop.problem(&self.state().table.hosts);
+        let relay = self.relay.report.borrow().clone();
+        let relay = relay.map_err(|reason| format!("its relay does not run: {reason}"));
+        let problem = copy.fault().or_else(|| Some(self.unreached()?.message));
         Report {
             version: self.version(),
             program: PROGRAM.to_owned(),
@@ -317,10 +324,8 @@ impl Node {
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
-            problem: copy
-                .fault()
-                .or_else(|| Some(self.unreached()?.message))
-                .or(taken_port),
+            problem: problem.or_else(|| relay.clone().err()).or(taken_port),
+            unreached: relay.unwrap_or_default(),
             socket: Some(socket),
             now_ms: Some(now_ms()),
             working_since_ms: self.working_since_ms(),
@@ -414,7 +419,7 @@ impl Node {
                         report.clock_ahead_seconds =
                             there_ms.checked_signed_diff(here_ms).unwrap_or(i64::MAX) / 1000;
                     }
-                    return Ok((report, socket));
+                    return Ok((*report, socket));
                 }
                 Reply::Refused(problem) => return Err(problem.message),
                 _ => return Err("it does not know this host yet".to_owned()),

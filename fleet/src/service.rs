@@ -28,6 +28,7 @@ use crate::folder::{FORMAT, REFUSED, State};
 use crate::keys::{self, Stored};
 use crate::message::{Command, Outcome, Problem};
 use crate::node::{Config, Node, lock, now_ms};
+use crate::relay_port::{self, RelayEnds, RelayPort};
 use crate::table::{Table, Version, peer_url};
 use crate::token::FLEET_ID_BYTES;
 use crate::{commands, contact, copy, leader, listener, recovery, relay, wire};
@@ -43,6 +44,7 @@ pub struct Fleet {
     /// Requests of the operator.
     requests: TaskTracker,
     addresses: Vec<SocketAddr>,
+    relay_port: Option<RelayPort>,
 }
 
 /// A host's place in its fleet, for display.
@@ -59,6 +61,7 @@ pub struct Status {
 struct Service {
     config: Arc<Config>,
     copy: Arc<LocalCopy>,
+    relay: Arc<RelayEnds>,
     node: OnceLock<Arc<Node>>,
     /// The name that the registrator uses, once it is known.
     registered: OnceLock<watch::Receiver<Option<String>>>,
@@ -75,11 +78,14 @@ impl Fleet {
         let addresses = listen
             .filter_map(|url| Some((url.bind_ip()?, url.port).into()))
             .collect();
+        let (relay, relay_port) = relay_port::ends();
         let mut fleet = Self {
             addresses,
+            relay_port: Some(relay_port),
             service: Arc::new(Service {
                 config: Arc::new(config),
                 copy: Arc::new(LocalCopy::new()),
+                relay: Arc::new(relay),
                 node: OnceLock::new(),
                 registered: OnceLock::new(),
                 founding: tokio::sync::Mutex::default(),
@@ -110,6 +116,16 @@ impl Fleet {
             Err(error) => tracing::warn!(%error, "failed to create the socket for `muster invite`"),
         }
         Ok(fleet)
+    }
+
+    /// `None` from the second call on.
+    pub const fn take_relay_port(&mut self) -> Option<RelayPort> {
+        self.relay_port.take()
+    }
+
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.service.removed.is_cancelled()
     }
 
     /// A fleet that is founded here takes this name for the host.
@@ -266,6 +282,7 @@ impl Service {
                 config,
                 identity,
                 copy,
+                Arc::clone(&self.relay),
                 state,
                 self.removed.clone(),
                 self.own_address.clone(),
@@ -280,6 +297,7 @@ impl Service {
         let mut tasks = lock(&self.tasks);
         tasks.spawn(listener::run(Arc::clone(node), listener));
         tasks.spawn(relay::run(Arc::clone(node), clients));
+        tasks.spawn(relay_port::publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));
         if node.is_member() {
             tasks.spawn(copy::follow_orders(Arc::clone(node)));

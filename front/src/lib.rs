@@ -19,7 +19,8 @@ mod stream;
 mod supervisor;
 
 pub use flags::{FrontArgs, RequestArgs};
-pub use output::print_through;
+pub use output::{error_pipe, print_through, show_errors};
 pub use ports::Wanted;
 pub use proxy::{Front, NAME, ProxyOptions};
 pub use setup::{FrontError, Service, has_tunnels, resolve, stop};
+pub use supervisor::ends_container;

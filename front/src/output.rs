@@ -33,6 +33,18 @@ pub(crate) fn writer(folder: &Path, name: &str) -> io::Result<File> {
     open(&folder.join(name), OFlags::NONBLOCK)
 }
 
+/// Opens such a pipe for the standard error of another process that outlives muster.
+pub fn error_pipe(folder: &Path) -> io::Result<File> {
+    writer(folder, STDERR)
+}
+
+/// Shows what is written to an [`error_pipe`], until muster exits.
+pub fn show_errors(folder: &Path) {
+    if let Err(error) = relay_to(&folder.join(STDERR), io::stderr()) {
+        tracing::warn!(%error, folder = %folder.display(), "the output of a process is not shown");
+    }
+}
+
 /// Starts a thread for each pipe. They run until muster exits.
 pub(crate) fn relay(folder: &Path) {
     let started = relay_to(&folder.join(STDOUT), io::stdout())

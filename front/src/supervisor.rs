@@ -209,7 +209,8 @@ fn in_thread(wait: impl FnOnce() -> String + Send + 'static) -> io::Result<Exit>
 }
 
 /// Whether muster's exit ends a container, and with it the requests that the proxy is finishing.
-fn ends_container() -> bool {
+#[must_use]
+pub fn ends_container() -> bool {
     let init = std::fs::read_to_string("/proc/1/comm").unwrap_or_default();
     let parent = getppid().and_then(|parent| Stat::of(parent.as_raw_nonzero().get()));
     getpid().is_init()

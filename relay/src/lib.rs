@@ -1,1 +1,29 @@
-//! The relay.
+//! Carries TCP connections between the hosts of a fleet, so that an instance on another host is one more local address.
+//! It copies bytes, and knows neither the store nor the engine. [`catalog::relay`] describes its table.
+//!
+//! ```text
+//!   program ─► listener ─► link ══ mutual TLS, one HTTP/2 stream for each connection ══► receiver ─► instance
+//! ```
+//! The relay is a process of its own with one thread (`process`), and outlives the `muster up` that runs its `supervisor`.
+//!
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `wire`, `pipe`, `link`, `peer`,
+//! `instances`, `receiver`, `sender`, `listeners`, `control`, `process`, `supervisor`.
+
+mod budget;
+mod control;
+mod instances;
+mod limits;
+mod link;
+mod listeners;
+mod peer;
+mod pipe;
+mod process;
+mod receiver;
+mod sender;
+mod supervisor;
+mod table;
+mod wire;
+
+pub use self::process::{Args, run};
+pub use self::supervisor::{Supervisor, stop};
+pub use self::table::Folder;

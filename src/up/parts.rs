@@ -14,6 +14,7 @@ use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use tokio::sync::watch;
 
 use crate::up::board::{Problem, StatusBoard};
+use crate::up::relay::Relay;
 use crate::up::report::{add_confd, add_dns, add_registrator, add_store, addresses};
 use crate::up::settings::{Kind, Settings};
 
@@ -39,6 +40,7 @@ pub(crate) struct Parts {
     confd: Option<(confd::Agent, watch::Receiver<confd::Status>, String)>,
     dns: Option<(dns::Agent, watch::Receiver<dns::Status>)>,
     orderer: Option<acme::Orderer>,
+    relay: Option<Relay>,
     missing_confdir: Option<PathBuf>,
     notes: Vec<String>,
     /// An example command that starts a first service.
@@ -58,6 +60,7 @@ impl Parts {
             confd: None,
             dns: None,
             orderer: None,
+            relay: None,
             missing_confdir: settings.missing_confdir.clone(),
             notes: settings.notes.clone(),
             example: settings.example(),
@@ -93,6 +96,11 @@ impl Parts {
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
             self.registrator = Some((agent, status, policy));
+        }
+        let port = (self.store.as_mut()).and_then(|(fleet, _)| fleet.take_relay_port());
+        if let Some((relay, port)) = settings.relay.clone().zip(port) {
+            let status = self.registrator.as_ref().map(|(agent, ..)| agent.status());
+            self.relay = Some(Relay::start(relay, port, status));
         }
         let registrator = self.registrator.as_ref();
         let registrator =
@@ -219,6 +227,9 @@ impl Parts {
                 }
                 Kind::Store => {
                     if let Some((fleet, _)) = self.store.take() {
+                        if let Some(relay) = self.relay.take() {
+                            relay.stop(fleet.is_removed()).await;
+                        }
                         fleet.stop().await?;
                     }
                 }
@@ -295,6 +306,9 @@ impl Parts {
         }
         if let Some((_, status, location)) = &self.confd {
             add_confd(&mut board, &status.borrow(), location);
+        }
+        if let Some(relay) = &self.relay {
+            relay.show(&mut board);
         }
         if let Some((_, status)) = &self.dns {
             add_dns(&mut board, &status.borrow());

@@ -13,6 +13,7 @@ use store_server::config::Config as StoreConfig;
 use store_server::config::args::Args as StoreArgs;
 
 use crate::up::membership::{FleetArgs, Membership};
+use crate::up::relay::RelaySettings;
 
 /// Where the embedded store listens: etcd's client port, on this machine only.
 const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";
@@ -153,7 +154,7 @@ pub(crate) struct Args {
     #[arg(long, requires = "proxy")]
     pub(crate) proxy_keep: bool,
 
-    /// Stop the proxy that --proxy-keep or a crash left running for this --data-dir, and exit
+    /// Stop the proxy and the relay that --proxy-keep or a crash left running for this --data-dir, and exit
     #[arg(long)]
     pub(crate) proxy_stop: bool,
 
@@ -234,6 +235,7 @@ pub(crate) enum Kind {
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     pub(crate) store: Option<Membership>,
+    pub(crate) relay: Option<RelaySettings>,
     pub(crate) registrator: Option<RegistratorConfig>,
     pub(crate) confd: Option<confd::Config>,
     /// The default folder, if confd does not run because it is missing.
@@ -356,6 +358,10 @@ impl Settings {
             });
         Ok(Self {
             acme: acme.transpose()?,
+            relay: (store
+                .as_ref()
+                .map(|_| RelaySettings::new(args, &connection)))
+            .transpose()?,
             missing_confdir: (wanted(Kind::Confd) && confd.is_none()).then(|| args.confdir.clone()),
             data_dir,
             store,

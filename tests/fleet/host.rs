@@ -21,6 +21,8 @@ pub(crate) struct Host {
     pub(crate) endpoint: String,
     /// Further flags of `muster up`. By default it runs no agent.
     pub(crate) flags: Vec<String>,
+    /// The program of `muster up`.
+    pub(crate) program: PathBuf,
     pub(crate) process: Option<Process>,
     folder: tempfile::TempDir,
 }
@@ -38,6 +40,7 @@ impl Host {
             port: PORT_DEFAULT,
             endpoint: format!("http://127.0.0.1:{}", port::free()),
             flags: vec!["--without=registrator,confd".to_owned()],
+            program: MUSTER.into(),
             process: None,
             folder: tempfile::tempdir().expect("temporary folder"),
         }
@@ -54,7 +57,7 @@ impl Host {
     }
 
     pub(crate) fn up(&self, flags: &[&str]) -> Command {
-        let mut command = Command::new(MUSTER);
+        let mut command = Command::new(&self.program);
         command.args([
             "up",
             "--node",

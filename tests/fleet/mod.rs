@@ -7,6 +7,7 @@ mod joining;
 mod kept;
 mod page;
 mod recovery;
+mod relay;
 mod traffic;
 mod voters;
 mod workers;

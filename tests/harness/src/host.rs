@@ -198,12 +198,12 @@ impl Host {
         self.processes(&["nginx", "haproxy"])
     }
 
-    /// Kills muster and its proxy, as a power cut does.
+    /// Kills muster, its proxy and its relay, as a power cut does.
     pub fn crash(&mut self) {
         self.muster = None;
         // A master may replace a worker before it is killed itself.
         let _ = wait::try_until("the proxy to end", wait::LONG, || {
-            let left = self.proxy();
+            let left = self.processes(&["nginx", "haproxy", "muster-relay"]);
             left.iter().copied().for_each(process::kill_by_pid);
             left.is_empty().then_some(()).ok_or_else(String::new)
         });

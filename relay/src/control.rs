@@ -1,0 +1,129 @@
+//! The protocol of the control socket. A caller sends one byte, which may carry a file descriptor.
+//!
+//! | byte | the relay |
+//! |---|---|
+//! | [`SYNC`] | reads its table, and answers with its [`State`] |
+//! | [`CALLER`] | serves the attached connection to the fleet's port |
+//! | [`TAKE_OVER`] | sends each listener with its socket, then the control socket; retires after one more byte |
+//! | [`STOP`] | closes its listeners, and gives its connections a limited time |
+//! | [`WAIT`] | keeps the connection open as long as it runs |
+//!
+//! Processes of different versions speak it with each other.
+
+use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use catalog::relay::{Listener, SYNC, State};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use tokio::io::{AsyncReadExt as _, Interest};
+
+use crate::table::Folder;
+
+pub(crate) const CALLER: u8 = b'c';
+pub(crate) const TAKE_OVER: u8 = b't';
+pub(crate) const STOP: u8 = b'q';
+pub(crate) const WAIT: u8 = b'w';
+
+/// For each step of a handover, during which both processes do nothing else.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sends a command to the current relay.
+pub(crate) async fn call(
+    folder: &Folder,
+    command: u8,
+    file: Option<BorrowedFd<'_>>,
+) -> io::Result<tokio::net::UnixStream> {
+    let stream = tokio::net::UnixStream::connect(folder.control_socket()).await?;
+    send(&stream, &[command], file)?;
+    Ok(stream)
+}
+
+pub(crate) async fn sync(folder: &Folder) -> io::Result<State> {
+    let mut json = Vec::new();
+    let mut stream = call(folder, SYNC, None).await?;
+    stream.read_to_end(&mut json).await?;
+    Ok(serde_json::from_slice(&json)?)
+}
+
+/// Reads a caller's command.
+pub(crate) async fn command(stream: &tokio::net::UnixStream) -> io::Result<(u8, Option<OwnedFd>)> {
+    stream
+        .async_io(Interest::READABLE, || receive(stream))
+        .await
+}
+
+/// The old relay's side of [`TAKE_OVER`]. It must go on accepting if this fails.
+pub(crate) fn hand_over<'a>(
+    stream: tokio::net::UnixStream,
+    listeners: impl Iterator<Item = (&'a Listener, BorrowedFd<'a>)>,
+    control: BorrowedFd<'_>,
+) -> io::Result<()> {
+    let mut stream = blocking(stream.into_std()?)?;
+    for (listener, socket) in listeners {
+        let json = serde_json::to_vec(listener)?;
+        send(&stream, b"l", Some(socket))?;
+        stream.write_all(&[&(json.len() as u64).to_be_bytes()[..], &json].concat())?;
+    }
+    send(&stream, b"c", Some(control))?;
+    stream.read_exact(&mut [0])
+}
+
+/// The new relay's side of [`TAKE_OVER`]. Returns the listeners and the control socket.
+pub(crate) fn take_over(folder: &Folder) -> io::Result<(Vec<(Listener, OwnedFd)>, OwnedFd)> {
+    let mut stream = blocking(UnixStream::connect(folder.control_socket())?)?;
+    stream.write_all(&[TAKE_OVER])?;
+    let mut listeners = Vec::new();
+    loop {
+        let (kind, socket) = receive(&stream)?;
+        let socket = socket.ok_or(io::ErrorKind::InvalidData)?;
+        if kind != b'l' {
+            stream.write_all(&[0])?;
+            return Ok((listeners, socket));
+        }
+        let mut length = [0; 8];
+        stream.read_exact(&mut length)?;
+        let mut json = Vec::new();
+        (&stream)
+            .take(u64::from_be_bytes(length))
+            .read_to_end(&mut json)?;
+        listeners.push((serde_json::from_slice(&json)?, socket));
+    }
+}
+
+fn blocking(stream: UnixStream) -> io::Result<UnixStream> {
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(HANDOVER_TIMEOUT))?;
+    stream.set_write_timeout(Some(HANDOVER_TIMEOUT))?;
+    Ok(stream)
+}
+
+fn send(stream: &impl AsFd, bytes: &[u8], file: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut attached = SendAncillaryBuffer::new(&mut space);
+    if file.is_some() {
+        attached.push(SendAncillaryMessage::ScmRights(file.as_slice()));
+    }
+    let flags = SendFlags::NOSIGNAL;
+    sendmsg(stream, &[IoSlice::new(bytes)], &mut attached, flags)?;
+    Ok(())
+}
+
+fn receive(stream: &impl AsFd) -> io::Result<(u8, Option<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let (mut attached, mut byte) = (RecvAncillaryBuffer::new(&mut space), [0]);
+    let buffers = &mut [IoSliceMut::new(&mut byte)];
+    if recvmsg(stream, buffers, &mut attached, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let file = attached.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut files) => files.next(),
+        _ => None,
+    });
+    Ok((byte[0], file))
+}

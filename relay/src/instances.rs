@@ -1,0 +1,94 @@
+//! This host's instances, and connections to them. A caller names an instance and never an address.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use agent::process::{boot_id, is_running};
+use catalog::relay::Instance;
+use http::StatusCode;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use transport::Socket;
+
+use crate::budget::Budget;
+use crate::limits::{CONNECT_TIMEOUT, INSTANCE_GRACE, LINGER, UNKNOWN_WAIT};
+use crate::pipe::set_resets;
+
+/// A container that is removed by force takes its sockets with it and sends nothing.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+
+/// The status of a host that has no room for a connection. It says nothing about the instance.
+pub(crate) const BUSY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
+
+pub(crate) struct Instances {
+    /// By id, each with the time at which it left the table.
+    known: RefCell<BTreeMap<String, (Instance, Option<Instant>)>>,
+    changed: Notify,
+    budget: Rc<Budget>,
+}
+
+impl Instances {
+    pub(crate) fn new(budget: Rc<Budget>) -> Self {
+        Self {
+            known: RefCell::default(),
+            changed: Notify::new(),
+            budget,
+        }
+    }
+
+    pub(crate) fn set<'a>(&self, table: impl Iterator<Item = (&'a String, &'a Instance)>) {
+        let mut known = self.known.borrow_mut();
+        known.retain(|_, (_, left)| left.get_or_insert_with(Instant::now).elapsed() < LINGER);
+        known.extend(table.map(|(id, instance)| (id.clone(), (instance.clone(), None))));
+        self.changed.notify_waiters();
+    }
+
+    /// The error is the status for the caller.
+    pub(crate) async fn connect(&self, id: &str) -> Result<Socket, StatusCode> {
+        let Ok((instance, left)) = timeout(UNKNOWN_WAIT, self.find(id)).await else {
+            let text =
+                "the relay refused a connection to an instance that is not registered on this host";
+            self.budget.warn(text.to_owned());
+            return Err(StatusCode::NOT_FOUND);
+        };
+        // The address of a container that has ended may be another's by now.
+        let has_ended = instance
+            .process
+            .is_some_and(|run| !run.starts_with(boot_id()) || is_running(&run) == Some(false));
+        let address = instance.address;
+        if has_ended || left.is_some_and(|left| left.elapsed() >= INSTANCE_GRACE) {
+            tracing::debug!(%address, "the instance has left");
+            return Err(StatusCode::GONE);
+        }
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let socket = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let socket = socket.map_err(|error| {
+            let text = format!("the relay cannot connect to the instance at {address}: {error}");
+            self.budget.warn(text);
+            match error.kind() {
+                ErrorKind::AddrNotAvailable | ErrorKind::OutOfMemory => BUSY,
+                _ => StatusCode::BAD_GATEWAY,
+            }
+        })?;
+        // Without these options, replies are only later and a vanished instance is noticed only at the next write.
+        let _ = socket.set_nodelay(true);
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+        let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE / 3));
+        let socket = Socket::Tcp(socket);
+        Ok(socket).inspect(|socket| set_resets(socket, true))
+    }
+
+    async fn find(&self, id: &str) -> (Instance, Option<Instant>) {
+        loop {
+            if let Some(found) = self.known.borrow().get(id) {
+                return found.clone();
+            }
+            self.changed.notified().await;
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The relay's times and sizes.
+
+use std::time::Duration;
+
+/// Times of silence are counted in ticks, so that a standstill of this process is not taken for another host's.
+pub(crate) const TICK: Duration = Duration::from_millis(250);
+/// Each end of a link sends a byte this often, whatever it has received.
+pub(crate) const HEARTBEAT_TICKS: u32 = 2;
+/// 3 s without a byte: the host's addresses refuse connections. TCP has then repeated a lost packet three times.
+pub(crate) const SILENT_TICKS: u32 = 12;
+/// 10 s without a byte end the connections of a proxy that has nowhere else to go.
+pub(crate) const PATIENCE_TICKS: u32 = 40;
+/// 60 s without a byte end a link.
+pub(crate) const LINK_SILENCE_TICKS_MAX: u32 = 240;
+
+/// For TCP, TLS and the first answer together. Allows one lost SYN, which is sent again after a second.
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The pause after a failed dial doubles from the first to the second value.
+pub(crate) const DIAL_PAUSE: (Duration, Duration) =
+    (Duration::from_millis(25), Duration::from_millis(500));
+/// A live instance on this host accepts at once. The proxies use the same time.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a receiver waits for its table to name an instance that a caller knows already.
+pub(crate) const UNKNOWN_WAIT: Duration = Duration::from_secs(2);
+/// For a receiver's answer, which takes at most the two times above.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// For all instances that a connection is offered to.
+pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of instances that a connection is offered to, as in the proxies.
+pub(crate) const OFFERS_MAX: usize = 3;
+/// How long data that came before a reset may take to be passed on.
+pub(crate) const RESET_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// A removed instance takes connections for this long unless its process has ended, since front ends must reload first.
+pub(crate) const INSTANCE_GRACE: Duration = Duration::from_secs(2);
+/// A removed listener stays for this long, since a proxy's reload can be slow. A removed instance is remembered as long.
+pub(crate) const LINGER: Duration = Duration::from_secs(30);
+/// How long open connections may last after a stop. The proxy gives its requests the same time.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// A relay without listeners or callers ends when muster has been away for this long.
+pub(crate) const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// With its header, a frame fills four TLS records.
+pub(crate) const FRAME_BYTES_MAX: usize = (64 << 10) - 9;
+/// What a stream may have under way: 35 MB/s at a round trip of 30 ms.
+pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
+/// The same for a stream whose reader is slow.
+pub(crate) const SLOW_WINDOW_BYTES: u32 = 128 << 10;
+/// The windows of all streams fill half of a link's window, so a stalled stream never holds up another. A further
+/// stream gets a further link.
+pub(crate) const STREAMS_PER_LINK_MAX: usize = 1024;
+/// Received data that readers have not taken. Beyond it, the stream that has been stalled longest is reset.
+pub(crate) const BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+/// From this round trip on, a lost packet holds up a link noticeably, so streams are spread over several.
+pub(crate) const FAR_ROUND_TRIP: Duration = Duration::from_millis(5);
+pub(crate) const FAR_LINKS: usize = 8;
+/// Links that one host may open; further ones are closed.
+pub(crate) const LINKS_PER_HOST_MAX: usize = 128;
+/// Handshakes under way from one address; further connections are closed.
+pub(crate) const HANDSHAKES_PER_ADDRESS_MAX: usize = 32;
+
+/// File descriptors that connections leave to listeners and links, and that those leave to the table and the control socket.
+pub(crate) const FILES_RESERVED: (usize, usize) = (64, 24);

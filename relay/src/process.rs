@@ -1,0 +1,295 @@
+//! The relay's process: it takes over from an earlier one, follows its table, and ends with its last connection once another
+//! has taken its place. It needs nothing from muster but the connections to the fleet's port.
+
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use agent::Failure;
+use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
+use catalog::relay::{Hosts, SYNC, State};
+use certs::identity::Identity;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, LocalSet, spawn_local};
+use tokio::time::{sleep, timeout};
+
+use crate::budget::Budget;
+use crate::control::{self, CALLER, STOP, TAKE_OVER, WAIT};
+use crate::instances::Instances;
+use crate::limits::{DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT, STOP_TIMEOUT};
+use crate::listeners::Listeners;
+use crate::receiver::Receiver;
+use crate::sender::Sender;
+use crate::table::{Folder, Table};
+use crate::wire::ticker;
+
+/// For a command's byte, and for its answer.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_PAUSE: Duration = Duration::from_millis(10);
+
+/// The arguments of the relay's process.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// The data folder of `muster up`
+    #[arg(long, value_name = "FOLDER")]
+    pub data_dir: PathBuf,
+    /// Tells this relay from one that it replaces
+    #[arg(long, value_name = "NAME", default_value = "")]
+    pub build: String,
+}
+
+struct Relay {
+    folder: Folder,
+    build: String,
+    table: Table,
+    hosts: watch::Sender<Hosts>,
+    instances: Rc<Instances>,
+    receiver: Rc<Receiver>,
+    sender: Rc<Sender>,
+    listeners: Listeners,
+    /// `None` before the start and after it has retired. With the inode of its file.
+    control: Option<(UnixListener, u64)>,
+    last_sync: Instant,
+    retired: Option<Instant>,
+    stopped: Option<Instant>,
+}
+
+/// Runs the relay until it is stopped or replaced.
+pub fn run(args: &Args) -> Result<(), Failure> {
+    // The name and the sizes are only conveniences. The sockets' folders decide who may connect.
+    let _ = rustix::thread::set_name(c"muster-relay");
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    rustix::process::umask(rustix::fs::Mode::empty());
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    let _ = setrlimit(Resource::Nofile, limit);
+    let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build()?;
+        let relay = Relay::new(args, usize::try_from(files_max).unwrap_or(usize::MAX))?;
+        LocalSet::new().block_on(&runtime, relay.run())
+    };
+    run().map_err(|error| {
+        let folder = args.data_dir.display();
+        Failure::new(format!("run the relay for {folder}: {error}"))
+    })
+}
+
+impl Relay {
+    fn new(args: &Args, files_max: usize) -> io::Result<Self> {
+        let read = |name| fs::read_to_string(args.data_dir.join(name));
+        let identity = Rc::new(Identity::new(&read(CERTIFICATE_FILE)?, &read(KEY_FILE)?)?);
+        let (budget, hosts) = (Budget::new(files_max), watch::Sender::default());
+        let instances = Rc::new(Instances::new(Rc::clone(&budget)));
+        let sender = Rc::new(Sender::new(
+            Rc::clone(&identity),
+            Rc::clone(&instances),
+            Rc::clone(&budget),
+            hosts.subscribe(),
+        ));
+        let receiver = Receiver::new(identity, Rc::clone(&instances), budget, hosts.subscribe());
+        Ok(Self {
+            folder: Folder::open(&args.data_dir)?,
+            build: args.build.clone(),
+            table: Table::default(),
+            hosts,
+            instances,
+            receiver: Rc::new(receiver),
+            listeners: Listeners::new(Rc::clone(&sender)),
+            sender,
+            control: None,
+            last_sync: Instant::now(),
+            retired: None,
+            stopped: None,
+        })
+    }
+
+    async fn run(mut self) -> io::Result<()> {
+        let mut terminate = signal(SignalKind::terminate())?;
+        self.start().await?;
+        let (mut ticker, mut commands) = (ticker(), JoinSet::new());
+        loop {
+            let accept = async {
+                match &self.control {
+                    Some((control, _)) => control.accept().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                // All arms are safe to cancel.
+                accepted = accept => match accepted {
+                    Ok((stream, _)) => drop(commands.spawn_local(timeout(COMMAND_TIMEOUT, async {
+                        (control::command(&stream).await, stream)
+                    }))),
+                    Err(_) => sleep(POLL_PAUSE).await,
+                },
+                Some(read) = commands.join_next() => if let Ok(Ok((Ok((command, file)), stream))) = read {
+                    self.execute(command, file, stream);
+                },
+                _ = terminate.recv() => self.stop(),
+                _ = ticker.tick() => if self.has_ended() {
+                    return Ok(());
+                },
+            }
+        }
+    }
+
+    /// Takes the place of the running relay, once the links that it will need are open, or else starts alone.
+    async fn start(&mut self) -> io::Result<()> {
+        let path = self.folder.control_socket();
+        let mut inherited = None;
+        if UnixStream::connect(&path).await.is_ok() {
+            self.read_table()?;
+            let listeners = self.table.listeners.values().flat_map(|one| &one.listeners);
+            let targets = Vec::from_iter(listeners.map(|one| &one.target));
+            self.sender.follow(targets.into_iter());
+            let settle = async {
+                while !self.sender.peers().iter().all(|(_, one)| one.is_settled()) {
+                    sleep(POLL_PAUSE).await;
+                }
+            };
+            // A host that does not answer by then is no better off with the earlier relay.
+            let _ = timeout(DIAL_TIMEOUT, settle).await;
+            match control::take_over(&self.folder) {
+                Ok((listeners, control)) => {
+                    for (listener, socket) in listeners {
+                        self.listeners.add(listener, Some(socket));
+                    }
+                    inherited = Some(UnixListener::from_std(control.into())?);
+                }
+                Err(error) => tracing::warn!(%error, "the running relay did not hand over"),
+            }
+        }
+        let control = inherited.map(Ok).unwrap_or_else(|| {
+            // Left by a killed relay, if it exists. Any other failure recurs in the next step.
+            let _ = fs::remove_file(&path);
+            UnixListener::bind(&path)
+        });
+        self.control = Some((control?, fs::metadata(&path)?.ino()));
+        self.read_table()?;
+        self.listeners.set(self.table.listeners.values());
+        Ok(())
+    }
+
+    fn read_table(&mut self) -> io::Result<()> {
+        let [hosts, instances, listeners] = self.table.read(&self.folder)?;
+        if hosts {
+            let found = self.table.hosts.values().next();
+            self.hosts.send_replace(found.cloned().unwrap_or_default());
+        }
+        if instances {
+            self.instances.set(self.table.instances.values().flatten());
+        }
+        match &self.control {
+            Some(_) if listeners => self.listeners.set(self.table.listeners.values()),
+            Some(_) if hosts => self.listeners.follow(),
+            _ if hosts => self.sender.cut_removed(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, command: u8, file: Option<std::os::fd::OwnedFd>, mut stream: UnixStream) {
+        match (command, file) {
+            (SYNC, _) => {
+                self.last_sync = Instant::now();
+                // The next tick tries again.
+                let _ = self.read_table();
+                let json = serde_json::to_vec(&self.state()).unwrap_or_default();
+                spawn_local(timeout(COMMAND_TIMEOUT, async move {
+                    stream.write_all(&json).await
+                }));
+            }
+            (CALLER, Some(file)) => {
+                if let Ok(socket) = TcpStream::from_std(file.into()) {
+                    spawn_local(Rc::clone(&self.receiver).serve(socket));
+                }
+            }
+            (TAKE_OVER, _) => self.hand_over(stream),
+            (STOP, _) => self.stop(),
+            (WAIT, _) => drop(spawn_local(async move { stream.read_u8().await })),
+            _ => {}
+        }
+    }
+
+    fn state(&self) -> State {
+        let peers = self.sender.peers().into_iter();
+        let wanted = peers.filter(|(_, peer)| !peer.is_closed());
+        State {
+            pid: std::process::id().cast_signed(),
+            build: self.build.clone(),
+            unbound: self.listeners.unbound(),
+            unreached: wanted
+                .filter_map(|(name, peer)| Some((name, peer.problem()?)))
+                .collect(),
+        }
+    }
+
+    fn hand_over(&mut self, stream: UnixStream) {
+        let Some((control, _)) = &self.control else {
+            return;
+        };
+        let open = Vec::from_iter(self.listeners.open());
+        let listeners = open.iter().map(|(one, socket)| (one, socket.as_fd()));
+        match control::hand_over(stream, listeners, control.as_fd()) {
+            Ok(()) => self.retire(),
+            Err(error) => tracing::warn!(%error, "the new relay did not take over"),
+        }
+    }
+
+    /// Takes no further connections. Other hosts open their next streams on new links.
+    fn retire(&mut self) {
+        self.control = None;
+        self.listeners.abandon();
+        self.receiver.is_retiring.set(true);
+        self.retired.get_or_insert_with(Instant::now);
+    }
+
+    /// Earlier processes notice the missing control socket, and stop too.
+    fn stop(&mut self) {
+        if self.control.is_some() {
+            // Another process may have removed it.
+            let _ = fs::remove_file(self.folder.control_socket());
+            self.listeners.expire(true);
+        }
+        self.retire();
+        self.stopped.get_or_insert_with(Instant::now);
+    }
+
+    /// The work of each tick. Returns whether the process should end.
+    fn has_ended(&mut self) -> bool {
+        let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+        if self.read_table().is_err_and(|error| is_missing(&error)) {
+            return true;
+        }
+        self.listeners.expire(false);
+        let is_idle = self.sender.budget.connections() == 0;
+        let is_unused = is_idle && !self.receiver.has_links();
+        let is_orphan = self.listeners.is_empty() && self.last_sync.elapsed() >= ORPHAN_TIMEOUT;
+        match (fs::metadata(self.folder.control_socket()), &self.control) {
+            (Err(error), _) if is_missing(&error) => self.stop(),
+            (Ok(file), Some((_, inode))) if file.ino() != *inode => self.retire(),
+            (_, Some(_)) if is_orphan && is_unused => self.stop(),
+            _ => {}
+        }
+        // Until then, an accepted connection may still be looking for its instance.
+        if self
+            .retired
+            .is_some_and(|since| is_idle || since.elapsed() >= OFFER_TIMEOUT)
+        {
+            self.sender.follow([].into_iter());
+        }
+        let is_late = self
+            .stopped
+            .is_some_and(|since| since.elapsed() >= STOP_TIMEOUT);
+        is_late || (self.retired.is_some() && is_unused && self.sender.peers().is_empty())
+    }
+}

@@ -1,0 +1,209 @@
+//! The relay as `muster up` sees it: adopts or starts it, replaces one of another build, starts it again when it dies, and
+//! gives it its table and its callers.
+
+use std::os::fd::AsFd as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use std::{fs, io};
+
+use agent::process::{is_running, run_name};
+use catalog::relay::{HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, State};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::control::{self, CALLER, STOP, WAIT};
+use crate::limits::DIAL_TIMEOUT;
+use crate::table::Folder;
+
+/// Between two questions for the relay's state.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A relay that does not answer for this long is killed.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
+const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
+/// A relay that runs this long is restarted immediately again.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+
+pub struct Supervisor {
+    folder: Folder,
+    build: String,
+    /// Gives the command for a new relay.
+    command: Box<dyn Fn() -> io::Result<Command> + Send + Sync>,
+    /// The relay's state, or why none runs; `None` before the first answer.
+    pub state: watch::Sender<Option<Result<State, String>>>,
+    table_changed: Notify,
+}
+
+impl Supervisor {
+    /// `command` must start a relay with this `build`. Unless a relay still runs, the instances of the last one are
+    /// forgotten, because their addresses may have passed to other containers.
+    pub async fn new(
+        folder: Folder,
+        build: String,
+        command: impl Fn() -> io::Result<Command> + Send + Sync + 'static,
+    ) -> Self {
+        let found = tokio::net::UnixStream::connect(folder.control_socket()).await;
+        let stale = folder
+            .list(INSTANCES_PREFIX)
+            .ok()
+            .filter(|_| found.is_err());
+        for name in stale.unwrap_or_default() {
+            // The relay also refuses a container of an earlier boot.
+            let _ = fs::remove_file(folder.path().join(name));
+        }
+        Self {
+            folder,
+            build,
+            command: Box::new(command),
+            state: watch::Sender::default(),
+            table_changed: Notify::new(),
+        }
+    }
+
+    pub fn set_hosts(&self, hosts: &Hosts) -> io::Result<()> {
+        self.write(HOSTS_FILE, hosts)
+    }
+
+    /// Replaces the instances that one `source` knows of.
+    pub fn set_instances(&self, source: &str, instances: &Instances) -> io::Result<()> {
+        self.write(&format!("{INSTANCES_PREFIX}{source}.json"), instances)
+    }
+
+    fn write(&self, name: &str, value: &impl serde::Serialize) -> io::Result<()> {
+        self.folder.write(name, value)?;
+        self.table_changed.notify_one();
+        Ok(())
+    }
+
+    /// Passes on a connection to the fleet's port. It waits for a relay that is starting, as long as its caller does.
+    pub async fn pass(&self, socket: std::net::TcpStream) {
+        let pass = async {
+            while control::call(&self.folder, CALLER, Some(socket.as_fd()))
+                .await
+                .is_err()
+            {
+                sleep(START_POLL_INTERVAL).await;
+            }
+        };
+        // The caller notices the closed connection.
+        let _ = timeout(DIAL_TIMEOUT, pass).await;
+    }
+
+    /// Keeps a relay of this build running. Cancelling it leaves the relay as it is.
+    pub async fn run(&self) {
+        let mut delay = Duration::ZERO;
+        loop {
+            let since = Instant::now();
+            let problem = match self.adopt_or_start().await {
+                Ok(pid) => self.watch(pid).await.to_owned(),
+                Err(error) => format!("it could not be started: {error}"),
+            };
+            let before = self.state.send_replace(Some(Err(problem.clone())));
+            if before != Some(Err(problem.clone())) {
+                tracing::warn!("starting the relay again, because {problem}");
+            }
+            if since.elapsed() >= STABLE_AFTER {
+                delay = Duration::ZERO;
+            }
+            sleep(delay).await;
+            delay = (delay * 2).clamp(RESTART.0, RESTART.1);
+        }
+    }
+
+    /// The relay's pid, if one of this build answers.
+    async fn current(&self) -> Option<i32> {
+        let state = timeout(DIAL_TIMEOUT, control::sync(&self.folder)).await;
+        let state = state.ok()?.ok().filter(|state| state.build == self.build)?;
+        Some(state.pid)
+    }
+
+    async fn adopt_or_start(&self) -> io::Result<i32> {
+        if let Some(pid) = self.current().await {
+            return Ok(pid);
+        }
+        let mut command = (self.command)()?;
+        command.process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::null());
+        let mut child = tokio::process::Command::from(command).spawn()?;
+        let answer = async {
+            loop {
+                sleep(START_POLL_INTERVAL).await;
+                if let Some(pid) = self.current().await {
+                    return pid;
+                }
+            }
+        };
+        let started = tokio::select! {
+            // Both only observe.
+            status = child.wait() => return Err(io::Error::other(status?.to_string())),
+            started = timeout(2 * ANSWER_TIMEOUT, answer) => started,
+        };
+        if started.is_err() {
+            child.start_kill()?;
+        }
+        tokio::spawn(async move { child.wait().await });
+        Ok(started?)
+    }
+
+    /// Publishes the relay's state. Returns why it is no longer there.
+    async fn watch(&self, pid: i32) -> &'static str {
+        let run = run_name(pid);
+        let Ok(life) = control::call(&self.folder, WAIT, None).await else {
+            return "it has ended";
+        };
+        let ask = async {
+            loop {
+                match timeout(ANSWER_TIMEOUT, control::sync(&self.folder)).await {
+                    Ok(Ok(state)) if state.pid == pid => {
+                        let state = Some(Ok(state));
+                        self.state
+                            .send_if_modified(|last| std::mem::replace(last, state) != *last);
+                    }
+                    Ok(_) => return "it has ended",
+                    Err(_) => break,
+                }
+                // The relay is asked either way.
+                let _ = timeout(POLL_INTERVAL, self.table_changed.notified()).await;
+            }
+            let is_same = run.is_some_and(|run| is_running(&run) == Some(true));
+            if let Some(pid) = Pid::from_raw(pid).filter(|_| is_same) {
+                // Fails only if it has just ended.
+                let _ = kill_process(pid, Signal::KILL);
+            }
+            "it did not answer"
+        };
+        tokio::select! {
+            // Both only observe.
+            reason = ask => reason,
+            () = closed(life) => "it has ended",
+        }
+    }
+}
+
+/// Completes when the relay has closed a connection.
+async fn closed(mut stream: tokio::net::UnixStream) {
+    // An error is an end too.
+    let _ = stream.read_to_end(&mut Vec::new()).await;
+}
+
+/// Closes the listeners of a data folder's relay, and waits up to `wait` for its end. Its open connections get a limited
+/// time to finish. Returns whether a relay ran.
+pub async fn stop(data_dir: &Path, wait: Duration) -> bool {
+    let stop = async {
+        let folder = Folder::open(data_dir)?;
+        let life = control::call(&folder, WAIT, None).await?;
+        closed(control::call(&folder, STOP, None).await?).await;
+        Ok::<_, io::Error>(life)
+    };
+    let Ok(Ok(life)) = timeout(ANSWER_TIMEOUT, stop).await else {
+        return false;
+    };
+    // It ends by itself.
+    let _ = timeout(wait, closed(life)).await;
+    true
+}

@@ -1,0 +1,118 @@
+//! The relay's process: connections outlive muster, and a new relay takes the place of a killed or an earlier one.
+
+use std::io::ErrorKind;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use end_to_end::process::kill_by_pid;
+use end_to_end::{port, wait};
+
+use super::{Host, Session, await_refused, echo_through, pair, state, try_state};
+
+fn await_exit(pid: i32) {
+    wait::until("the relay's end", wait::LONG, || {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        let has_ended = stat.is_empty() || stat.contains(") Z ");
+        has_ended.then_some(()).ok_or(stat)
+    });
+}
+
+fn await_other_relay(host: &Host, pid: i32) {
+    wait::until("another relay", wait::LONG, || {
+        let is_other = try_state(host)?.pid != pid;
+        is_other.then_some(()).ok_or_else(String::new)
+    });
+}
+
+#[test]
+fn a_crash_a_restart_and_an_upgrade_of_both_hosts_cut_no_connection() {
+    let _busy = end_to_end::processor::busy();
+    let mut hosts = pair();
+    let address = echo_through(&hosts[0], "h2", b'a');
+    let pids = hosts.each_ref().map(|host| state(host).pid);
+    let (mut session, is_done) = (Session::await_open(address), AtomicBool::new(false));
+    let copy = hosts[0].data().with_file_name("muster");
+    let copied = std::process::Command::new("cp")
+        .arg(&hosts[0].program)
+        .arg(&copy)
+        .status();
+    assert!(copied.unwrap().success());
+    std::thread::scope(|scope| {
+        let calls = scope.spawn(|| {
+            let mut results = Vec::new();
+            while !is_done.load(Relaxed) {
+                results.push(Session::open(address).and_then(|mut one| one.echo()));
+                std::thread::sleep(Duration::from_millis(2));
+            }
+            results
+        });
+        let steps = scope.spawn(|| {
+            for (host, pid) in hosts.iter_mut().zip(pids) {
+                for end in [Host::kill, Host::stop] {
+                    end(host);
+                    assert_eq!(session.echo(), Ok(()));
+                    host.start();
+                    assert_eq!(state(host).pid, pid);
+                }
+                host.stop();
+                host.program.clone_from(&copy);
+                host.start();
+                await_other_relay(host, pid);
+                assert_eq!(session.echo(), Ok(()));
+            }
+            session.close();
+            pids.into_iter().for_each(await_exit);
+        });
+        let done = steps.join();
+        is_done.store(true, Relaxed);
+        done.unwrap();
+        let results = calls.join().unwrap();
+        assert_eq!(
+            Vec::from_iter(results.iter().filter_map(|one| one.err())),
+            []
+        );
+        assert!(results.len() > 20, "{}", results.len());
+    });
+}
+
+#[test]
+fn a_killed_relay_is_back_within_a_second_and_its_connections_are_reset() {
+    let hosts = pair();
+    let address = echo_through(&hosts[0], "h2", b'a');
+    let _quiet = end_to_end::processor::quiet();
+    for host in &hosts {
+        let (mut session, pid) = (Session::await_open(address), state(host).pid);
+        let killed = Instant::now();
+        kill_by_pid(pid.cast_unsigned());
+        assert_eq!(session.end(), Err(ErrorKind::ConnectionReset));
+        Session::await_open(address).close();
+        let took = killed.elapsed();
+        assert!(took < Duration::from_secs(1), "{took:?}");
+    }
+}
+
+#[test]
+fn the_relay_stops_with_a_proxy_that_is_not_kept_and_with_proxy_stop() {
+    let listen = format!("--proxy-listen=127.0.0.1:{}", port::free());
+    let mut h1 = Host::new("h1").with(&["--without=registrator", "--proxy=nginx", &listen]);
+    let mut h2 = Host::new("h2");
+    h1.start();
+    h2.join(&h1.invite(&[]));
+    let address = echo_through(&h1, "h2", b'a');
+    let (mut session, pids) = (
+        Session::await_open(address),
+        [&h1, &h2].map(|one| state(one).pid),
+    );
+    h1.stop();
+    await_refused(address);
+    assert_eq!(session.echo(), Ok(()));
+    session.close();
+    await_exit(pids[0]);
+    h2.stop();
+    assert_eq!(state(&h2).pid, pids[1]);
+    assert!(
+        h2.ask(&["up", "--proxy-stop"])
+            .contains("the relay has stopped")
+    );
+    await_exit(pids[1]);
+}
