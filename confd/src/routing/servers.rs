@@ -208,3 +208,7 @@ fn add_fallbacks(servers: &mut [Server]) {
         server.fallbacks = following.take(FALLBACKS_MAX).cloned().collect();
     }
 }
+
+#[cfg(test)]
+#[path = "servers_tests.rs"]
+mod tests;
