@@ -169,7 +169,7 @@ bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h
 .PHONY: bench-fleet
 bench-fleet: deps ## measure a join beside Docker Swarm's, and 50 hosts in network namespaces (MUSTER=PROGRAM); see docs/scale.md
 	$(BENCH) --rounds 3 --case fleet-join
-	$(BENCH) --rounds 1 --case fleet-3 --case fleet-50
+	$(BENCH) --rounds 1 --case fleet-member --case fleet-3 --case fleet-50
 
 .PHONY: instructions
 instructions: deps ## compare the instruction counts of the hot paths with dev/bench/instructions/counts.json (KEEP=1: record them)

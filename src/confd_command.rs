@@ -1,7 +1,7 @@
 //! `muster confd`: confd, with the built-in proxy and the ACME orderer if they are asked for.
 //! This is the only place besides `muster up` that joins them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -14,6 +14,10 @@ use crate::logging::Logging;
 pub(crate) struct Args {
     #[command(flatten)]
     confd: confd::Args,
+    /// Data folder of this host's `muster up`, for `reach: fleet`, and for render and diff of the folder that it renders
+    /// [default: /var/lib/muster as root, else ~/.local/share/muster]
+    #[arg(long, value_name = "FOLDER")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     front: front::FrontArgs,
     #[command(flatten)]
@@ -24,6 +28,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<ExitCode, Failure> {
     let invalid = |error: confd::ConfigError| Failure::from_error(&error).maybe_hint(error.hint());
     let config = args.confd.resolve().map_err(invalid)?;
+    let config = config.beside_up(args.data_dir.clone().or_else(cli::default_data_dir));
     let mut proxy = args.front.proxy_options(config.onetime).map_err(invalid)?;
     // The variables of a service's environment must not disturb `confd lint` or `--proxy-stop`.
     let runs_agent = config.request.is_none() && !args.front.proxy_stop;

@@ -90,6 +90,9 @@ pub struct Registrator {
     /// The host addresses used to register published ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
+    /// Whether it also registers the ports that are not published; see [`crate::record::Origin::unpublished`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unpublished: bool,
     /// The flags that affect registration, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
@@ -175,6 +178,28 @@ pub struct Confd {
     /// Number of resources omitted from the list.
     #[serde(default)]
     pub left_out: usize,
+    /// The resources that reach other hosts through the relay, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drains: BTreeMap<String, Drains>,
+}
+
+/// What a drain waits for at one resource. Unlike [`Proxy::drained`], it tells apart the equal addresses of two hosts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Drains {
+    /// The resource reads the records whose keys begin with one of these.
+    pub prefixes: BTreeSet<String>,
+    /// The open connections to each drained instance that the resource no longer offers, by the key of its record.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub open: BTreeMap<String, usize>,
+}
+
+impl Drains {
+    /// Whether the resource reads the record with this key.
+    #[must_use]
+    pub fn covers(&self, key: &str) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
 }
 
 /// Status of one confd resource.

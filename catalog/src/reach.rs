@@ -107,6 +107,7 @@ impl Place {
                 namespace => format!("{}/{namespace}", self.boot),
             }),
             bridge: bridge_of(address, networks).map(str::to_owned),
+            unpublished: false,
         })
     }
 

@@ -191,9 +191,18 @@ pub struct Origin {
     /// chooses it at random, and both the host and the containers on the bridge see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bridge: Option<String>,
+    /// The port is registered only for the relay of a fleet. Readers that do not use the relay skip the record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unpublished: bool,
 }
 
 impl Record {
+    /// See [`Origin::unpublished`].
+    #[must_use]
+    pub fn is_unpublished(&self) -> bool {
+        self.origin.as_ref().is_some_and(|one| one.unpublished)
+    }
+
     /// The canonical JSON form.
     #[must_use]
     pub fn to_json(&self) -> String {

@@ -162,6 +162,27 @@ pub fn instance_id(record: &Record) -> String {
     short_hash(&format!("{:?} {:?} {place}", record.node, record.name))
 }
 
+/// The login services that a record's routes name by address. Each is an instance of the record's host, because the
+/// address means what it does there.
+pub fn logins_of(record: &Record) -> impl Iterator<Item = Record> {
+    let logins = record
+        .routes
+        .iter()
+        .filter_map(|route| route.options.forward_auth.as_ref());
+    logins.filter_map(|login| {
+        let address = login.literal()?;
+        Some(Record {
+            address,
+            addresses: vec![address.into()],
+            port: login.port,
+            routes: Vec::new(),
+            container: None,
+            origin: None,
+            ..record.clone()
+        })
+    })
+}
+
 /// The name of the file with the [`Listeners`] of one `resource` of the confd that `agent` names.
 #[must_use]
 pub fn listeners_file(agent: &str, resource: &str) -> String {

@@ -24,4 +24,5 @@ pub use daemon::status::Status;
 pub use settings::built_in::BuiltIn;
 pub use settings::config::{
     Args, BackendKind, CertificateArgs, Config, ConfigError, RouteArgs, own_sealing_key,
+    record_confd_of_up,
 };

@@ -13,4 +13,5 @@ pub(crate) mod octets;
 pub(crate) mod reach;
 pub mod reads;
 pub mod redact;
+pub mod relayed;
 pub mod tree;

@@ -1,5 +1,6 @@
-//! Services of the host that several modules use: file notifications, GnuPG and name lookups.
+//! Services of the host that several modules use: file notifications, GnuPG, name lookups and the relay.
 
 pub(crate) mod file_watch;
 pub(crate) mod host;
 pub(crate) mod keyring;
+pub(crate) mod relay;

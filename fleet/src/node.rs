@@ -131,6 +131,26 @@ impl Node {
         }
     }
 
+    /// Sets [`crate::Fleet::has_relays`]. The saved table counts at once, so that a restart removes no record.
+    pub(crate) fn await_relays(
+        &self,
+        found: watch::Sender<bool>,
+    ) -> impl Future<Output = ()> + use<> {
+        let (mut hosts, id) = (self.hosts.subscribe(), self.identity.id.clone());
+        let is_ready = move |hosts: &Arc<Vec<Host>>| {
+            hosts.iter().any(|host| host.id == id && host.relay)
+                && hosts
+                    .iter()
+                    .all(|host| host.relay || host.role == Role::Worker)
+        };
+        found.send_replace(is_ready(&hosts.borrow()));
+        async move {
+            if hosts.wait_for(is_ready).await.is_ok() {
+                found.send_if_modified(|known| !std::mem::replace(known, true));
+            }
+        }
+    }
+
     pub(crate) fn publish_address(&self) {
         let ip = self.state().socket.ip();
         let own = match address::is_own(ip) {

@@ -69,6 +69,7 @@ struct Service {
     tasks: Mutex<JoinSet<()>>,
     removed: CancellationToken,
     own_address: watch::Sender<Option<IpAddr>>,
+    has_relays: watch::Sender<bool>,
 }
 
 impl Fleet {
@@ -92,6 +93,7 @@ impl Fleet {
                 tasks: Mutex::default(),
                 removed: CancellationToken::new(),
                 own_address: watch::Sender::default(),
+                has_relays: watch::Sender::default(),
             }),
             requests: TaskTracker::new(),
         };
@@ -137,6 +139,13 @@ impl Fleet {
     #[must_use]
     pub fn own_address(&self) -> watch::Receiver<Option<IpAddr>> {
         self.service.own_address.subscribe()
+    }
+
+    /// Becomes true once this host and all members have a relay, and then stays true. A member of version 0.2 refuses a
+    /// worker's unpublished ports, and its templates would show those of any host.
+    #[must_use]
+    pub fn has_relays(&self) -> watch::Receiver<bool> {
+        self.service.has_relays.subscribe()
     }
 
     /// Where this host's clients reach the store. Excludes Unix sockets.
@@ -299,6 +308,7 @@ impl Service {
         tasks.spawn(relay::run(Arc::clone(node), clients));
         tasks.spawn(relay_port::publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));
+        tasks.spawn(node.await_relays(self.has_relays.clone()));
         if node.is_member() {
             tasks.spawn(copy::follow_orders(Arc::clone(node)));
             tasks.spawn(copy::follow_table(Arc::clone(node)));

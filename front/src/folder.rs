@@ -12,6 +12,8 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
+use crate::sockets::RELAY_FOLDER;
+
 /// The parent of root's folders. Unprivileged workers may lack access to the state directory.
 const ROOT_PARENT: &str = "/run/muster";
 const LOCK_NAME: &str = "lock";
@@ -75,7 +77,11 @@ impl Folder {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| entry.file_name() != LOCK_NAME) {
             let path = entry.path();
-            if let Err(error) = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path)) {
+            let removed = match entry.file_name() == RELAY_FOLDER {
+                true => fs::remove_dir(&path),
+                false => fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path)),
+            };
+            if let Err(error) = removed {
                 tracing::debug!(%error, path = %path.display(), "failed to remove a file of the proxy");
             }
         }

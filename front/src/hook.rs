@@ -2,7 +2,7 @@
 //! `proxy.rs` derives the first two.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use confd::BuiltIn;
@@ -57,6 +57,10 @@ impl BuiltIn for Service {
         self.certificates.as_deref()
     }
 
+    fn relay_sockets(&self) -> PathBuf {
+        self.front.folder.join(sockets::RELAY_FOLDER)
+    }
+
     fn addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)> {
         Some((self.front.listen()?, self.front.listen_tls()))
     }
@@ -65,8 +69,10 @@ impl BuiltIn for Service {
         output::relay(&self.front.folder);
         self.ports.save();
         let folder = sockets::folder(&self.front.folder);
-        if let Err(error) = sockets::create(&folder, self.front.user) {
-            tracing::warn!(%error, folder = %folder.display(), "cannot create the folder for requests to other hosts");
+        for folder in [&folder, &self.relay_sockets()] {
+            if let Err(error) = sockets::create(folder, self.front.user) {
+                tracing::warn!(%error, folder = %folder.display(), "cannot create the folder for requests to other hosts");
+            }
         }
         tokio::spawn(sockets::sweep(folder));
         if let Some(socket) = self.front.refusal_socket() {

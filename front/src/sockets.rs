@@ -1,5 +1,5 @@
-//! The folder of the Unix sockets through which the proxy sends requests to other hosts of a fleet. Only the workers'
-//! account may enter it, because a request on such a socket passes no password and no address list.
+//! The folders of the Unix sockets through which the proxy sends requests to other hosts of a fleet. Only the workers'
+//! account may enter them, because a request on such a socket passes no password and no address list.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,6 +11,8 @@ use std::time::Duration;
 use confd::decide::resource::Account;
 use confd::deliver::accounts;
 
+/// The folder of the relay's sockets. The relay may outlive the proxy, so only it removes them.
+pub(crate) const RELAY_FOLDER: &str = "relay";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) fn folder(proxy_folder: &Path) -> PathBuf {

@@ -91,6 +91,9 @@ impl Parts {
             config.writes_origin = !settings.store.as_ref().is_some_and(|one| one.is_worker());
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
+                if settings.front.is_none() {
+                    config.unpublished = fleet.has_relays();
+                }
             }
             let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
@@ -131,6 +134,7 @@ impl Parts {
             }
             self.confd = Some((agent, status, location));
         }
+        confd::record_confd_of_up(&settings.data_dir, settings.confd.as_ref());
         self.orderer = settings.acme.clone().map(acme::Orderer::start);
         if let Some(config) = &settings.dns {
             let mut config = config.clone();

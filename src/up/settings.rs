@@ -491,6 +491,7 @@ fn confd(
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
     config.node.clone_from(&args.node);
     config.fleet_data = Some(data_dir.to_owned());
+    config.is_of_up = true;
     Ok(Some(config))
 }
 

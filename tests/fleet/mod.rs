@@ -6,6 +6,7 @@ mod host;
 mod joining;
 mod kept;
 mod page;
+mod reach;
 mod recovery;
 mod relay;
 mod traffic;

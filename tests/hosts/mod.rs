@@ -11,6 +11,7 @@ mod firewall;
 mod merged;
 mod page;
 mod public_address;
+mod reach;
 mod sidecars;
 mod traffic;
 

@@ -41,6 +41,15 @@ pub struct LoginInstances<'a> {
 }
 
 impl ForwardAuth {
+    /// Its host, if that is an address or `localhost`.
+    #[must_use]
+    pub fn literal(&self) -> Option<std::net::IpAddr> {
+        match self.host.as_str() {
+            "localhost" => Some(std::net::Ipv4Addr::LOCALHOST.into()),
+            host => host.parse().ok(),
+        }
+    }
+
     pub(super) fn check(&self) -> Result<(), &'static str> {
         let is_name = || canonical_host(&self.host).is_ok_and(|host| host == self.host);
         let is_address = self.host.parse::<std::net::IpAddr>().is_ok();

@@ -1,6 +1,7 @@
 //! Publishes a summary of the agent's status in the store, under a dedicated lease. This module builds the summary;
 //! `store_client::announce` writes it at a limited rate.
 
+mod drains;
 mod proxies;
 
 use std::time::Duration;
@@ -27,6 +28,7 @@ struct Summarizer {
     confdir: String,
     since: String,
     proxies: Proxies,
+    drains: drains::Counts,
 }
 
 /// The tasks that keep the status key up to date.
@@ -63,6 +65,7 @@ impl Announcement {
         };
         let mut summarizer = Summarizer {
             proxies: Proxies::default(),
+            drains: drains::Counts::default(),
             node,
             confdir: config.confdir.display().to_string(),
             since: format_millis(u64::try_from(started_unix.as_millis()).unwrap_or(0)),
@@ -77,15 +80,19 @@ impl Announcement {
             summarizer.proxies.authority = authority
                 .and_then(|(key, domains)| certs::authority::certificate(&key, &domains).ok());
             loop {
+                let is_counting = summarizer.proxies.has_requests_in_flight()
+                    || summarizer.drains.has_open_connections();
                 tokio::select! {
                     // Safe to cancel: the status stays in its channel.
                     changed = status.changed() => if changed.is_err() {
                         return;
                     },
-                    () = tokio::time::sleep(RECOUNT_INTERVAL), if summarizer.proxies.has_requests_in_flight() => {}
+                    () = tokio::time::sleep(RECOUNT_INTERVAL), if is_counting => {}
                 }
                 let routings = proxies::routings(&status.borrow_and_update());
+                let relayings = drains::relayings(&status.borrow());
                 summarizer.proxies.update(routings).await;
+                summarizer.drains.update(relayings).await;
                 let summary = summarizer.summary(&status.borrow());
                 sender.send_if_modified(|old| {
                     let changed = *old != summary;
@@ -109,8 +116,10 @@ impl Announcement {
 
 impl Summarizer {
     fn summary(&self, status: &Status) -> StatusValue {
-        let announced =
-            |one: &Resource| resource(one, self.proxies.by_resource.get(&one.name).cloned());
+        let announced = |one: &Resource| {
+            let proxy = self.proxies.by_resource.get(&one.name).cloned();
+            resource(one, proxy.map(|proxy| self.drains.add_to(&one.name, proxy)))
+        };
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
         // Failures first, then proxies. The sort is stable, so ties keep their order by name.
         resources.sort_by_key(|resource| (resource.failure.is_none(), resource.proxy.is_none()));
@@ -127,6 +136,7 @@ impl Summarizer {
             error: error.map(|error| agent::line(error)),
             resources,
             left_out: omitted,
+            drains: self.drains.by_resource(),
         });
         StatusValue {
             value: agent.to_json(),
@@ -199,6 +209,7 @@ mod tests {
             reload_times: Durations::default(),
             notes: vec![],
             routing: None,
+            relaying: None,
             because: String::new(),
             would_change: false,
         }
@@ -207,6 +218,7 @@ mod tests {
     fn summarizer() -> Summarizer {
         Summarizer {
             proxies: Proxies::default(),
+            drains: drains::Counts::default(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),
             since: "2026-11-20T04:48:44.123Z".into(),

@@ -14,6 +14,7 @@ mod host;
 mod idle;
 pub(crate) mod instances;
 mod jobs;
+mod listeners;
 pub(crate) mod preview;
 mod publish;
 pub(crate) mod redact_output;
@@ -47,6 +48,7 @@ pub(crate) use self::host::{globals, time_limit, unix_time};
 use self::host::{hostname, seed};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
+use self::listeners::RelayWatch;
 use self::requests::Requests;
 use self::saved_keys::Saved;
 pub(crate) use self::settings::load;
@@ -259,6 +261,7 @@ struct Runner {
     saved: Option<Saved>,
     supervised: Supervised,
     certificates: CertificateWatch,
+    relay: RelayWatch,
 }
 
 impl Runner {
@@ -303,6 +306,7 @@ impl Runner {
             }
         }
         let certificates = CertificateWatch::start(&config);
+        let relay = RelayWatch::start(&config);
         Self {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
             supervised: Supervised::new(exec.as_ref()),
@@ -311,12 +315,12 @@ impl Runner {
                 Arc::new(disk::OsDisk),
                 Arc::new(state),
                 generations,
-                host::globals_with(&config, certificates.supply.clone()),
+                host::globals_with(&config, certificates.supply.clone(), relay.relay.clone()),
                 config.keep_stage_file,
                 config.accept_loss,
                 config.noop,
             )
-            .with_exec(exec),
+            .with_links(exec, relay.delivery.clone()),
             backend: Arc::from(backend),
             instances: Instances::default(),
             config,
@@ -331,6 +335,7 @@ impl Runner {
             problems,
             settings_problem: None,
             certificates,
+            relay,
         }
     }
 
@@ -381,6 +386,11 @@ impl Runner {
                 // A change stays pending until received.
                 () = self.certificates.changed() => {
                     self.machine.certificates_changed(self.now());
+                    self.step(Input::Tick, &mut effects);
+                }
+                // A change stays pending until received.
+                () = self.relay.changed() => {
+                    self.machine.relay_changed(self.now());
                     self.step(Input::Tick, &mut effects);
                 }
                 // A change stays pending until received.
@@ -441,7 +451,9 @@ impl Runner {
                     saved.note(event.changes());
                 }
                 self.update_stand_in(Some(event.snapshot()));
-                self.step_and_expand(Input::Store(event), effects);
+                self.machine
+                    .observe(self.now(), Input::Store(event), effects);
+                self.expand_or_start(effects);
             }
             // The source has ended; polling it again would spin.
             None => self.source = None,
@@ -453,12 +465,14 @@ impl Runner {
         self.jobs.log(&result);
         self.follow_service();
         let done = Input::Done {
-            name: result.name,
+            name: result.name.clone(),
             pass: result.pass,
             done: result.done,
         };
+        self.machine.observe(self.now(), done, effects);
+        self.follow_pass(&result.name);
         // The step may have removed a leftover `for_each` file.
-        self.step_and_expand(done, effects);
+        self.expand_or_start(effects);
     }
 
     async fn reload(&mut self, effects: &mut Vec<Effect>) {
@@ -494,10 +508,9 @@ impl Runner {
         self.expand(effects);
     }
 
-    /// Handles an input that may change the `for_each` names. Passes start only after the new expansion, which may drop
+    /// Follows an input that may change the `for_each` names. Passes start only after the new expansion, which may drop
     /// or replace their resource.
-    fn step_and_expand(&mut self, input: Input, effects: &mut Vec<Effect>) {
-        self.machine.observe(self.now(), input, effects);
+    fn expand_or_start(&mut self, effects: &mut Vec<Effect>) {
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
         if self.instances.is_outdated(snapshot, manifest) {
             self.expand(effects);
@@ -510,6 +523,7 @@ impl Runner {
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
         let compiled_resources = self.instances.expand(snapshot, manifest);
         self.jobs.load(&compiled_resources);
+        self.retain_listeners(&compiled_resources);
         let ranges = self
             .jobs
             .compiled_resources()

@@ -118,6 +118,8 @@ pub struct Resource {
     /// Present if its template reads routes.
     #[serde(skip)]
     pub routing: Option<crate::decide::agent::Routing>,
+    #[serde(skip)]
+    pub relaying: Option<crate::decide::agent::Relaying>,
     /// With `noop`: whether the file would change.
     pub would_change: bool,
 }
@@ -346,6 +348,7 @@ mod tests {
             reload_times,
             notes: vec![],
             routing: None,
+            relaying: None,
             would_change: false,
         };
         let status = Status {

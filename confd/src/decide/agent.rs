@@ -27,7 +27,7 @@ pub use self::fault::Fault;
 use self::groups::{Groups, Reload};
 pub use self::last_good::{LastGood, LastGoodFiles};
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
-pub use self::report::{Phase, Report, Routing, Step};
+pub use self::report::{Phase, Relaying, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;

@@ -64,6 +64,7 @@ pub fn render(
         let reader =
             Reader::new(snapshot.clone(), scope.clone()).with_left_out(globals.left_out.clone());
         let reader = reader.with_host(globals.host.clone());
+        let reader = reader.with_way(resource.reach.clone());
         let globals = Globals {
             vars,
             zeros: zeros(&resource.written_numbers),

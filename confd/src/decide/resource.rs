@@ -32,6 +32,7 @@ use crate::decide::reload::Driver;
 use crate::decide::vars::{self, WrittenNumber};
 use crate::render::engine::EngineName;
 use crate::render::hash::ContentHash;
+use crate::render::relayed::Way;
 use crate::render::tree::Scope;
 
 /// A managed file, or a set of files.
@@ -53,6 +54,8 @@ pub struct Resource {
     pub keys: Vec<String>,
     /// Prefix of all keys, stripped for the template. Empty or like `/production`.
     pub prefix: String,
+    /// How the instances of other hosts are reached.
+    pub reach: Way,
     /// Permission bits to set; `None` keeps those of the existing file, or 0644 for a new one.
     pub mode: Option<u32>,
     /// Owner to set; `None` keeps that of the existing file.
@@ -305,6 +308,7 @@ const KEYS: &[&str] = &[
     "backends",
     "keys",
     "prefix",
+    "reach",
     "mode",
     "uid",
     "gid",

@@ -20,6 +20,8 @@ pub(crate) struct Fleet {
     node: String,
     /// This host's certificate and key, if the table lists it.
     pub(crate) secret_pem: Option<String>,
+    /// This host's key alone; empty if it cannot be read.
+    key: String,
     /// See [`Host::former_hosts`].
     former: BTreeMap<String, i64>,
     machine: Arc<dyn Host>,
@@ -57,8 +59,9 @@ impl Fleet {
         if hosts.is_empty() && former.is_empty() {
             return None;
         }
-        let own = machine.fleet_files().and_then(|(certificate, key)| {
-            let certificate = Leaf::from_pem(&certificate)?.to_pem();
+        let (certificate, key) = machine.fleet_files().unwrap_or_default();
+        let own = Leaf::from_pem(&certificate).and_then(|certificate| {
+            let certificate = certificate.to_pem();
             let mut all = hosts.values().flatten();
             let own = all.find(|host| host.certificate == certificate)?;
             Some((own.name.clone(), certificate + &key))
@@ -68,6 +71,7 @@ impl Fleet {
             hosts,
             node: own_name.unwrap_or_else(|| node.to_owned()),
             secret_pem,
+            key,
             former,
             machine: machine.clone(),
             networks: OnceLock::new(),
@@ -85,6 +89,17 @@ impl Fleet {
     /// This host's entry.
     pub(crate) fn own(&self) -> Option<&fleet::Host> {
         self.host(&self.node).filter(|_| self.secret_pem.is_some())
+    }
+
+    /// See [`catalog::relay::Target::loopback`].
+    pub(crate) fn own_key(&self) -> &str {
+        &self.key
+    }
+
+    /// The other host to whose relay this host's connects for a record.
+    pub(crate) fn relay(&self, record: &Record) -> Option<&fleet::Host> {
+        let host = self.host(&record.node)?;
+        (host.relay && host.name != self.node).then_some(host)
     }
 
     /// Whether `node` is another host of the fleet, or was one when a record was `created`.
@@ -112,7 +127,7 @@ impl Fleet {
     pub(crate) fn hop(&self, record: &Record) -> Option<&fleet::Host> {
         self.own()?;
         let host = self.host(&record.node)?;
-        (host.hop_port.is_some() && host.name != self.node).then_some(host)
+        (host.hop_port.is_some() && !host.relay && host.name != self.node).then_some(host)
     }
 
     /// Whether this host may connect to an address in another host's record.

@@ -1,14 +1,18 @@
-//! Pure: Marks other hosts' containers as down if this host cannot reach them. `catalog::reach` has the rules.
+//! Pure: Gives other hosts' instances the addresses of the relay, and marks them as down if this host cannot reach them.
+//! `relayed.rs` chooses those addresses, and `catalog::reach` has the rules for all others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use catalog::fleet::Role;
 use catalog::reach::{Network, Place, Refusal, Source, Standing};
 use catalog::record::{Record, State};
+use catalog::relay::Address;
 
 use crate::render::engine::Host;
 use crate::render::fleet::Fleet;
+use crate::render::relayed::{Drained, Path, Relayed, Way};
 use crate::render::tree::Registration;
 
 /// What one render has left out.
@@ -17,6 +21,9 @@ pub(crate) struct Reach {
     /// `None` leaves nothing out.
     pub(crate) host: Option<Arc<dyn Host>>,
     pub(crate) fleet: Option<Arc<Fleet>>,
+    pub(crate) way: Way,
+    /// Present if `way` leads through the relay, and this host can use it.
+    pub(crate) relayed: Option<Relayed>,
     /// Read at the first record of another host, because listing interfaces is slow on a host with many containers.
     networks: OnceLock<Vec<Network>>,
     /// The networks, by the node of the records.
@@ -33,50 +40,106 @@ impl Reach {
     }
 
     /// Returns a note for each host or network that it leaves out. With `has_hop`, it keeps the records that their
-    /// host's proxy leads to.
-    pub(crate) fn mark(&mut self, found: &mut [Registration], has_hop: bool) -> Vec<String> {
+    /// host's proxy leads to. `prefix` turns their paths into keys of the store.
+    pub(crate) fn mark(
+        &mut self,
+        found: &mut Vec<Registration>,
+        has_hop: bool,
+        prefix: &str,
+    ) -> Vec<String> {
         let mut notes = Vec::new();
         let place = self.host.as_ref().map(|host| host.place());
         let fleet = self.fleet.clone();
-        let mut closed = BTreeSet::new();
+        let fleet = fleet.as_deref();
+        let paths = match &mut self.relayed {
+            Some(relayed) => relayed.paths(&Vec::from_iter(found.iter().map(|one| &one.record))),
+            None => vec![Path::Direct; found.len()],
+        };
+        let mut closed = BTreeMap::new();
         self.drained.clear();
-        for Registration {
-            record, created, ..
-        } in found
-        {
+        for (mut one, mut path) in std::mem::take(found).into_iter().zip(paths) {
+            let record = &mut one.record;
             let is_drained = matches!(record.state, State::Draining | State::Maintenance);
             let address = SocketAddr::new(record.address, record.port);
-            let fleet = fleet.as_deref();
-            let standing =
-                fleet.map_or(Standing::Alone, |one| one.standing(&record.node, *created));
-            let is_carried = has_hop && fleet.is_some_and(|fleet| fleet.hop(record).is_some());
-            let place = place.as_ref().filter(|_| !is_carried);
-            let refusal = place.and_then(|place| self.narrow(record, place, standing));
-            match refusal {
-                Some(Refusal::Unpublished) => drop(closed.insert(record.node.clone())),
-                Some(Refusal::Local(network)) => {
-                    let networks = self.unreachable.entry(record.node.clone()).or_default();
-                    if networks.insert(network.to_string()) {
-                        notes.push(format!(
-                            "the containers of {} in {network} are left out: that is a local network, whose addresses \
-                             mean other containers on other hosts",
-                            record.node
-                        ));
+            let is_hidden = path == Path::Direct && self.hides(record);
+            if is_hidden {
+                let is_other = fleet.is_some_and(|fleet| fleet.is_other(&record.node, 0));
+                closed.extend(self.closed_note(record).filter(|_| is_other && !has_hop));
+                path = Path::Closed;
+            }
+            match &path {
+                Path::Relay(Address::Unix(socket)) => {
+                    one.socket = Some(socket.to_string_lossy().into_owned());
+                }
+                Path::Relay(Address::Tcp(loopback)) => {
+                    (record.address, record.port) = (loopback.ip(), loopback.port());
+                    record.addresses = vec![loopback.ip().into()];
+                }
+                Path::Closed => record.state = State::Down,
+                Path::Direct if has_hop && fleet.is_some_and(|one| is_carried(one, record)) => {
+                    path = Path::Closed;
+                }
+                Path::Direct => {
+                    let standing = fleet.map_or(Standing::Alone, |fleet| {
+                        fleet.standing(&record.node, one.created)
+                    });
+                    let place = place.as_ref();
+                    if let Some(refusal) = place.and_then(|at| self.narrow(record, at, standing)) {
+                        (record.state, path) = (State::Down, Path::Closed);
+                        match refusal {
+                            Refusal::Unpublished => closed.extend(self.closed_note(record)),
+                            Refusal::Local(network) => {
+                                notes.extend(self.local_note(record, &network.to_string()));
+                            }
+                        }
                     }
                 }
-                None => {}
-            }
-            if refusal.is_some() {
-                record.state = State::Down;
             }
             if is_drained {
-                *self.drained.entry(address).or_default() |= !is_carried && refusal.is_none();
+                *self.drained.entry(address).or_default() |= path == Path::Direct;
+                if let Some(relayed) = &mut self.relayed {
+                    let key = format!("{prefix}{}", one.key);
+                    relayed.read.drained.insert(key, Drained { address, path });
+                }
             }
+            found.extend((!is_hidden).then_some(one));
         }
-        notes.extend(closed.iter().map(|node| {
-            format!("instances on {node:?} are left out: this host reaches only the ports that are published there")
+        notes.extend(closed.into_iter().map(|(node, hint)| {
+            format!("instances on {node:?} are left out: this host reaches only the ports that are published there{hint}")
         }));
         notes
+    }
+
+    /// Whether a record that the relay does not lead to is skipped, as if the port had not been registered.
+    fn hides(&self, record: &Record) -> bool {
+        record.is_unpublished() && !self.relayed.as_ref().is_some_and(|one| one.is_own(record))
+    }
+
+    /// The node of a record whose port is not published, and the end of the note; `None` if another note has the reason.
+    fn closed_note(&self, record: &Record) -> Option<(String, &'static str)> {
+        let fleet = self.fleet.as_deref();
+        let has_relay = fleet.is_none_or(|fleet| is_member(fleet) && fleet.relay(record).is_some());
+        let is_listed = fleet.is_none_or(|fleet| fleet.hosts().any(|one| one.name == record.node));
+        let hint = match self.way {
+            Way::Loopback if is_listed => return None,
+            Way::Direct if has_relay => {
+                "; add `reach: fleet` to the resource to reach all TCP ports"
+            }
+            _ => "",
+        };
+        Some((record.node.clone(), hint))
+    }
+
+    /// The note for the first record of a node in this network.
+    fn local_note(&mut self, record: &Record, network: &str) -> Option<String> {
+        let networks = self.unreachable.entry(record.node.clone()).or_default();
+        networks.insert(network.to_owned()).then(|| {
+            format!(
+                "the containers of {} in {network} are left out: that is a local network, whose addresses \
+                 mean other containers on other hosts",
+                record.node
+            )
+        })
     }
 
     /// Reduces a record to the addresses that this host may use, or leaves it as it is and says why it is of no use.
@@ -101,4 +164,14 @@ impl Reach {
         record.addresses = usable;
         None
     }
+}
+
+fn is_member(fleet: &Fleet) -> bool {
+    fleet.own().is_some_and(|own| own.role == Role::Member)
+}
+
+/// Whether the built-in proxy needs no address for a record: the hop leads to it, or the proxy is a worker's and sends
+/// nothing to other hosts.
+fn is_carried(fleet: &Fleet, record: &Record) -> bool {
+    fleet.hop(record).is_some() || (!is_member(fleet) && fleet.relay(record).is_some())
 }

@@ -16,6 +16,7 @@ use store_client::mirror::{Change, ChangeKind};
 use crate::render::glob::Glob;
 use crate::render::interest::Interest;
 use crate::render::left_out::Fingerprints;
+use crate::render::relayed::RelayRead;
 pub(crate) use crate::routing::SideFileKind;
 pub use crate::routing::{Expiry, HttpsRead};
 
@@ -40,6 +41,8 @@ pub struct ReadSet {
     pub(crate) registries: BTreeSet<String>,
     /// Present if the template asked for routes.
     pub routes: Option<Box<RoutesRead>>,
+    /// Present if the template asked for instances, and reaches those of other hosts through the relay.
+    pub(crate) relay: Option<Arc<RelayRead>>,
 }
 
 /// The files that an output refers to: their contents by folder and name.
@@ -62,6 +65,8 @@ pub struct RoutesRead {
     pub has_earlier_host: bool,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
+    /// The routes in `claimed` that have no instances of their own, so that a lock matters; `None` if any may lack them.
+    pub(crate) unserved: Option<BTreeSet<String>>,
     /// Whether the certificates in the store were read.
     pub(crate) has_certificates: bool,
     /// Present if the proxy has an HTTPS port and gets its certificates from confd.
@@ -155,11 +160,15 @@ impl ReadSet {
             }
         }
         self.routes = self.routes.take().or(other.routes);
+        if let Some(other) = other.relay {
+            Arc::make_mut(self.relay.get_or_insert_default()).merge(Arc::unwrap_or_clone(other));
+        }
         self.time |= other.time;
         self.host |= other.host;
         self.has_fleet |= other.has_fleet;
         if let Some(routes) = &mut self.routes {
             routes.interest = None;
+            routes.unserved = None;
         }
     }
 
@@ -187,6 +196,19 @@ impl ReadSet {
         interest.is_some_and(|interest| !states.any(|state| interest.covers(&state.value)))
     }
 
+    /// Whether this is the lock of a route that has instances. It changes nothing, and it follows the record of each new
+    /// route, which would otherwise be rendered twice.
+    fn is_served_lock(&self, path: &str) -> bool {
+        let routes = self.routes.as_ref().filter(|_| self.registries.len() == 1);
+        routes.is_some_and(|routes| {
+            let name = path.strip_prefix(&lock::registry_prefix(&routes.registry));
+            let both = name.zip(routes.unserved.as_ref());
+            both.is_some_and(|(name, unserved)| {
+                routes.claimed.contains_key(name) && !unserved.contains(name)
+            })
+        })
+    }
+
     /// True if a change of `path` can change what was read.
     pub fn matches(&self, path: &str, kind: ChangeKind) -> bool {
         let existence = match kind {
@@ -196,7 +218,7 @@ impl ReadSet {
         };
         let has_locks = self.routes.as_ref().is_some_and(|routes| routes.has_locks);
         self.exact.contains(path)
-            || (has_locks && path.starts_with(lock::PREFIX))
+            || (has_locks && path.starts_with(lock::PREFIX) && !self.is_served_lock(path))
             || (self.has_certificates() && path.starts_with(SERVED_PREFIX))
             || (self.has_fleet && path.starts_with(HOSTS_PREFIX))
             || self.globs.iter().any(|glob| glob.matches(path))
@@ -259,6 +281,32 @@ mod tests {
             assert_eq!(reads.matches(path, kind), wanted, "{path} {kind:?}");
         }
         assert!(!ReadSet::default().matches("/one", Created));
+    }
+
+    #[test]
+    fn a_lock_matters_unless_its_route_has_instances() {
+        let routes = RoutesRead {
+            registry: "/services/".to_owned(),
+            has_locks: true,
+            claimed: ["served.test/", "held.test/"]
+                .map(|name| (name.to_owned(), 0))
+                .into(),
+            unserved: Some(["held.test/".to_owned()].into()),
+            ..RoutesRead::default()
+        };
+        let mut reads = ReadSet {
+            registries: ["/services".to_owned()].into(),
+            routes: Some(Box::new(routes)),
+            ..ReadSet::default()
+        };
+        let matches = |reads: &ReadSet| {
+            let key = |host| format!("{}services/{host}.test/", lock::PREFIX);
+            ["served", "held", "new"].map(|host| reads.matches(&key(host), ChangeKind::Created))
+        };
+        assert_eq!(matches(&reads), [false, true, true]);
+        // Another file of the set may see other records.
+        reads.merge(reads.clone());
+        assert_eq!(matches(&reads), [true; 3]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::record::Record;
-use catalog::route::Table;
+use catalog::route::{Table, lock};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 pub(crate) use self::optional::optional_path;
@@ -18,6 +18,7 @@ use crate::render::interest::Interest;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
+use crate::render::relayed::Way;
 pub use crate::routing::Registration;
 
 /// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
@@ -227,6 +228,8 @@ pub struct Reader {
     missing_key: Option<String>,
     left_out: Arc<LeftOut>,
     reach: Reach,
+    /// Whether [`Reader::fleet`] has been called.
+    knows_fleet: bool,
 }
 
 /// The data that a [`Reader`] recorded during a render.
@@ -250,6 +253,7 @@ impl Reader {
             missing_key: None,
             left_out: Arc::default(),
             reach: Reach::default(),
+            knows_fleet: false,
         }
     }
 
@@ -274,6 +278,13 @@ impl Reader {
         self
     }
 
+    /// Sets how the instances of other hosts are reached.
+    #[must_use]
+    pub fn with_way(mut self, way: Way) -> Self {
+        self.reach.way = way;
+        self
+    }
+
     /// Records the table's routes, then applies [`left_out::remove`].
     pub(crate) fn leave_out(
         &mut self,
@@ -282,13 +293,21 @@ impl Reader {
     ) -> left_out::Removal {
         let routes = self.reads.routes.get_or_insert_default();
         routes.claimed.append(&mut left_out::fingerprints(table));
+        let all = table.routes.iter();
+        let unserved = all.filter(|one| one.instances.is_empty() || one.route.options.is_closed());
+        let names = unserved.map(|one| lock::name(one.route));
+        routes.unserved.get_or_insert_default().extend(names);
         let removal = left_out::remove(table, &self.left_out, fixed);
         routes.wider.extend(removal.wider.clone());
         removal
     }
 
     /// Returns the recorded reads and notes.
-    pub fn finish(self) -> ReadLog {
+    pub fn finish(mut self) -> ReadLog {
+        if let Some(relayed) = self.reach.relayed {
+            self.notes.extend(relayed.notes);
+            self.reads.relay = Some(Arc::new(relayed.read));
+        }
         ReadLog {
             reads: self.reads,
             notes: self.notes,
@@ -488,13 +507,7 @@ impl Reader {
         self.reads.record_tree(&directory);
         let mut found = Vec::new();
         let mut notes = Vec::new();
-        let wanted = KeyRange::prefix(format!("{}{directory}/", self.scope.prefix).as_bytes());
-        if !self
-            .scope
-            .ranges
-            .iter()
-            .any(|range| overlap(range, &wanted))
-        {
+        if !self.record_instances(&directory) {
             notes.push(format!(
                 "no services: the resource's keys do not include {directory}"
             ));
@@ -512,7 +525,7 @@ impl Reader {
                 Err(error) => notes.push(format!("{key} left out: {error}")),
             }
         }
-        notes.extend(self.reach.mark(&mut found, has_hop));
+        notes.extend(self.reach.mark(&mut found, has_hop, &self.scope.prefix));
         self.notes.extend(notes);
         found.sort_by(|a, b| {
             (&a.record.name, &a.record.instance, &a.key).cmp(&(
@@ -527,7 +540,9 @@ impl Reader {
     /// The names of the services below `root`.
     pub fn service_names(&mut self, root: &str) -> Vec<String> {
         self.reads.registries.insert(clean(root));
-        self.lsdir(root)
+        let mut names = self.lsdir(root);
+        names.retain(|name| self.shows_service(&format!("{}/{name}", clean(root))));
+        names
     }
 
     fn entry(&self, path: &str) -> Option<&KeyState> {

@@ -1,9 +1,11 @@
 //! Pure: The login service of a route: its instances, and how a proxy reaches it.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 use catalog::record::{Record, State};
+use catalog::relay::instance_id;
 use catalog::route::{self, Headers, ServedRoute};
 use serde::Serialize;
 
@@ -47,10 +49,7 @@ impl Login {
     /// `None` for a route without the option.
     pub(crate) fn find<'a>(served: &ServedRoute<'a>, registry: &Registry<'a>) -> Option<Self> {
         let option = served.route.options.forward_auth.clone()?;
-        let literal = match option.host.as_str() {
-            "localhost" => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),
-            host => host.parse().ok(),
-        };
+        let literal = option.literal();
         let askers = &served.instances;
         let asker = askers.first().filter(|_| literal.is_none());
         let registered =
@@ -147,9 +146,12 @@ fn stand_in(asker: Registration, address: IpAddr, port: u16) -> Registration {
         origin: None,
         ..asker.record
     };
+    // The relay has a socket for it beside the instance's; see `catalog::relay::logins_of`.
+    let beside = |path: String| Path::new(&path).with_file_name(instance_id(&record));
+    let socket = asker.socket.map(|path| beside(path).display().to_string());
     Registration {
         record,
-        socket: None,
+        socket,
         ..asker
     }
 }

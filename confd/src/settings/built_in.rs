@@ -2,7 +2,7 @@
 //! confd knows nothing else about it; the crate `front` implements it for the built-in proxy.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use crate::decide::agent::Fault;
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{self, Change, Inbox, SupervisorCommand};
 use crate::render::engine::Sources;
+use crate::render::relayed::Way;
 use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
 
@@ -40,6 +41,9 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
 
     /// The folder with the operator's certificates.
     fn certificates(&self) -> Option<&Path>;
+
+    /// The folder for the sockets through which it reaches other hosts. It exists after [`Self::started`].
+    fn relay_sockets(&self) -> PathBuf;
 
     /// Its HTTP and HTTPS addresses, for the published status; `None` if it serves only other hosts' front ends.
     fn addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)>;
@@ -90,8 +94,11 @@ pub(crate) fn add_resource(resources: &mut CompiledResources, config: &Config) {
     };
     let name = built_in.name();
     let generated = built_in.resource().map_err(Fault::new);
-    let compiled = generated
+    let mut compiled = generated
         .and_then(|(text, sources)| confdir::built_in(name, &text, &sources, &config.defaults));
+    if let Ok(compiled) = &mut compiled {
+        Arc::make_mut(&mut compiled.resource).reach = Way::Sockets(built_in.relay_sockets());
+    }
     if resources.insert(name.to_owned(), compiled).is_some() {
         let folder = config.confdir.display();
         tracing::warn!(

@@ -14,6 +14,7 @@ mod request;
 mod resources;
 mod routes;
 mod schema;
+mod up;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ pub use self::request::{Request, Verb};
 use self::resources::duration;
 pub use self::routes::RouteArgs;
 pub(crate) use self::schema::schema;
+pub use self::up::record_confd_of_up;
 pub use crate::backends::BackendKind;
 use crate::backends::Files;
 use crate::decide::defaults::Defaults;
@@ -228,8 +230,10 @@ pub struct Config {
     /// The domains of the local CA besides [`catalog::certificate::PRIVATE_DOMAINS`].
     pub private_domains: Vec<String>,
     pub route_defaults: Arc<RouteDefaults>,
-    /// The data folder of `muster up`. With it, templates follow the table of a fleet's hosts.
+    /// The data folder of this host's `muster up`, with the host's key and the table of its relay.
     pub fleet_data: Option<PathBuf>,
+    /// Whether this is the confd of `muster up`, all of whose templates follow the table of a fleet's hosts.
+    pub is_of_up: bool,
     /// Run one pass per resource, then exit.
     pub onetime: bool,
     /// Change nothing.
@@ -295,6 +299,7 @@ impl Config {
             private_domains: Vec::new(),
             route_defaults: Arc::default(),
             fleet_data: None,
+            is_of_up: false,
             onetime: false,
             noop: false,
             sync_only: false,
@@ -388,6 +393,7 @@ impl Args {
             private_domains: self.certificates.domains()?,
             route_defaults: Arc::new(self.routes.defaults()?),
             fleet_data: None,
+            is_of_up: false,
             onetime: self.onetime || file.flag("onetime")?,
             noop: self.noop || file.flag("noop")?,
             sync_only: self.sync_only || file.flag("sync-only")?,

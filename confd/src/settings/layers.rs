@@ -10,6 +10,7 @@ use store_client::mirror::KeyRange;
 use crate::backends::{Backend, Overlays, Source, from_kind};
 use crate::decide::agent::Fault;
 use crate::decide::resource::{Layer, Resource};
+use crate::render::relayed::Way;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
@@ -65,14 +66,21 @@ pub(crate) fn optional_ranges<'a>(
     config: &Config,
     resources: impl Iterator<Item = &'a CompiledResource>,
 ) -> Vec<KeyRange> {
-    let hosts = config.fleet_data.as_ref().map(|_| HOSTS_PREFIX);
+    let hosts = |part: &CompiledResource| {
+        (config.is_of_up || part.resource.reach == Way::Loopback).then_some(HOSTS_PREFIX)
+    };
     // A worker of a fleet may not read certificates.
     let built_in = config.built_in.as_ref();
     let is_worker = built_in.is_some_and(|one| one.addresses().is_none());
     let prefixes = resources
         .filter(|compiled| compiled.resource.layers.is_empty() && is_store(config.backend.name()))
         .flat_map(CompiledResource::parts)
-        .flat_map(|part| part.template.optional_prefixes().into_iter().chain(hosts));
+        .flat_map(|part| {
+            part.template
+                .optional_prefixes()
+                .into_iter()
+                .chain(hosts(part))
+        });
     prefixes
         .filter(|prefix| !(is_worker && *prefix == SERVED_PREFIX))
         .map(|prefix| KeyRange::prefix(prefix.as_bytes()))

@@ -13,7 +13,9 @@ use certs::Supply;
 use store_discovery::srv::{self, SrvEndpoint};
 
 use crate::render::engine::{Host, SrvRecord};
+use crate::render::relayed::Unbound;
 use crate::system::keyring;
+use crate::system::relay::Relay;
 
 /// The real host.
 #[derive(Debug, Default)]
@@ -25,6 +27,9 @@ pub(crate) struct OsHost {
     pub(crate) certificates: Arc<Supply>,
     /// The name of this host, and the data folder of `muster up`.
     pub(crate) fleet: Option<(String, PathBuf)>,
+    /// See [`Host::follows_fleet`].
+    pub(crate) follows_fleet: bool,
+    pub(crate) relay: Option<Arc<Relay>>,
     /// Every name that the table of hosts has had, with the revision at which it was first missing.
     pub(crate) fleet_names: Mutex<BTreeMap<String, Option<i64>>>,
 }
@@ -84,6 +89,19 @@ impl Host for OsHost {
 
     fn fleet_node(&self) -> Option<&str> {
         Some(&self.fleet.as_ref()?.0)
+    }
+
+    fn follows_fleet(&self) -> bool {
+        self.follows_fleet
+    }
+
+    fn relay_problem(&self) -> Option<String> {
+        self.relay.as_ref()?.problem()
+    }
+
+    fn unbound(&self) -> Arc<Unbound> {
+        let relay = self.relay.as_ref();
+        relay.map(|relay| relay.unbound()).unwrap_or_default()
     }
 
     fn fleet_files(&self) -> Option<(String, String)> {

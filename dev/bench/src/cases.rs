@@ -7,6 +7,7 @@ mod failover;
 mod fleet;
 mod floor;
 mod join;
+mod member;
 mod neighbours;
 mod proxies;
 mod requests;
@@ -257,6 +258,13 @@ pub(crate) const FLEET_CASES: &[FleetCase] = &[
         headline: &[Metric::MedianMs, Metric::SwarmMs],
         by_default: false,
         run: join::beside_swarm,
+    },
+    FleetCase {
+        name: "fleet-member",
+        about: "CPU for one new route on one real member, whose store lists the other hosts with 1,000 routes",
+        headline: member::FIGURES,
+        by_default: false,
+        run: member::new_routes,
     },
     FleetCase {
         name: "fleet-3",

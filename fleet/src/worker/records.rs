@@ -142,7 +142,7 @@ impl Rights<'_> {
         }
     }
 
-    /// Front ends connect to the worker's own address. They reach a container's address through the worker's proxy.
+    /// Front ends connect to the worker's own address. They reach a container's address through the worker's relay.
     fn check_addresses(&self, record: &Record) -> Result<(), String> {
         let all = record.addresses.iter().map(|one| one.address);
         all.chain([record.address])
@@ -154,7 +154,7 @@ impl Rights<'_> {
         let (address, own) = (record.address, self.host.address);
         match (address == own, is_containers) {
             (true, _) => Ok(()),
-            (_, true) if self.host.hop_port.is_some() => Ok(()),
+            (_, true) if self.host.relay || self.host.hop_port.is_some() => Ok(()),
             (_, true) => Err(format!(
                 "other hosts reach {address} only through this host's proxy; start it with --proxy, or publish the port"
             )),

@@ -284,6 +284,7 @@ async fn run(
         work: Work::default(),
         interface: config.interface.clone(),
         fleet_address: config.fleet_address.clone(),
+        unpublished: config.unpublished.clone(),
         preference: config.rules.preference.clone(),
         networks_nanos: 0,
     };
@@ -357,6 +358,7 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
     rules.place = config.writes_origin.then(|| place::here(node));
     rules.networks = place::networks();
+    rules.unpublished = *config.unpublished.borrow();
     let in_fleet = *config.fleet_address.borrow();
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference, in_fleet);
     rules
@@ -399,6 +401,7 @@ struct EventLoop {
     /// The interface whose addresses are the host's.
     interface: Option<String>,
     fleet_address: watch::Receiver<Option<std::net::IpAddr>>,
+    unpublished: watch::Receiver<bool>,
     preference: Preference,
     /// Wall time at which the container networks were last read.
     networks_nanos: i64,
@@ -434,6 +437,12 @@ impl EventLoop {
                 // Safe to cancel: a change stays pending.
                 Ok(()) = self.fleet_address.changed() => {
                     self.handle_input(self.host_addresses(), &mut effects);
+                    next_status.get_or_insert(last_status + STATUS_INTERVAL);
+                }
+                // Safe to cancel: a change stays pending.
+                Ok(()) = self.unpublished.changed() => {
+                    let unpublished = *self.unpublished.borrow();
+                    self.handle_input(Input::Unpublished(unpublished), &mut effects);
                     next_status.get_or_insert(last_status + STATUS_INTERVAL);
                 }
                 // Safe to cancel: they only wait.

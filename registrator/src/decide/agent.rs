@@ -205,6 +205,10 @@ impl Agent {
                     self.evaluate_all(now, effects);
                 }
             }
+            Input::Unpublished(found) => {
+                self.rules.unpublished = found;
+                self.evaluate_all(now, effects);
+            }
             Input::Overrides(found) => {
                 self.denied.remove(&Restricted::Overrides);
                 self.overrides_loaded = true;

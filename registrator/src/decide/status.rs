@@ -24,6 +24,9 @@ pub struct Status {
     pub node: String,
     /// Addresses of this host, those that published ports are registered with.
     pub addresses: Vec<IpAddr>,
+    /// See [`catalog::agent::Registrator::unpublished`].
+    #[serde(skip)]
+    pub unpublished: bool,
     pub engine: Link,
     pub store: Link,
     /// Whether every container that was running at startup has been inspected.

@@ -6,6 +6,7 @@ mod draft;
 mod entries;
 mod exclusion;
 mod skip_reason;
+mod unpublished;
 pub(crate) mod unrouted;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,8 @@ pub struct Rules {
     pub node: String,
     /// Register container addresses and container ports instead of published ones.
     pub internal: bool,
+    /// Without `internal`: also register the ports that are not published, for the relay of a fleet.
+    pub unpublished: bool,
     /// The host's own addresses.
     pub host: HostAddresses,
     pub preference: Preference,
@@ -91,6 +94,7 @@ impl Rules {
         Self {
             node: node.to_owned(),
             internal: false,
+            unpublished: false,
             host: HostAddresses::default(),
             preference: Preference::default(),
             layouts,
@@ -270,16 +274,23 @@ pub fn evaluate_with_routes(
     conditions: Conditions<'_>,
     kept: Option<BTreeMap<Port, Vec<Route>>>,
 ) -> Evaluation {
-    let mut evaluation = evaluate_ports(container, rules, conditions, kept);
+    let again = (rules.unpublished && !rules.internal).then(|| kept.clone());
+    let mut evaluation = evaluate_ports(container, rules, conditions, kept, rules.internal);
+    if let Some(kept) = again {
+        let inside = evaluate_ports(container, rules, conditions, kept, true);
+        unpublished::add(&mut evaluation, inside, container, rules);
+    }
     evaluation.unrouted = unrouted::reason(container, rules, &evaluation);
     evaluation
 }
 
+/// `internal` replaces [`Rules::internal`].
 fn evaluate_ports(
     container: &Container,
     rules: &Rules,
     conditions: Conditions<'_>,
     kept: Option<BTreeMap<Port, Vec<Route>>>,
+    internal: bool,
 ) -> Evaluation {
     let mut evaluation = Evaluation::default();
     if let Some(reason) = not_serving_reason(container) {
@@ -302,12 +313,20 @@ fn evaluate_ports(
     let labels = Labels::new(&container.labels, &container.env);
     let mut claims = Claims::from_container(container, &rules.context);
     evaluation.references = claims.references.clone();
-    let source = default_source(container, rules, &mut claims);
-    let ports = candidates(container, rules, &labels, &scheme);
+    let source = match internal {
+        true => own_source(container, rules, &mut claims),
+        false => Source::Host,
+    };
+    let ports = candidates(
+        container,
+        internal && !rules.upstream_names,
+        &labels,
+        &scheme,
+    );
     let handover = entries::handover(container, rules);
     let widest = handover.as_ref().map_or(&claims, |(_, claims)| claims);
     evaluation.references.join(widest.references.clone());
-    let claimed = claimed_ports(container, rules, &scheme, widest, &ports);
+    let claimed = claimed_ports(container, rules, internal, &scheme, widest, &ports);
     let ports = ports
         .into_iter()
         .chain(claimed.iter().map(|port| (None, *port)));
@@ -459,7 +478,7 @@ fn decide(
 /// exposed and published ports and those with a `SERVICE_<port>_NAME` label.
 fn candidates(
     container: &Container,
-    rules: &Rules,
+    internal: bool,
     labels: &Labels,
     scheme: &Scheme,
 ) -> Vec<(Option<String>, Port)> {
@@ -475,7 +494,6 @@ fn candidates(
     // A label may give a name to a port that the image does not declare. That port is reachable in host mode and
     // between containers; a published port is declared by being published. Other settings of an undeclared port (tags,
     // `IGNORE`) do not say that anything listens there. gliderlabs registrator registers declared ports only.
-    let internal = rules.internal && !rules.upstream_names;
     if internal || container.network_mode == NetworkMode::Host {
         for port in labels.named_ports() {
             if !ports.iter().any(|known| known.number == port.number) {
@@ -491,11 +509,12 @@ fn candidates(
 fn claimed_ports(
     container: &Container,
     rules: &Rules,
+    internal: bool,
     scheme: &Scheme,
     claims: &Claims,
     known: &[(Option<String>, Port)],
 ) -> BTreeSet<Port> {
-    let own_address = rules.internal || container.network_mode == NetworkMode::Host;
+    let own_address = internal || container.network_mode == NetworkMode::Host;
     if !own_address || rules.upstream_names || scheme.ports().next().is_some() {
         return BTreeSet::new();
     }
@@ -514,11 +533,8 @@ pub fn labelled_ports(container: &Container) -> BTreeSet<Port> {
         .collect()
 }
 
-/// Where a port's address comes from, unless a `muster.*` label selects that.
-fn default_source(container: &Container, rules: &Rules, claims: &mut Claims) -> Source {
-    if !rules.internal {
-        return Source::Host;
-    }
+/// The network of a container's own address, unless a `muster.*` label selects that.
+fn own_source(container: &Container, rules: &Rules, claims: &mut Claims) -> Source {
     let unlabelled = match claims.wants_route {
         true => source_for_routes(container, &rules.preference),
         false => Source::Container,

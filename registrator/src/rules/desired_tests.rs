@@ -2,6 +2,8 @@
 mod labels;
 #[path = "desired_tests/traefik.rs"]
 mod traefik;
+#[path = "desired_tests/unpublished.rs"]
+mod unpublished;
 
 use std::collections::BTreeMap;
 

@@ -9,13 +9,19 @@ use crate::backends::environment;
 use crate::render::engine::{Globals, Timer};
 use crate::settings::config::Config;
 use crate::system::host;
+use crate::system::relay::Relay;
 
 /// The host data that templates can read.
 pub(crate) fn globals(config: &Config) -> Globals {
-    globals_with(config, super::certificates::supply(config))
+    let relay = config.relay().map(Arc::new);
+    globals_with(config, super::certificates::supply(config), relay)
 }
 
-pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) -> Globals {
+pub(super) fn globals_with(
+    config: &Config,
+    certificates: Arc<certs::Supply>,
+    relay: Option<Arc<Relay>>,
+) -> Globals {
     Globals {
         env: Arc::new(environment().collect()),
         hostname: hostname(config),
@@ -27,6 +33,8 @@ pub(super) fn globals_with(config: &Config, certificates: Arc<certs::Supply>) ->
                 .fleet_data
                 .clone()
                 .map(|data| (hostname(config), data)),
+            follows_fleet: config.is_of_up,
+            relay,
             ..host::OsHost::default()
         }),
         route_defaults: Arc::clone(&config.route_defaults),

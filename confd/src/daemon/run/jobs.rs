@@ -13,6 +13,7 @@ use agent::chain;
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
+use super::listeners::Delivery;
 use super::redact_output::redact;
 use super::render_timer::{GRACE_MIN, PassTimer};
 use super::services::Outcome;
@@ -100,6 +101,7 @@ pub(super) struct Jobs {
     ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
     exec: Option<Link>,
+    relay: Option<Delivery>,
 }
 
 impl Jobs {
@@ -137,11 +139,16 @@ impl Jobs {
             reload_warnings: BTreeMap::new(),
             ready: VecDeque::new(),
             exec: None,
+            relay: None,
         }
     }
 
-    pub(super) fn with_exec(self, exec: Option<Link>) -> Self {
-        Self { exec, ..self }
+    pub(super) fn with_links(self, exec: Option<Link>, relay: Option<Delivery>) -> Self {
+        Self {
+            exec,
+            relay,
+            ..self
+        }
     }
 
     /// Adopts newly loaded resources, and recovers interrupted switches of the sets that are new.

@@ -133,6 +133,7 @@ impl Runner {
             reload_times: report.counts.reloads,
             notes: report.notes,
             routing: report.routing,
+            relaying: report.relaying,
             would_change: report.would_change,
         }
     }

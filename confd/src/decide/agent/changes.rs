@@ -1,4 +1,4 @@
-//! Pure: Tells each resource about changes to its inputs: keys, and the certificates of a proxy.
+//! Pure: Tells each resource about changes to its inputs: keys, the certificates of a proxy, and the relay's addresses.
 
 use std::time::Duration;
 
@@ -13,6 +13,19 @@ impl Machine {
         for reconciler in self.reconcilers.values_mut() {
             reconciler.on_certificates_changed(now);
         }
+    }
+
+    /// Call this when the addresses on which the relay cannot listen have changed.
+    pub fn relay_changed(&mut self, now: Duration) {
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.on_relay_changed(now);
+        }
+    }
+
+    /// Whether the last pass of a resource has succeeded; `None` while one runs.
+    pub fn is_applied(&self, name: &str) -> Option<bool> {
+        let reconciler = self.reconcilers.get(name)?;
+        (!reconciler.is_busy()).then(|| reconciler.is_applied())
     }
 
     /// The keys of the current snapshot that are missing from `listing`, as deletions.

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Durations, Fault};
 use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
+use crate::render::relayed::RelayRead;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Phase {
@@ -97,6 +99,17 @@ pub struct Routing {
     pub driver: Option<Driver>,
 }
 
+/// A resource that reaches other hosts through the relay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relaying {
+    /// What the last render read.
+    pub read: Arc<RelayRead>,
+    /// Whether the service runs on that render.
+    pub is_applied: bool,
+    /// The service's reload driver.
+    pub driver: Option<Driver>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     pub phase: Phase,
@@ -128,6 +141,7 @@ pub struct Report {
     pub notes: Vec<String>,
     /// Present if its template reads routes.
     pub routing: Option<Routing>,
+    pub relaying: Option<Relaying>,
     /// True in `noop` mode if the file would change.
     pub would_change: bool,
 }
@@ -169,6 +183,7 @@ impl Report {
             counts: Counts::default(),
             notes: Vec::new(),
             routing: None,
+            relaying: None,
             would_change: false,
         }
     }

@@ -16,6 +16,7 @@ use crate::decide::for_each;
 use crate::decide::format::Format;
 use crate::decide::vars::{self, WrittenNumber};
 use crate::render::engine::EngineName;
+use crate::render::relayed::Way;
 
 /// Longest accepted duration. More than a day is most likely a wrong suffix.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -93,6 +94,7 @@ impl Fields<'_> {
             layers,
             keys,
             prefix,
+            reach: self.reach()?,
             lenient,
             matches_prefixes: lenient && origin != KeyOrigin::Store,
             other_backends: None,
@@ -136,6 +138,17 @@ impl Fields<'_> {
             Some(other) => Err(self
                 .fault("engine", &format!("{other:?} is not known"))
                 .with_hint("known: tera, gotmpl")),
+        }
+    }
+
+    fn reach(&self) -> Result<Way, ResourceError> {
+        let given = self.text("reach")?.unwrap_or_default();
+        match given.trim().to_ascii_lowercase().as_str() {
+            "" | "host" => Ok(Way::Direct),
+            "fleet" => Ok(Way::Loopback),
+            _ => Err(self
+                .fault("reach", &format!("{given:?} is not known"))
+                .with_hint("known: host, fleet")),
         }
     }
 

@@ -133,6 +133,10 @@ fn key(name: &str) -> Value {
             "Create one file per name below this path; dest must contain {{name}}",
             "/sites",
         ),
+        "reach" => one_of(
+            "With fleet, other hosts' instances get loopback addresses of this host's relay [host]",
+            &["host", "fleet"],
+        ),
         "on_missing" => one_of(
             "Action for the file of a deleted for_each name [delete]",
             &["delete", "empty", "keep"],

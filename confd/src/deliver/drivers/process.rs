@@ -23,6 +23,11 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long that interval is used. The master reads 1,000 routes in about 100 ms; after 1 s, a slower poll adds little.
 const FAST_POLL_PERIOD: Duration = Duration::from_secs(1);
 
+/// The longest time between two looks at the workers of a busy master.
+const BUSY_WAIT_MAX: Duration = Duration::from_millis(100);
+/// A busy master is polled after this share of the time so far, which is the most that polling adds to a reload.
+const BUSY_POLL_SHARE: u32 = 32;
+
 /// How long a fast handover waits for a master. A supervisor restarts one within this time.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -112,6 +117,7 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     let started = Instant::now();
     let (mut idle_since, mut ticks) = (started, idle_ticks(master));
     loop {
+        await_idle(master, started).await;
         let now = children(master, &mut others).await;
         if took_over(&before, &now) {
             return Ok(());
@@ -161,6 +167,15 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         ),
         "nginx rejects a reload silently; see its error log for the reason",
     ))
+}
+
+/// Waits while the master reads its file, for at most [`BUSY_WAIT_MAX`]. Listing its workers costs ten times as much as
+/// this, and a long reload needs no answer to the millisecond.
+async fn await_idle(master: Pid, started: Instant) {
+    let end = Instant::now() + BUSY_WAIT_MAX;
+    while idle_ticks(master).is_none() && Instant::now() < end {
+        tokio::time::sleep(FAST_POLL_INTERVAL.max(started.elapsed() / BUSY_POLL_SHARE)).await;
+    }
 }
 
 /// The CPU time that a process has used; `None` while it runs, waits for the CPU or the disk, or is stopped.

@@ -3,8 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use catalog::reach::{Network, Place};
+
+use crate::render::relayed::Unbound;
 
 /// Queries about the host. Results may differ between renders and are not recorded in the read set.
 pub trait Host: Send + Sync + std::fmt::Debug {
@@ -39,9 +42,24 @@ pub trait Host: Send + Sync + std::fmt::Debug {
         Place::default()
     }
 
-    /// The name of this host, if it follows the table of a fleet's hosts.
+    /// The name of this host, if it may be in a fleet.
     fn fleet_node(&self) -> Option<&str> {
         None
+    }
+
+    /// Whether the table of a fleet's hosts applies to all resources. Otherwise it serves only `reach: fleet`.
+    fn follows_fleet(&self) -> bool {
+        true
+    }
+
+    /// Why this process cannot use the relay of its host.
+    fn relay_problem(&self) -> Option<String> {
+        None
+    }
+
+    /// What the relay reported last.
+    fn unbound(&self) -> Arc<Unbound> {
+        Arc::default()
     }
 
     /// This host's certificate and key in a fleet, in PEM.

@@ -5,20 +5,64 @@ use std::sync::Arc;
 
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
+use catalog::record::Record;
 use catalog::route::{Route, lock};
+use store_client::mirror::KeyRange;
 
-use super::{Pair, Reader, clean, pair, unread_marker};
+use super::{Pair, Reader, below, clean, overlap, pair, unread_marker};
 use crate::render::fleet::Fleet;
+use crate::render::relayed::{Relayed, Way};
 
 impl Reader {
     /// The table of hosts, which lies outside the view; `None` outside a fleet.
     pub(crate) fn fleet(&mut self) -> Option<Arc<Fleet>> {
         let host = self.reach.host.as_ref()?;
-        if !self.reads.has_fleet && self.scope.space.is_empty() && host.fleet_node().is_some() {
-            self.reads.has_fleet = true;
-            self.reach.fleet = Fleet::read(&self.snapshot, host, &mut self.notes).map(Arc::new);
+        if !std::mem::replace(&mut self.knows_fleet, true) {
+            let is_wanted = host.follows_fleet() || self.reach.way == Way::Loopback;
+            let mut fleet = None;
+            if is_wanted && self.scope.space.is_empty() && host.fleet_node().is_some() {
+                self.reads.has_fleet = true;
+                fleet = Fleet::read(&self.snapshot, host, &mut self.notes).map(Arc::new);
+            }
+            self.reach.fleet = fleet.clone().filter(|_| host.follows_fleet());
+            match Relayed::new(&self.reach.way, fleet, &**host) {
+                Ok(relayed) => self.reach.relayed = relayed,
+                Err(note) => self.notes.push(note),
+            }
         }
         self.reach.fleet.clone()
+    }
+
+    /// False if all records below `directory` are for the relay alone, and the resource does not use it.
+    pub(super) fn shows_service(&mut self, directory: &str) -> bool {
+        // The search spares nearly all records the parser.
+        let is_hidden = |value: &[u8]| {
+            str::from_utf8(value).is_ok_and(|text| text.contains("\"unpublished\""))
+                && Record::from_json(value).is_ok_and(|record| record.is_unpublished())
+        };
+        if !self
+            .below(directory)
+            .all(|(_, entry)| is_hidden(&entry.value))
+        {
+            return true;
+        }
+        self.fleet();
+        self.reach.relayed.is_some()
+    }
+
+    /// Records for drains that the instances below `directory` are read. Returns whether the view may have any.
+    pub(super) fn record_instances(&mut self, directory: &str) -> bool {
+        let scope = &self.scope;
+        let prefix = |path: &str| format!("{}{path}/", scope.prefix);
+        if let Some(relayed) = &mut self.reach.relayed {
+            let visible = scope.keys.iter().filter_map(|key| {
+                let whole = below(key, directory).map(|_| directory);
+                whole.or(below(directory, key).map(|_| key.as_str()))
+            });
+            relayed.read.prefixes.extend(visible.map(prefix));
+        }
+        let wanted = KeyRange::prefix(prefix(directory).as_bytes());
+        scope.ranges.iter().any(|range| overlap(range, &wanted))
     }
 
     /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.

@@ -8,7 +8,7 @@ use certs::SealingKey;
 use super::{Config, ConfigError};
 
 /// The name of the sealing key in the data or state folder.
-const KEY_NAME: &str = "sealing.key";
+pub(super) const KEY_NAME: &str = "sealing.key";
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct CertificateArgs {

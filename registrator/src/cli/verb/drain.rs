@@ -372,12 +372,12 @@ async fn await_requests(
     };
     let values = store.read_prefix(&registry).await?;
     let records = values
-        .into_values()
-        .filter_map(|value| Record::from_json(&value).ok());
+        .into_iter()
+        .filter_map(|(key, value)| Some((key, Record::from_json(&value).ok()?)));
     let drained =
-        records.filter(|record| matches_target(record, target) && record.state != State::Down);
-    let instances: Vec<_> = drained
-        .map(|record| (record.address, record.port).into())
+        records.filter(|(_, record)| matches_target(record, target) && record.state != State::Down);
+    let instances = drained
+        .map(|(key, record)| (key, (record.address, record.port).into()))
         .collect();
     Ok(front_ends::await_idle(store, &registry, &instances, limit).await)
 }

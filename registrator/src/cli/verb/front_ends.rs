@@ -1,10 +1,11 @@
 //! Reads the front ends that confd instances announce,
 //! and waits for their requests in flight during a drain.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
 use catalog::layout::{Kind, Layout};
 use tokio::time::{Instant, sleep};
 
@@ -37,21 +38,21 @@ pub(super) async fn read(
         .collect())
 }
 
-/// Waits until no front end has a request in flight to these instances. Returns a line for what is left after `limit`.
+/// Waits until no front end has a request in flight to these instances, which are given by their keys. Returns a line for what is left after `limit`.
 pub(super) async fn await_idle(
     store: &dyn OverrideStore,
     registry: &str,
-    instances: &[SocketAddr],
+    instances: &BTreeMap<String, SocketAddr>,
     limit: Duration,
 ) -> Vec<String> {
     let deadline = Instant::now() + limit;
     let mut was_read = false;
     loop {
-        let remaining = match read(store, registry).await {
+        let remaining = match store.read_prefix(CONFD_PREFIX).await {
             Ok(all) => {
                 was_read = true;
-                all.iter()
-                    .filter_map(|one| pending_requests(one, instances))
+                all.values()
+                    .flat_map(|status| pending(status, registry, instances))
                     .collect()
             }
             Err(reason) => vec![format!(
@@ -66,12 +67,23 @@ pub(super) async fn await_idle(
     }
 }
 
-fn pending_requests(front_end: &FrontEnd, instances: &[SocketAddr]) -> Option<String> {
-    let name = &front_end.name;
-    let counts = instances
-        .iter()
-        .map(|instance| front_end.proxy.drained.get(instance));
-    match counts.sum::<Option<usize>>() {
+/// A line for each resource in a confd's status that has not finished with the instances.
+fn pending(status: &[u8], registry: &str, instances: &BTreeMap<String, SocketAddr>) -> Vec<String> {
+    let Some(Agent::Confd(confd)) = Agent::from_json(status) else {
+        return Vec::new();
+    };
+    let mut counts = BTreeMap::<String, Option<usize>>::new();
+    for FrontEnd { name, proxy, .. } in FrontEnd::from_status(status, registry) {
+        let open = instances.values().map(|address| proxy.drained.get(address));
+        counts.insert(name, open.sum());
+    }
+    // These replace the counts by address, which cannot tell the containers of two hosts apart.
+    for (resource, drains) in &confd.drains {
+        let keys = instances.keys().filter(|key| drains.covers(key));
+        let open = keys.map(|key| drains.open.get(key));
+        counts.insert(format!("{}/{resource}", confd.node), open.sum());
+    }
+    let lines = counts.into_iter().filter_map(|(name, count)| match count {
         Some(0) => None,
         Some(count) => Some(format!(
             "{name} has {count} request(s) in flight, which are cut unless the container finishes them"
@@ -79,5 +91,49 @@ fn pending_requests(front_end: &FrontEnd, instances: &[SocketAddr]) -> Option<St
         None => Some(format!(
             "{name} has not confirmed the drain and may still send requests; see `muster agents`"
         )),
+    });
+    lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::agent::{Confd, Drains, Proxy, Resource};
+
+    use super::*;
+
+    #[test]
+    fn a_drain_waits_for_the_resources_that_read_its_instance() {
+        let address: SocketAddr = "172.17.0.2:80".parse().unwrap();
+        let drains = |prefix: &str, open: &[(&str, usize)]| Drains {
+            prefixes: [prefix.to_owned()].into(),
+            open: (open.iter().map(|(key, count)| ((*key).to_owned(), *count))).collect(),
+        };
+        // Another host's container with the same address was drained earlier.
+        let proxy = Resource {
+            name: "proxy".to_owned(),
+            proxy: Some(Proxy {
+                registry: "/s/".to_owned(),
+                drained: [(address, 0)].into(),
+                ..Proxy::default()
+            }),
+            ..Resource::default()
+        };
+        let all = [
+            ("busy", drains("/s/web/", &[("/s/web/b", 2)])),
+            ("done", drains("/s/web/", &[("/s/web/b", 0)])),
+            ("other", drains("/s/db/", &[])),
+            ("proxy", drains("/s/", &[("/s/web/a", 0)])),
+        ];
+        let status = Agent::Confd(Confd {
+            node: "h1".to_owned(),
+            resources: vec![proxy],
+            drains: all.map(|(name, one)| (name.to_owned(), one)).into(),
+            ..Confd::default()
+        });
+        let instances = [("/s/web/b".to_owned(), address)].into();
+        let lines = pending(status.to_json().as_bytes(), "/s/", &instances);
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(lines[0].starts_with("h1/busy has 2 request(s)"));
+        assert!(lines[1].starts_with("h1/proxy has not confirmed"));
     }
 }

@@ -106,6 +106,7 @@ async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     let mut with_agent_settings = Config::resolve(&args).ok()?;
     // The agent lists its address in a fleet first. Without a fleet, this is the default route's anyway.
     with_agent_settings.fleet_address = watch::channel(stored.addresses.first().copied()).1;
+    with_agent_settings.unpublished = watch::channel(stored.unpublished).1;
     if !applied.is_empty() {
         eprintln!(
             "note: using the running agent's settings: {}",

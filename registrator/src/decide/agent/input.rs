@@ -62,6 +62,8 @@ pub enum Input {
     HostAddresses(Vec<IpAddr>),
     /// The container networks that the agent sees now.
     Networks(Vec<catalog::reach::Network>),
+    /// A new value of [`crate::rules::desired::Rules::unpublished`].
+    Unpublished(bool),
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.
     Leased {
         lease: i64,

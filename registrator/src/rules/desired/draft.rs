@@ -53,6 +53,7 @@ fn origin(container: &Container, endpoint: &Endpoint, rules: &Rules) -> Option<O
             Some(Origin {
                 host: None,
                 bridge: Some(bridge.to_owned()),
+                unpublished: false,
             })
         }
         // A label or a published port can name an address of a bridge too.

@@ -45,6 +45,13 @@ pub(super) fn handover(container: &Container, rules: &Rules) -> Option<(Handover
 }
 
 impl<'a> SelectedLayouts<'a> {
+    /// `None` if the native layout is not among them.
+    pub(super) fn only_native(mut self) -> Option<Self> {
+        self.layouts.retain(|one| one.kind() == Kind::Native);
+        self.custom = &[];
+        (!self.layouts.is_empty()).then_some(self)
+    }
+
     /// Passes routers on to the layout `traefik`, or adds the reason to `unsupported`.
     pub(super) fn hand_over(
         &mut self,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use store_client::mirror::Snapshot;
 
 use super::{INLINE_RENDER_TIMEOUT, Job, Jobs, run_timed};
+use crate::daemon::run::listeners::Delivery;
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::{copies, services, staging, versions};
@@ -22,6 +23,7 @@ use crate::deliver::{drivers, side_files};
 use crate::render::engine::Globals;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
+use crate::render::relayed::Way;
 
 impl Jobs {
     pub(super) fn render(
@@ -42,24 +44,29 @@ impl Jobs {
         };
         self.jobs.insert(name.clone(), job);
         if compiled.resource.deleted {
-            return self.run_inline(name, pass, || (rendered(Ok(Arc::default())), Vec::new()));
+            let done = deliver(self.relay.as_ref(), &name, || rendered(Ok(Arc::default())));
+            return self.run_inline(name, pass, || (done, Vec::new()));
         }
         let (globals, times) = (self.globals_with(left_out), self.times.clone());
         let older = self.versions.older(&name).cloned();
         let disk = self.storage.disk.clone();
+        // The relay may be slow to answer.
+        let may_block = compiled.resource.reach != Way::Direct;
+        let (relay, resource) = (self.relay.clone(), name.clone());
         let render = move |timer: PassTimer| {
             let globals = Globals {
                 timer: Some(Arc::new(timer.clone())),
                 ..Globals::clone(&globals)
             };
             let versions = (&compiled, older.as_ref());
-            let done = versions::render(&*disk, &times, versions, &snapshot, &globals);
+            let render = || versions::render(&*disk, &times, versions, &snapshot, &globals);
+            let done = deliver(relay.as_ref(), &resource, render);
             match timer.is_cancelled() {
                 true => (Done::Superseded, Vec::new()),
                 false => (done, Vec::new()),
             }
         };
-        if self.renders_inline.contains(&name) {
+        if self.renders_inline.contains(&name) && !may_block {
             let timer = PassTimer::new(INLINE_RENDER_TIMEOUT);
             timer.mark_outdated();
             let result = run_timed(name.clone(), pass, || render(timer.clone()));
@@ -352,6 +359,13 @@ impl Jobs {
             "internal error: step requested without a pass in progress",
         )));
         self.spawn_blocking(name, pass, || (done, Vec::new()));
+    }
+}
+
+fn deliver(relay: Option<&Delivery>, name: &str, render: impl Fn() -> Done) -> Done {
+    match relay {
+        Some(relay) => relay.render(name, render),
+        None => render(),
     }
 }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::Reconciler;
 use crate::decide::agent::Fault;
-use crate::decide::agent::report::{Counts, Phase, Report, Routing, Step};
+use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::plan::Manifest;
+use crate::render::relayed::Way;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::decide::agent) enum Outcome {
@@ -45,6 +46,18 @@ impl Reconciler {
             && manifest.set_failures(&self.resource().dest, self.schedule.failures())
     }
 
+    /// Whether the service runs on the last render.
+    pub(in crate::decide::agent) fn is_applied(&self) -> bool {
+        !self.is_busy() && !self.has_searched && self.status.stale.is_none()
+    }
+
+    /// Schedules a pass if the resource may use the relay.
+    pub(in crate::decide::agent) fn on_relay_changed(&mut self, now: Duration) {
+        if self.resource().reach != Way::Direct {
+            self.schedule.debounce(now);
+        }
+    }
+
     pub(in crate::decide::agent) fn report(
         &self,
         newest: Option<i64>,
@@ -72,6 +85,7 @@ impl Reconciler {
             .reads
             .as_ref()
             .and_then(|reads| reads.routes.as_deref().cloned());
+        let relay = self.reads.as_ref().and_then(|reads| reads.relay.clone());
         let mut left_out = self.culprits.reasons();
         for (name, cause) in routes.iter().flat_map(|read| &read.wider) {
             left_out.insert(name.clone(), wider_reason(cause));
@@ -95,7 +109,12 @@ impl Reconciler {
             routing: routes.map(|read| Routing {
                 read,
                 left_out,
-                is_applied: !self.is_busy() && !self.has_searched && status.stale.is_none(),
+                is_applied: self.is_applied(),
+                driver: self.resource().reload.clone(),
+            }),
+            relaying: relay.map(|read| Relaying {
+                read,
+                is_applied: self.is_applied(),
                 driver: self.resource().reload.clone(),
             }),
             would_change: status.would_change,

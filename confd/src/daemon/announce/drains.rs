@@ -1,0 +1,91 @@
+//! Counts the connections to drained instances for each resource that reaches other hosts through the relay.
+//! The count is taken on this host, so it needs nothing from the instance's host.
+
+use std::collections::BTreeMap;
+
+use catalog::agent::{Drains, Proxy};
+
+use crate::daemon::status::Status;
+use crate::decide::agent::Relaying;
+use crate::deliver::drivers;
+use crate::render::relayed::Path;
+
+/// By the name of the resource.
+#[derive(Default)]
+pub(super) struct Counts(BTreeMap<String, (Relaying, Drains)>);
+
+impl Counts {
+    /// Recounts the connections of each drained instance until the count reaches zero.
+    pub(super) async fn update(&mut self, relayings: Vec<(String, Relaying)>) {
+        let mut before = std::mem::take(&mut self.0);
+        for (name, relaying) in relayings {
+            let (read, driver) = (&relaying.read, relaying.driver.as_ref());
+            let mut open = before
+                .remove(&name)
+                .map(|one| one.1.open)
+                .unwrap_or_default();
+            open.retain(|key, _| read.drained.contains_key(key));
+            let (mut direct, mut relayed) = (Vec::new(), Vec::new());
+            for (key, one) in &read.drained {
+                if !open
+                    .get(key)
+                    .map_or(relaying.is_applied, |count| *count > 0)
+                {
+                    continue;
+                }
+                match &one.path {
+                    Path::Direct => direct.push((key.clone(), one.address)),
+                    Path::Relay(address) => relayed.push((key.clone(), address.clone())),
+                    Path::Closed => drop(open.insert(key.clone(), 0)),
+                }
+            }
+            // If the proxy does not respond, assume that a request is still in flight.
+            let (keys, addresses): (Vec<_>, Vec<_>) = direct.into_iter().unzip();
+            if !keys.is_empty() {
+                let counts = drivers::in_flight(driver, &addresses).await;
+                let counts = counts.unwrap_or_else(|_| vec![1; keys.len()]);
+                open.extend(keys.into_iter().zip(counts));
+            }
+            let (keys, addresses): (Vec<_>, Vec<_>) = relayed.into_iter().unzip();
+            if !keys.is_empty() {
+                let counts = drivers::relayed_in_flight(driver, addresses).await;
+                let counts = counts.unwrap_or_else(|_| vec![1; keys.len()]);
+                open.extend(keys.into_iter().zip(counts));
+            }
+            let prefixes = read.prefixes.clone();
+            self.0.insert(name, (relaying, Drains { prefixes, open }));
+        }
+    }
+
+    pub(super) fn has_open_connections(&self) -> bool {
+        let mut counts = self.0.values().flat_map(|(_, drains)| drains.open.values());
+        counts.any(|count| *count > 0)
+    }
+
+    pub(super) fn by_resource(&self) -> BTreeMap<String, Drains> {
+        let all = self.0.iter();
+        all.map(|(name, (_, drains))| (name.clone(), drains.clone()))
+            .collect()
+    }
+
+    /// Adds the connections through the relay to a proxy's counts by address, which the `drain` of version 0.2 reads.
+    pub(super) fn add_to(&self, name: &str, mut proxy: Proxy) -> Proxy {
+        let Some((relaying, drains)) = self.0.get(name) else {
+            return proxy;
+        };
+        for (key, one) in &relaying.read.drained {
+            if let (Path::Relay(_), Some(count)) = (&one.path, proxy.drained.get_mut(&one.address))
+            {
+                *count += drains.open.get(key).unwrap_or(&1);
+            }
+        }
+        proxy
+    }
+}
+
+/// The resources that use the relay, by name.
+pub(super) fn relayings(status: &Status) -> Vec<(String, Relaying)> {
+    let all = status.resources.iter();
+    all.filter_map(|one| Some((one.name.clone(), one.relaying.clone()?)))
+        .collect()
+}

@@ -1,0 +1,109 @@
+//! Adds the ports that are not published to an evaluation, so that the relay of a fleet can deliver to them. The records
+//! of published ports stay exactly as they are, and only the native layout gets the others.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use catalog::record::{Proto, Record};
+use catalog::route::{Route, lock};
+
+use super::entries::{layouts, write};
+use super::{Evaluation, Outcome, Rules, Verdict};
+use crate::rules::container::Container;
+use crate::rules::scheme::Scheme;
+
+/// `inside` is the evaluation of the same container at its own address.
+pub(super) fn add(
+    published: &mut Evaluation,
+    inside: Evaluation,
+    container: &Container,
+    rules: &Rules,
+) {
+    let scheme = Scheme::new(&container.labels);
+    let Some(layouts) = layouts(rules, &scheme, &mut Vec::new()).only_native() else {
+        return;
+    };
+    let decided = published.verdicts.iter().filter(|one| has_address(one));
+    let decided = BTreeSet::from_iter(decided.map(|one| one.port));
+    let (mut names, mut routes) = (BTreeSet::new(), BTreeSet::new());
+    let records = published.verdicts.iter().filter_map(record);
+    let withheld = published
+        .withheld
+        .iter()
+        .map(|one| (&one.service, &one.routes));
+    for (name, own) in records.map(|one| (&one.name, &one.routes)).chain(withheld) {
+        names.insert(name.clone());
+        routes.extend(own.iter().map(lock::name));
+    }
+    let is_new = |route: &Route| !routes.contains(&lock::name(route));
+    let mut added = Vec::new();
+    for mut verdict in inside.verdicts {
+        let port = verdict.port;
+        if decided.contains(&port) || port.proto != Proto::Tcp {
+            continue;
+        }
+        if let Some(found) = record(&verdict) {
+            // The clients of a published service expect its port.
+            if names.contains(&found.name) {
+                continue;
+            }
+            let mut found = found.clone();
+            found.routes.retain(is_new);
+            found.origin.get_or_insert_default().unpublished = true;
+            let Ok((keys, _)) = write(&found, &layouts, &mut published.wanted) else {
+                continue;
+            };
+            verdict.keys = keys;
+            verdict.reasons.push(
+                "not published: only the built-in proxies and resources with `reach: fleet` get it"
+                    .to_owned(),
+            );
+            verdict.outcome = Outcome::Registered(Arc::new(found));
+        } else if !has_address(&verdict) {
+            continue;
+        }
+        added.push(verdict);
+    }
+    if added.is_empty() {
+        return;
+    }
+    let is_added = |address: SocketAddr| added.iter().any(|one| one.port.number == address.port());
+    let checks = inside
+        .checks
+        .into_iter()
+        .filter(|one| is_added(one.address));
+    published.checks.extend(checks);
+    let withheld = inside
+        .withheld
+        .into_iter()
+        .filter(|one| is_added(one.address));
+    published.withheld.extend(withheld);
+    let reserved = inside
+        .reserved
+        .into_iter()
+        .filter(|one| !routes.contains(&one.lock));
+    published.reserved.extend(reserved);
+    // The first evaluation blames the labels of these ports.
+    (published.warnings, published.unsupported) = (inside.warnings, inside.unsupported);
+    (published.skipped, published.unrouted) = (None, inside.unrouted);
+    published.references.join(inside.references);
+    published
+        .verdicts
+        .retain(|old| added.iter().all(|new| new.port != old.port));
+    published.verdicts.append(&mut added);
+    published.verdicts.sort_by_key(|verdict| verdict.port);
+}
+
+fn record(verdict: &Verdict) -> Option<&Record> {
+    match &verdict.outcome {
+        Outcome::Registered(record) => Some(record),
+        Outcome::Skipped(_) => None,
+    }
+}
+
+/// Whether a port has an address, or may have one. Only such a port has reasons, also while a check keeps it out.
+fn has_address(verdict: &Verdict) -> bool {
+    !verdict.reasons.is_empty()
+        || matches!(&verdict.outcome, Outcome::Skipped(why) if why.is_invalid())
+}
