@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use agent::Failure;
 use catalog::record::{Proto, Record};
-use catalog::relay::{Hosts, Instance, Instances, instance_id};
+use catalog::relay::{Hosts, Instance, Instances, instance_id, logins_of};
 use fleet::{RelayPort, RelayReport};
 use registrator::Status as RegistratorStatus;
 use registrator::settings::config::PREFIX_DEFAULT;
@@ -210,7 +210,7 @@ async fn follow_registrator(
             return;
         };
         let parsed = records.iter().filter_map(|one| Record::from_json(one).ok());
-        let instances = parsed.filter_map(instance).collect();
+        let instances = parsed.flat_map(instances_of).collect();
         persist(|| supervisor.set_instances(WANTED, &instances)).await;
         last = Some(records);
     }
@@ -240,16 +240,23 @@ async fn follow_store(
                 .as_ref()
                 .and_then(|after| Record::from_json(&after.value).ok());
             let found = record.filter(|record| record.node == node && is_checked(record));
-            has_changed |= match found.and_then(instance) {
+            has_changed |= match found.map(instances_of) {
                 Some(found) => own.insert(change.key.clone(), found.clone()) != Some(found),
                 None => own.remove(&change.key).is_some(),
             };
         }
         if std::mem::take(&mut has_changed) {
-            let instances = own.values().cloned().collect();
+            let instances = own.values().flatten().cloned().collect();
             persist(|| supervisor.set_instances(STORED, &instances)).await;
         }
     }
+}
+
+/// The record's own instance, and the login services that its routes name by address.
+fn instances_of(record: Record) -> Vec<(String, Instance)> {
+    let logins = Vec::from_iter(logins_of(&record));
+    let all = logins.into_iter().chain([record]);
+    all.filter_map(instance).collect()
 }
 
 fn instance(record: Record) -> Option<(String, Instance)> {
