@@ -65,8 +65,8 @@ pub struct RoutesRead {
     pub has_earlier_host: bool,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
-    /// The routes in `claimed` that have no instances of their own, so that a lock matters; `None` if any may lack them.
-    pub(crate) unserved: Option<BTreeSet<String>>,
+    /// The routes that have instances of their own, by [`lock::name`]; empty if that is not known.
+    pub(crate) served: Arc<BTreeSet<String>>,
     /// Whether the certificates in the store were read.
     pub(crate) has_certificates: bool,
     /// Present if the proxy has an HTTPS port and gets its certificates from confd.
@@ -168,7 +168,7 @@ impl ReadSet {
         self.has_fleet |= other.has_fleet;
         if let Some(routes) = &mut self.routes {
             routes.interest = None;
-            routes.unserved = None;
+            routes.served = Arc::default();
         }
     }
 
@@ -202,10 +202,7 @@ impl ReadSet {
         let routes = self.routes.as_ref().filter(|_| self.registries.len() == 1);
         routes.is_some_and(|routes| {
             let name = path.strip_prefix(&lock::registry_prefix(&routes.registry));
-            let both = name.zip(routes.unserved.as_ref());
-            both.is_some_and(|(name, unserved)| {
-                routes.claimed.contains_key(name) && !unserved.contains(name)
-            })
+            name.is_some_and(|name| routes.served.contains(name))
         })
     }
 
@@ -288,10 +285,7 @@ mod tests {
         let routes = RoutesRead {
             registry: "/services/".to_owned(),
             has_locks: true,
-            claimed: ["served.test/", "held.test/"]
-                .map(|name| (name.to_owned(), 0))
-                .into(),
-            unserved: Some(["held.test/".to_owned()].into()),
+            served: Arc::new(["served.test/".to_owned()].into()),
             ..RoutesRead::default()
         };
         let mut reads = ReadSet {
@@ -301,12 +295,12 @@ mod tests {
         };
         let matches = |reads: &ReadSet| {
             let key = |host| format!("{}services/{host}.test/", lock::PREFIX);
-            ["served", "held", "new"].map(|host| reads.matches(&key(host), ChangeKind::Created))
+            ["served", "new"].map(|host| reads.matches(&key(host), ChangeKind::Created))
         };
-        assert_eq!(matches(&reads), [false, true, true]);
+        assert_eq!(matches(&reads), [false, true]);
         // Another file of the set may see other records.
         reads.merge(reads.clone());
-        assert_eq!(matches(&reads), [true; 3]);
+        assert_eq!(matches(&reads), [true; 2]);
     }
 
     #[test]

@@ -158,16 +158,22 @@ impl Relayed {
             let is_known = is_remote || record.node == self.node;
             let group = (is_built_in && is_usable && is_known && !logins.singles_out(record))
                 .then(|| group_of(record));
+            let target = Target::of(record);
             if let Some(group) = group.clone().filter(|_| takes_traffic(record)) {
-                members.push((group, record.priority, Target::of(record)));
+                members.push((group, record.priority, target.clone()));
             }
             match (is_remote, is_usable) {
                 (true, true) => {
                     for login in logins_of(record).filter(|_| is_built_in) {
-                        self.listen(&login, None, false);
+                        self.listen(&login, Target::of(&login), None, false);
                     }
                     let mut others = nodes.get(&*record.name).into_iter().flatten();
-                    self.listen(record, group, others.any(|node| *node != record.node))
+                    self.listen(
+                        record,
+                        target,
+                        group,
+                        others.any(|node| *node != record.node),
+                    )
                 }
                 (true, false) if is_built_in => Path::Closed,
                 _ => {
@@ -192,8 +198,13 @@ impl Relayed {
     }
 
     /// Lists the record's address. One that is unbound stays in the list, so that the relay tries it again.
-    fn listen(&mut self, record: &Record, group: Option<String>, has_alternative: bool) -> Path {
-        let target = Target::of(record);
+    fn listen(
+        &mut self,
+        record: &Record,
+        target: Target,
+        group: Option<String>,
+        has_alternative: bool,
+    ) -> Path {
         let address = match &self.way {
             Way::Sockets(folder) => Address::Unix(folder.join(&target.instance)),
             _ => Address::Tcp(target.loopback(self.fleet.own_key())),

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::hash::fnv_1a;
+use catalog::route::lock;
 use store_client::mirror::{Change, ChangeKind};
 
 pub(super) use self::group::Peers;
@@ -187,7 +188,10 @@ impl Reconciler {
             let Some(path) = path.or_else(|| optional_path(&change.key)) else {
                 continue;
             };
-            if !reads.matches(path, kind) || reads.ignores(change) {
+            // The running render may be the first with the lock's route, so its reads decide.
+            let is_undecided =
+                matches!(self.state, PassState::Rendering { .. }) && path.starts_with(lock::PREFIX);
+            if is_undecided || !reads.matches(path, kind) || reads.ignores(change) {
                 let PassState::Rendering { buffered, .. } = &mut self.state else {
                     continue;
                 };
