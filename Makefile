@@ -19,6 +19,8 @@ PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes
 
 # These repeat a test of `make test` for longer, in `make torture`.
 SOAK_TESTS := store::bad_input::neighbours::
+# They need the program of that release.
+RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet
 
 ## Everyday
 
@@ -38,7 +40,7 @@ test: deps ## run the tests, including end-to-end tests (real Docker engine, ngi
 # `deploy::demo::program` is no test, but a program that other tests start.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, deployments, the demo, the package, Patroni
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) deploy::demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) deploy::demo::program)
 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
@@ -139,6 +141,10 @@ peers: deps ## test with Traefik, Envoy, nginx 1.31, oauth2-proxy, Pebble 2.10, 
 .PHONY: upgrade
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)
 	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all cluster::faults::versions -- --include-ignored --nocapture
+
+.PHONY: upgrade-fleet
+upgrade-fleet: deps ## upgrade a fleet of release 7e2970a host by host, and count failed requests (MUSTER_EARLIER names its program if built)
+	program=$${MUSTER_EARLIER:-$$(scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program cargo test --test all $(RELEASED_FLEET_TESTS) -- --ignored --nocapture --test-threads 1
 
 .PHONY: compatible
 compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=521edd2; FILTER=confd:: for some)

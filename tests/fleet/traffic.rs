@@ -1,8 +1,6 @@
-//! Requests between hosts that have joined with an invitation. `routes/hop.rs` has the details of the hop.
+//! Requests between hosts that have joined with an invitation. `routes/between_hosts.rs` has the details.
 
 use std::net::{SocketAddr, TcpStream};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 
 use end_to_end::{http, port, wait};
 use serde_json::json;
@@ -27,7 +25,7 @@ fn register(member: &Host, name: &str, node: &str, port: u16) {
 }
 
 #[test]
-fn each_member_serves_every_hosts_instances_and_a_worker_only_its_hop_port() {
+fn each_member_serves_every_hosts_instances_and_a_workers_proxy_serves_no_client() {
     let mut hosts = [
         ("h1", "nginx"),
         ("h2", "haproxy"),
@@ -65,66 +63,6 @@ fn each_member_serves_every_hosts_instances_and_a_worker_only_its_hop_port() {
     }
     for (host, _) in hosts.iter_mut().rev() {
         host.stop();
-    }
-}
-
-/// A POST is never repeated, so it must not meet a connection that a reload closes.
-fn posts_survive_reloads(near: &str, far: &str) {
-    let ((mut h1, front), (mut h2, _)) = (with_proxy("h1", near), with_proxy("h2", far));
-    h1.start();
-    h2.join(&h1.invite(&[]));
-    let port = h1
-        .endpoint
-        .rsplit(':')
-        .next()
-        .and_then(|port| port.parse().ok())
-        .expect("a port");
-    let send = |method: &str, name: &str| {
-        let text = format!(
-            "{method} /{name}/version HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx"
-        );
-        http::request(front, &text).map(|response| response.status)
-    };
-    let add = |name: &str| {
-        register(&h1, name, "h2", port);
-        wait::until(name, wait::LONG, || {
-            send("GET", name)
-                .and_then(|status| (status == 200).then_some(()).ok_or(status.to_string()))
-        });
-    };
-    add("steady");
-    let (expected, is_done) = (send("POST", "steady"), AtomicBool::new(false));
-    assert!(matches!(expected, Ok(200..500)), "{expected:?}");
-    let failures = |method| {
-        let results = std::iter::repeat_with(|| send(method, "steady"))
-            .take_while(|_| !is_done.load(Relaxed));
-        Vec::from_iter(results.filter(|result| *result != expected && *result != Ok(200)))
-    };
-    std::thread::scope(|scope| {
-        let clients =
-            ["POST", "POST", "POST", "GET"].map(|method| scope.spawn(move || failures(method)));
-        let added = scope
-            .spawn(|| (0..12).for_each(|number| add(&format!("new{number}"))))
-            .join();
-        is_done.store(true, Relaxed);
-        added.expect("all routes");
-        for client in clients {
-            assert_eq!(client.join().expect("no panic"), [], "{near} to {far}");
-        }
-    });
-    h2.stop();
-    h1.stop();
-}
-
-#[test]
-fn no_post_between_hosts_is_lost_at_a_reload() {
-    let _busy = end_to_end::processor::busy();
-    for (near, far) in [
-        ("nginx", "nginx"),
-        ("haproxy", "nginx"),
-        ("nginx", "haproxy"),
-    ] {
-        posts_survive_reloads(near, far);
     }
 }
 

@@ -17,6 +17,7 @@ use end_to_end::{http, pinned, port, programs, wait};
 use serde_json::{Value, json};
 
 use super::hop::Host;
+use super::node::Node;
 use super::{MUSTER, echo};
 
 /// The names of the one certificate.
@@ -30,22 +31,20 @@ pub(super) enum Kind {
     /// `--proxy` with the newest nginx of `make peers`.
     NewNginx,
     Shipped(&'static str),
-    /// The built-in proxies of two hosts of a fleet: the front end's, and that of the instances.
+    /// The built-in proxy of a fleet's member. The instances are on another host, which has no proxy.
+    Fleet(&'static str),
+    /// The built-in proxies of two hosts without a relay: the front end's, and that of the instances.
     Hop(&'static str, &'static str),
     Traefik,
 }
 
 impl Kind {
-    pub(super) const HOPS: [Self; 4] = [
-        Self::Hop("nginx", "nginx"),
-        Self::Hop("haproxy", "haproxy"),
-        Self::Hop("nginx", "haproxy"),
-        Self::Hop("haproxy", "nginx"),
-    ];
-
     pub(super) fn proxy(self) -> &'static str {
         match self {
-            Self::BuiltIn(proxy) | Self::Shipped(proxy) | Self::Hop(proxy, _) => proxy,
+            Self::BuiltIn(proxy)
+            | Self::Shipped(proxy)
+            | Self::Fleet(proxy)
+            | Self::Hop(proxy, _) => proxy,
             Self::NewNginx => "nginx",
             Self::Traefik => "traefik",
         }
@@ -63,6 +62,8 @@ pub(super) struct Front {
     command: Command,
     /// The host of the instances, for [`Kind::Hop`].
     _far: Option<Host>,
+    /// The same for [`Kind::Fleet`]. It serves in the place of `store`.
+    _founder: Option<Node>,
     pub(super) store: Store,
     folder: Confdir,
 }
@@ -71,10 +72,23 @@ impl Front {
     /// Serves what `register` writes into the store. With `is_configured`, it trusts 127.0.0.1, and has the PROXY
     /// protocol, an access log, a 503 page and compression.
     pub(super) fn start(kind: Kind, is_configured: bool, register: impl FnOnce(&str)) -> Self {
-        let (store, folder) = (
-            Store::start(StoreKind::Muster(MUSTER.into())),
+        let (mut store, folder) = (
+            Store::prepare(StoreKind::Muster(MUSTER.into())),
             Confdir::new(),
         );
+        folder.write("sealing.key", SEALING_KEY);
+        let founder = matches!(kind, Kind::Fleet(_)).then(|| {
+            // The records name this node, and a loopback address that only its own relay may use.
+            let mut node = Node::new("n", None);
+            node.endpoint = store.endpoint();
+            let key = folder.path().join("sealing.key");
+            node.flags.push(format!("--sealing-key={}", key.display()));
+            node.start();
+            node
+        });
+        if founder.is_none() {
+            store.restart();
+        }
         register(&store.endpoint());
         echo::register(
             &store.endpoint(),
@@ -97,7 +111,6 @@ impl Front {
             [pair.certificate, pair.key].map(|file| std::fs::read_to_string(file).unwrap());
         std::fs::create_dir(home.join("certificates")).unwrap();
         folder.write("certificates/all.pem", &bundle.concat());
-        folder.write("sealing.key", SEALING_KEY);
         folder.write("page.html", UNAVAILABLE_PAGE);
         let mut far = None;
         if let Kind::Hop(_, proxy) = kind {
@@ -116,6 +129,12 @@ impl Front {
         };
         let status = SocketAddr::from(([127, 0, 0, 1], port::free()));
         command.env("CONFD_LISTEN", status.to_string());
+        if let Some(founder) = &founder {
+            let near = crate::fleet::Host::new("near");
+            command.args(["--node=near", "--listen-client-urls", &near.endpoint]);
+            command.arg(format!("--fleet-address={}", near.address));
+            command.args(["--join", &founder.invite(&[])]);
+        }
         let [plain, tls, balanced] = addresses;
         let mut front = Self {
             plain,
@@ -125,6 +144,7 @@ impl Front {
             process: Process::spawn(format!("{kind:?}"), &mut command),
             command,
             _far: far,
+            _founder: founder,
             store,
             folder,
         };
@@ -275,10 +295,15 @@ fn built_in(
     let mut command = Command::new("prlimit");
     command.args(["--nofile=1024:", MUSTER]);
     match kind {
-        Kind::Hop(..) => command.args(["up", "--without=registrator", "--data-dir=data"]),
+        Kind::Fleet(_) | Kind::Hop(..) => {
+            command.args(["up", "--without=registrator", "--data-dir=data"])
+        }
         _ => command.args(["confd", "--state-dir", "state"]),
     };
-    command.args(["--proxy", kind.proxy(), "--endpoints", &store.endpoint()]);
+    command.args(["--proxy", kind.proxy()]);
+    if !matches!(kind, Kind::Fleet(_)) {
+        command.args(["--endpoints", &store.endpoint()]);
+    }
     command.args(["--sealing-key", "sealing.key"]);
     command.args(["--proxy-listen", &format!("{plain},{tls}"), "--proxy-certs"]);
     command.arg(home.join("certificates")).current_dir(home);

@@ -1,5 +1,5 @@
-//! Requests between the proxies of a fleet. The hosts are loopback addresses, and the table of hosts is written by hand.
-//! The tables of `requests.rs`, `traffic.rs` and `options.rs` also run across a hop.
+//! The hop between the proxies of version 0.2. A host whose entry is written by hand has no relay, and so stands for one of
+//! that version. The hosts are loopback addresses. `upgrade.rs` has the change to the relay.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -25,7 +25,7 @@ const LISTING: &str = r#"{% for s in services(state="up") %}{{ s.name }} {% endf
 /// `muster up --proxy` for an external store.
 pub(super) struct Host {
     name: &'static str,
-    plain: SocketAddr,
+    pub(super) plain: SocketAddr,
     hop: SocketAddr,
     store: String,
     process: Process,
@@ -143,7 +143,7 @@ impl Drop for Host {
 }
 
 /// Writes the record of an instance of the route `SERVICE.test` on loopback, with `fields` over the usual ones.
-fn put(store: &str, (service, node): (&str, &str), port: u16, fields: &Value) {
+pub(super) fn put(store: &str, (service, node): (&str, &str), port: u16, fields: &Value) {
     let instance = format!("{node}-{port}");
     let address = fields.get("address").cloned().unwrap_or(json!("127.0.0.1"));
     let route = json!({"host": format!("{service}.test"), "path": "/", "options": fields.get("options").unwrap_or(&json!({}))});

@@ -85,8 +85,8 @@ fn built_in_proxies_limit_internal_names() {
 
 #[test]
 fn the_front_end_limits_internal_names_of_another_host() {
-    limits_internal_names(Kind::Hop("nginx", "haproxy"));
-    limits_internal_names(Kind::Hop("haproxy", "nginx"));
+    limits_internal_names(Kind::Fleet("nginx"));
+    limits_internal_names(Kind::Fleet("haproxy"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod absent;
 mod acme;
 mod auth;
+mod between_hosts;
 mod bridges;
 mod chain;
 mod echo;
@@ -17,6 +18,7 @@ mod login_service;
 mod minimal;
 mod moving;
 mod neighbours;
+mod node;
 mod options;
 mod outages;
 mod policies;
@@ -29,6 +31,7 @@ mod spellings;
 mod traefik;
 mod traffic;
 mod unlocked;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -194,10 +194,10 @@ fn haproxy_enforces_the_options_or_closes_the_route() {
 }
 
 #[test]
-fn the_options_hold_across_a_hop() {
-    options_hold_for(Kind::Hop("nginx", "nginx"));
+fn the_options_hold_between_hosts() {
+    options_hold_for(Kind::Fleet("nginx"));
+    options_hold_for(Kind::Fleet("haproxy"));
     options_hold_for(Kind::Hop("nginx", "haproxy"));
-    options_hold_for(Kind::Hop("haproxy", "nginx"));
 }
 
 #[test]

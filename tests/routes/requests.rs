@@ -309,10 +309,15 @@ fn the_shipped_templates_give_the_same_results() {
 }
 
 #[test]
+fn two_hosts_give_the_same_results() {
+    table_holds_without_trusted_proxies(Kind::Fleet("nginx"));
+    table_holds_without_trusted_proxies(Kind::Fleet("haproxy"));
+}
+
+#[test]
 fn a_hop_changes_no_result() {
-    for kind in Kind::HOPS {
-        table_holds_without_trusted_proxies(kind);
-    }
+    table_holds_without_trusted_proxies(Kind::Hop("nginx", "haproxy"));
+    table_holds_without_trusted_proxies(Kind::Hop("haproxy", "nginx"));
 }
 
 #[test]

@@ -101,6 +101,10 @@ impl Service {
                     start.push_str("\r\nX-Accel-Redirect: /other");
                     None
                 }
+                "599" => {
+                    start.replace_range(.., "599 Own");
+                    None
+                }
                 "text" => {
                     body.push_str(&"\ntext".repeat(1_000));
                     None

@@ -215,7 +215,7 @@ fn echoes(mut socket: &TcpStream) -> bool {
 fn table_holds_for(kind: Kind) {
     let traffic = Traffic::start(kind);
     let (t, front) = (&traffic, &traffic.front);
-    let large = "x".repeat(32_768);
+    let (large, is_hop) = ("x".repeat(32_768), matches!(kind, Kind::Hop(..)));
     let secure = |url: &str, options: &[&str]| {
         t.summary(url, options)
             .replace(&front.tls.port().to_string(), "PORT")
@@ -258,6 +258,7 @@ fn table_holds_for(kind: Kind) {
         ("a header with an underscore", &|| front.curl("http://site.test/", &["--header", "api_key: 1"]).received("api_key"), "1"),
         ("a header with a dot", &|| front.curl("http://site.test/", &["--header", "a.b: 1"]).received("a.b").len().to_string(), "0 | 1"),
         ("a response with X-Accel-Redirect", &|| t.summary("http://site.test/internal", &[]), "one GET /internal"),
+        ("a service's status 599, which the hop of version 0.2 keeps for itself", &|| front.curl("http://site.test/599", &[]).status(), if is_hop { "-" } else { "599" }),
         ("connections to the service are reused", &|| t.reuse(), "true"),
     ]);
 }
@@ -273,13 +274,20 @@ fn built_in_haproxy_carries_the_traffic() {
 }
 
 #[test]
-fn a_hop_between_equal_proxies_carries_the_traffic() {
-    Kind::HOPS[..2].iter().copied().for_each(table_holds_for);
+fn nginx_carries_the_traffic_to_another_host() {
+    table_holds_for(Kind::Fleet("nginx"));
 }
 
 #[test]
+fn haproxy_carries_the_traffic_to_another_host() {
+    table_holds_for(Kind::Fleet("haproxy"));
+}
+
+#[test]
+#[ignore = "run by `make long`"]
 fn a_hop_between_nginx_and_haproxy_carries_the_traffic() {
-    Kind::HOPS[2..].iter().copied().for_each(table_holds_for);
+    table_holds_for(Kind::Hop("nginx", "haproxy"));
+    table_holds_for(Kind::Hop("haproxy", "nginx"));
 }
 
 #[test]

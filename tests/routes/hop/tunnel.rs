@@ -1,16 +1,14 @@
-//! gRPC calls between the proxies of a fleet. The instances are stores, which name their own port in an answer.
+//! gRPC calls between the proxies of version 0.2. The instances are stores, which name their own port in an answer.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Command;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 
 use end_to_end::confdir::Confdir;
 use end_to_end::process::Signal;
 use end_to_end::store::Store;
-use end_to_end::{pinned, port, processor, wait};
+use end_to_end::{pinned, port, wait};
 use serde_json::{Value, json};
 
 use super::{Host, echo, prints, put, start_store};
@@ -83,43 +81,6 @@ impl Pair {
     }
 }
 
-#[test]
-fn no_call_is_lost_at_a_reload() {
-    let _busy = processor::busy();
-    for proxies in [
-        ["nginx", "nginx"],
-        ["haproxy", "nginx"],
-        ["nginx", "haproxy"],
-    ] {
-        let pair = Pair::start(proxies);
-        let (port, is_done) = (pair.store.port(), AtomicBool::new(false));
-        pair.put("steady", port, "up");
-        pair.answers("steady", &[port]);
-        let calls = || {
-            let results = std::iter::repeat_with(|| pair.call("steady"));
-            let results = results.take_while(|_| !is_done.load(Relaxed));
-            Vec::from_iter(results.filter(|result| *result != port))
-        };
-        let add = |number| {
-            let service = format!("new{number}");
-            pair.put(&service, port, "up");
-            let first = wait::until(&service, wait::LONG, || {
-                let found = pair.call(&service);
-                (found != 404).then_some(found).ok_or_else(String::new)
-            });
-            assert_eq!(first, port, "the first call, {proxies:?}");
-        };
-        std::thread::scope(|scope| {
-            let clients = [(); 8].map(|()| scope.spawn(calls));
-            let added = scope.spawn(|| (0..12).for_each(add)).join();
-            is_done.store(true, Relaxed);
-            added.unwrap();
-            let lost = clients.map(|client| client.join().unwrap()).concat();
-            assert_eq!(lost, [0; 0], "{proxies:?}");
-        });
-    }
-}
-
 fn instances_share_the_calls(proxies: [&str; 2]) {
     let mut pair = Pair::start(proxies);
     let (other, _) = start_store();
@@ -162,31 +123,10 @@ fn haproxy_takes_a_tunnel_to_the_instance_that_it_names_or_to_another() {
     instances_share_the_calls(["nginx", "haproxy"]);
 }
 
-/// Its host takes the tunnel and has no other instance, so only the front end can avoid it.
-#[test]
-fn haproxy_avoids_a_dead_instance_of_another_host_until_it_is_back() {
-    let pair = Pair::start(["haproxy", "nginx"]);
-    let (mut other, _) = start_store();
-    let (a, b) = (pair.store.port(), other.port());
-    let options = json!({"options": {"http2": true}});
-    put(&pair.store.endpoint(), ("rpc", "h1"), a, &options);
-    pair.put("rpc", b, "up");
-    pair.answers("rpc", &[a, b]);
-    other.kill();
-    pair.answers("rpc", &[a]);
-    other.restart();
-    pair.answers("rpc", &[a, b]);
-}
-
 /// The records stay, so the front end keeps choosing an instance that it cannot reach.
 #[test]
 fn another_host_stands_in_for_one_that_lacks_the_pool_or_is_dead() {
-    for (proxy, stand_in) in [
-        ("nginx", "h1"),
-        ("nginx", "h3"),
-        ("haproxy", "h1"),
-        ("haproxy", "h3"),
-    ] {
+    for (proxy, stand_in) in [("nginx", "h3"), ("haproxy", "h1")] {
         let mut pair = Pair::start([proxy, "nginx"]);
         let (endpoint, (other, _)) = (pair.store.endpoint(), start_store());
         let (a, b) = (pair.store.port(), other.port());
@@ -298,45 +238,5 @@ fn a_proxy_without_tunnels_is_named_and_gets_no_calls() {
         let texts = [&failed, "libnginx-mod-stream", "mend the failed hop above"];
         prints(&endpoint, &["explain", "rpc.test"], 1, &texts);
         echo::put_value(&endpoint, &key, &entry);
-    }
-}
-
-/// Like grpcio, it resets the stream of a GET. It answers other methods with 200.
-fn refuse_gets(mut stream: TcpStream) -> std::io::Result<()> {
-    const HEADERS: u8 = 1;
-    const METHOD_GET: u8 = 0x82;
-    stream.read_exact(&mut [0; 24])?;
-    // Empty SETTINGS.
-    stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])?;
-    loop {
-        let mut head = [0; 9];
-        stream.read_exact(&mut head)?;
-        let mut body = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
-        stream.read_exact(&mut body)?;
-        let (start, payload): ([u8; 5], &[u8]) = match (head[3], body.first()) {
-            (HEADERS, Some(&METHOD_GET)) => ([0, 0, 4, 3, 0], &[0, 0, 0, 2]),
-            (HEADERS, _) => ([0, 0, 1, HEADERS, 5], &[0x88]),
-            _ => continue,
-        };
-        stream.write_all(&[&start, &head[5..], payload].concat())?;
-    }
-}
-
-#[test]
-fn explain_tells_a_server_that_refuses_a_get_from_a_dead_one() {
-    let pair = Pair::start(["nginx"; 2]);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    pair.put("dead", port::free(), "up");
-    pair.put("strict", listener.local_addr().unwrap().port(), "up");
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            std::thread::spawn(|| refuse_gets(stream));
-        }
-    });
-    for (host, status, text) in [
-        ("strict.test", 0, "ok response 200 OK for a gRPC call"),
-        ("dead.test", 1, "FAILED response 502"),
-    ] {
-        prints(&pair.store.endpoint(), &["explain", host], status, &[text]);
     }
 }
