@@ -25,7 +25,7 @@ const LISTING: &str = r#"{% for s in services(state="up") %}{{ s.name }} {% endf
 /// `muster up --proxy` for an external store.
 pub(super) struct Host {
     name: &'static str,
-    pub(super) plain: SocketAddr,
+    plain: SocketAddr,
     hop: SocketAddr,
     store: String,
     process: Process,

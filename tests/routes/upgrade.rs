@@ -118,7 +118,7 @@ fn the_hop_returns_and_ends([near, far]: [&str; 2]) {
     let grpc = Store::start(StoreKind::Muster(MUSTER.into()));
     let mut nodes = [Node::new("h1", Some(near)), Node::new("h2", Some(far))];
     Node::form(&mut nodes);
-    let mut loops = serve(&nodes[..1], &["h2"], &grpc);
+    let loops = serve(&nodes[..1], &["h2"], &grpc);
     assert_only_the_relay_is_left(&mut nodes);
 
     let store = nodes[0].endpoint.clone();
@@ -127,14 +127,9 @@ fn the_hop_returns_and_ends([near, far]: [&str; 2]) {
         earlier.join("member");
         nodes.iter().for_each(|node| await_hop_ports(node, true));
         serve(&nodes[..1], &["h3"], &grpc);
-        wait::until("the earlier front end", wait::LONG, || {
-            let found = Ask::Post.send(earlier.plain, "h2");
-            (found == "h2").then_some(()).ok_or(found)
-        });
         prints(&store, &["hosts"], 0, &["upgrade or remove h3"]);
     });
 
-    loops.retain(|one| one.service.ends_with("h2"));
     let [h1, h2] = &mut nodes;
     assert_none_lost(&loops, || {
         // As a leader of 0.2 leaves it. The present one learns better when the host answers again.

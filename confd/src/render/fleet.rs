@@ -82,7 +82,7 @@ impl Fleet {
         self.hosts.values().flatten()
     }
 
-    fn host(&self, node: &str) -> Option<&fleet::Host> {
+    pub(crate) fn host(&self, node: &str) -> Option<&fleet::Host> {
         self.hosts.get(node)?.as_ref()
     }
 

@@ -11,6 +11,9 @@
 //! A front end may learn of a pool before its host does. The hop listener then pauses and hands the request to itself over
 //! the socket `again`, where the workers of the next configuration accept it. Each round adds a dash to the id.
 //!
+//! While the hop is open ([`catalog::fleet::hop`]), the pools of a host with a relay keep their sockets. No route leads
+//! there, but workers with an earlier file connect to them.
+//!
 //! HTTP/2 routes use [`tunnels`] instead. Routes see pools as ordinary servers, and [`templates`] has the proxies' text.
 
 mod tunnels;
@@ -18,7 +21,7 @@ mod tunnels;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use catalog::fleet::Host;
+use catalog::fleet::{Host, hop};
 use catalog::record::{Proto, Record, State};
 use catalog::route::ServedRoute;
 use serde_json::{Value, json};
@@ -146,10 +149,12 @@ struct Pool {
     endpoint: Endpoint,
     /// The name of the haproxy section that leads to its host.
     relay: String,
+    /// Whether routes lead there.
+    is_used: bool,
 }
 
 impl<'a> Hop<'a> {
-    /// `None` unless the proxy has a folder for `sockets`, and the table lists this host.
+    /// `None` unless the proxy has a folder for `sockets`, the table lists this host, and the hop is open.
     pub(super) fn new(
         fleet: Option<&'a Fleet>,
         sockets: Option<&'a str>,
@@ -158,11 +163,11 @@ impl<'a> Hop<'a> {
         let sockets = sockets?;
         // The folder is cleaned even when there is no hop any more.
         output.folder(FOLDER);
-        let fleet = fleet.filter(|fleet| fleet.own().is_some())?;
+        let fleet = fleet.filter(|fleet| fleet.own().is_some() && hop::is_open(fleet.hosts()))?;
         let is_plain = |char: char| char.is_ascii_alphanumeric() || "/._-".contains(char);
         if sockets.len() > SOCKETS_BYTES_MAX || !sockets.chars().all(is_plain) {
             output.note(format!(
-                "no requests pass between this proxy and other hosts: the path {sockets} must be at most \
+                "no requests pass between this proxy and hosts of version 0.2: the path {sockets} must be at most \
                  {SOCKETS_BYTES_MAX} letters, digits and /._-; choose another --data-dir"
             ));
             return None;
@@ -182,8 +187,10 @@ impl<'a> Hop<'a> {
     }
 
     fn endpoints(&mut self, group: &Group<'_>) -> Vec<Endpoint> {
-        let pools = self.pools(group).into_iter();
-        let endpoints = pools.map(|Pool { endpoint, relay }| {
+        let mut pools = self.pools(group);
+        pools.retain(|pool| pool.is_used);
+        let pools = pools.into_iter();
+        let endpoints = pools.map(|Pool { endpoint, relay, .. }| {
             let path = endpoint.socket.as_deref().unwrap_or_default();
             let instance = json!({"state": State::Up, "proto": Proto::Tcp, "weight": endpoint.weight,
                 "priority": endpoint.priority, "node": endpoint.node, "hostport": format!("unix:{path}"), "socket": path,
@@ -200,13 +207,15 @@ impl<'a> Hop<'a> {
             return self.tunnels.add(self.fleet, self.sockets, group);
         }
         let (mut found, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
-        for (id, records) in group.pools(|one| takes_requests(one) && self.carries(one)) {
+        for (id, records) in
+            group.pools(|one| takes_requests(one) && host_of(self.fleet, one).is_some())
+        {
             let first = records[0];
-            let Some(host) = self.fleet.hop(first) else {
+            let Some(host) = host_of(self.fleet, first) else {
                 continue;
             };
             let path = format!("{}/{id}", self.sockets);
-            let pool = server(group, &records, &id, &path, &relay_name(host));
+            let pool = server(group, &records, (&id, &path), host, relay_name(host));
             let count = counts.entry(&first.node).or_default();
             *count += 1;
             found.push(((*count, &first.node), pool));
@@ -294,7 +303,19 @@ impl Detour for Option<Hop<'_>> {
     }
 }
 
-fn server(group: &Group<'_>, records: &[&Record], name: &str, path: &str, relay: &str) -> Pool {
+/// The record's host, if that is another one and has a hop port.
+fn host_of<'a>(fleet: &'a Fleet, record: &Record) -> Option<&'a Host> {
+    let host = fleet.host(&record.node)?;
+    (host.hop_port.is_some() && host.name != fleet.own()?.name).then_some(host)
+}
+
+fn server(
+    group: &Group<'_>,
+    records: &[&Record],
+    (name, path): (&str, &str),
+    host: &Host,
+    relay: String,
+) -> Pool {
     let first = records[0];
     let check = match group.protocol.http2 {
         true => tunnels::CHECK.to_owned(),
@@ -311,8 +332,11 @@ fn server(group: &Group<'_>, records: &[&Record], name: &str, path: &str, relay:
         check: Some(check),
         avoid_seconds: Some(AVOID_SECONDS),
     };
-    let relay = relay.to_owned();
-    Pool { endpoint, relay }
+    Pool {
+        endpoint,
+        relay,
+        is_used: !host.relay,
+    }
 }
 
 /// One of this host's pools. If no instance takes requests, the starting and draining ones get them: a front end that

@@ -65,7 +65,9 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         .and_then(Fleet::own);
     let worker = own.filter(|own| own.role == Role::Worker);
     let mut hop = Hop::new(fleet.as_deref(), request.hop_sockets, &mut output);
-    let registrations = reader.registrations(request.root, None, hop.is_some());
+    // A worker's proxy connects to no other host, so it leaves none out.
+    let has_hop = hop.is_some() || worker.is_some();
+    let registrations = reader.registrations(request.root, None, has_hop);
     reader.record_routes(request.root);
     let mut table = Table::new(registrations.iter().map(|one| Claim {
         since: one.created,

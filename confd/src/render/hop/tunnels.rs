@@ -15,7 +15,7 @@ use catalog::fleet::{Host, TUNNEL_HINT};
 use catalog::record::Record;
 use serde_json::{Value, json};
 
-use super::{Group, Pool, hostport, id_of, server, takes_requests};
+use super::{Group, Pool, host_of, hostport, id_of, server, takes_requests};
 use crate::render::fleet::Fleet;
 use crate::routing::Tuning;
 
@@ -59,11 +59,11 @@ impl Tunnels {
         let mut pools = Vec::new();
         for (id, records) in group.pools(takes_requests) {
             let is_own = records[0].node == own.name;
-            let Some(host) = fleet.hop(records[0]).or(is_own.then_some(own)) else {
+            let Some(host) = host_of(fleet, records[0]).or(is_own.then_some(own)) else {
                 continue;
             };
             match [own, host].iter().find(|end| end.tunnel_port.is_none()) {
-                Some(_) if is_own => {}
+                Some(_) if is_own || host.relay => {}
                 Some(end) => self.lacking.extend([end.name.clone()]),
                 None => pools.push((id, records, host, is_own)),
             }
@@ -86,7 +86,13 @@ impl Tunnels {
             let sockets = records.iter().map(|record| {
                 let label = label(id, record);
                 let path = format!("{folder}/{}", id_of(&label));
-                servers.push(server(group, &[record], &label, &path, &check_name(host)));
+                servers.push(server(
+                    group,
+                    &[record],
+                    (&label, &path),
+                    host,
+                    check_name(host),
+                ));
                 json!({"label": label, "path": path})
             });
             let sockets: Value = sockets.collect();
