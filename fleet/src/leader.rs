@@ -376,6 +376,7 @@ impl Leader {
             Ok((report, _)) => HostStatus {
                 program: line(&report.program),
                 parts: report.parts.iter().map(line).collect(),
+                relay_fault: report.relay_fault.as_ref().map(line),
                 unreached: (report.unreached.iter())
                     .map(|(name, reason)| (line(name), line(reason)))
                     .collect(),

@@ -146,6 +146,8 @@ pub(crate) struct Report {
     pub(crate) problem: Option<String>,
     /// See [`catalog::relay::State::unreached`].
     pub(crate) unreached: BTreeMap<String, String>,
+    /// Why its relay does not run.
+    pub(crate) relay_fault: Option<String>,
     /// The address that it announces.
     pub(crate) socket: Option<SocketAddr>,
     /// Its wall clock.

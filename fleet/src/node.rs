@@ -329,7 +329,6 @@ impl Node {
         let socket = self.state().socket;
         let taken_port = self.config.hop.problem(&self.state().table.hosts);
         let relay = self.relay.report.borrow().clone();
-        let relay = relay.map_err(|reason| format!("its relay does not run: {reason}"));
         let problem = copy.fault().or_else(|| Some(self.unreached()?.message));
         Report {
             version: self.version(),
@@ -344,7 +343,8 @@ impl Node {
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
-            problem: problem.or_else(|| relay.clone().err()).or(taken_port),
+            problem: problem.or(taken_port),
+            relay_fault: relay.clone().err(),
             unreached: relay.unwrap_or_default(),
             socket: Some(socket),
             now_ms: Some(now_ms()),

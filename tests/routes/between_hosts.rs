@@ -4,7 +4,6 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use end_to_end::process::Signal;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, processor, wait};
 use serde_json::{Value, json};
@@ -220,7 +219,18 @@ fn explain_names_the_failing_step() {
     let board = nodes[0].process.as_ref().unwrap().lines().join("\n");
     assert!(!board.contains("left out"), "{board}");
 
-    nodes[1].process.as_mut().unwrap().signal(Signal::TERM);
+    // The relay cannot start while a file has the name of its folder.
+    let (worker, folder) = (&mut nodes[1], "relay");
+    worker.stop();
+    worker.ask(&["up", "--proxy-stop"]);
+    std::fs::remove_dir_all(worker.data().join(folder)).unwrap();
+    std::fs::write(worker.data().join(folder), "").unwrap();
+    worker.spawn(&[]);
+    let cause = "the relay of w1 does not run: ";
+    explain("shop.test", 1, &[&format!("FAILED hop {cause}")]);
+    prints(&store, &["doctor"], 3, &[cause]);
+
+    worker.stop();
     let failed = format!("FAILED hop w1: connect to {at}");
     explain(
         "shop.test",
