@@ -1,5 +1,5 @@
 # nginx with confd as a native sidecar (Kubernetes 1.29 or later). confd writes the first configuration before nginx
-# starts, and stops after it. They share a folder and a PID namespace, and confd reloads nginx with a signal.
+# starts, and stops after it. They share a folder and a PID namespace, and confd reloads nginx and verifies the result.
 # The upstream is the service `web` under /services. Kubernetes does not register pods there: use a registrator on
 # Docker hosts, `muster ctl service register`, or write the records yourself.
 apiVersion: v1
@@ -13,10 +13,11 @@ data:
     keys: [/services/]
     vars:
       listen: 0.0.0.0:8080
-    # On HUP nginx reloads its configuration. If that is invalid, it logs the error and keeps the old one.
+    # New workers prove that nginx has accepted the file. Otherwise confd restores the previous one, on which nginx can restart.
     reload:
-      driver: signal
-      signal: HUP
+      driver: nginx
+      # confd's container has no nginx that could check the file first.
+      command: ""
       pid_file: /config/nginx.pid
       # The first configuration is written before nginx starts.
       absent: fine

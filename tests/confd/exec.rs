@@ -138,6 +138,74 @@ fn a_program_that_exits_after_a_change_is_back_within_five_seconds() {
     }
 }
 
+/// Like [`PROGRAM`] for the files `a`, `b` and `c`, but it takes 3 s to fail.
+const SLOW_PROGRAM: &str = "cd \"$1\"\nload() {\n  rm -f running\n  N=$(cat out/a out/b out/c | tr -d '\\n')\n  \
+    case $N in *[a-z]*) sleep 3; echo >> exits; exit 73;; esac\n  echo $$ $N > running\n}\n\
+    trap load USR1\nload\nwhile :; do sleep 0.05; done\n";
+
+/// Starts [`SLOW_PROGRAM`] on the values 1. Each file has its part of the list `/all`.
+fn slow_program(flags: &[&str], is_c_verified: bool) -> (Fixture, Agent) {
+    let fixture = Fixture::new(muster());
+    for (at, name) in ["a", "b", "c"].into_iter().enumerate() {
+        let template = format!("{{{{ getv(key='/all') | split(pat=',') | nth(n={at}) }}}}\n");
+        let more = (is_c_verified && name == "c").then(|| verify_url(&fixture));
+        fixture
+            .confdir
+            .add(name, "/all", &template, &more.unwrap_or_default());
+    }
+    fixture.put("/all", "1,1,1");
+    fixture.confdir.write("program", SLOW_PROGRAM);
+    let folder = fixture.confdir.path().display();
+    let command = format!("sh {folder}/program {folder}");
+    let agent = fixture
+        .agent()
+        .with(&["--exec", &command])
+        .with(flags)
+        .started();
+    runs_with(&fixture, "111", wait::LONG);
+    (fixture, agent)
+}
+
+/// Waits for the first exit, and asserts that the program runs again without a second one.
+#[track_caller]
+fn returns_at_once(fixture: &Fixture) {
+    exits(fixture, 1);
+    runs_with(fixture, "111", wait::LONG);
+    let text = std::fs::read_to_string(fixture.confdir.path().join("exits"));
+    assert_eq!(text.expect("a file").lines().count(), 1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn files_that_changed_together_are_rolled_back_together_and_the_good_ones_return() {
+    std::thread::scope(|scope| {
+        for is_c_verified in [false, true] {
+            scope.spawn(move || {
+                let (fixture, mut agent) = slow_program(&["--exec-signal", "USR1"], is_c_verified);
+                fixture.put("/all", "2,x,2");
+                returns_at_once(&fixture);
+                exits(&fixture, 2);
+                runs_with(&fixture, "212", wait::LONG);
+                agents_show(&fixture, "rolled-back");
+                agent.stop();
+            });
+        }
+    });
+}
+
+#[test]
+fn a_program_that_fails_slowly_returns_to_content_that_it_has_outlasted() {
+    let (fixture, mut agent) = slow_program(&["--exec-env", "/dev/null"], false);
+    fixture.put("/all", "x,1,1");
+    fixture.confdir.becomes("a", "x\n");
+    wait::until("the start", wait::LONG, || {
+        running(fixture.confdir.path()).map_or(Ok(()), Err)
+    });
+    fixture.put("/all", "y,1,1");
+    returns_at_once(&fixture);
+    agent.stop();
+}
+
 #[test]
 fn no_status_hides_a_crash_loop() {
     let fixture = Fixture::new(muster());

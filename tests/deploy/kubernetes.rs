@@ -1,12 +1,16 @@
 //! The manifests fit Kubernetes' own schemas, and the pods that they describe work: containers of this machine's engine run as a
 //! node would run them, by the same commands, as the same user, on the same read-only file systems.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use end_to_end::agents::Agent;
+use end_to_end::confdir::Confdir;
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::Process;
-use end_to_end::{programs, wait, web};
+use end_to_end::store::{Store, StoreKind};
+use end_to_end::{http, port, programs, wait, web};
 use serde_json::Value;
 
 use crate::deploy::pods::{Network, Pod, Volumes};
@@ -61,6 +65,41 @@ fn every_manifest_fits_the_schema() {
         std::fs::write(invalid.path(), text.replace("metadata:", "metadatum:")).unwrap();
         assert!(!validate(invalid.path()).status.success());
     }
+}
+
+/// The sidecar's resource and template, with this machine's nginx.
+#[test]
+fn the_sidecar_leaves_no_file_on_which_nginx_cannot_restart() {
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    let (sidecar, folder) = (objects("sidecar.yaml"), confdir.path().join("out"));
+    let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    let file = |name: &str| {
+        let text = kind(&sidecar, "ConfigMap")["data"][name].as_str().unwrap();
+        let own = format!(" {}/", folder.display());
+        let text = text.replace(" /tmp/", &own).replace(" /config/", &own);
+        text.replace("0.0.0.0:8080", &address.to_string())
+    };
+    let template = file("nginx.conf.tera");
+    confdir.write("conf.d/nginx.yaml", &file("nginx.yaml"));
+    confdir.write("templates/nginx.conf.tera", &template);
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
+    let good = wait::until("the first file", TIMEOUT, || {
+        confdir.rendered("nginx.conf").ok_or_else(String::new)
+    });
+    let mut command = Command::new(programs::system("nginx"));
+    command.args(["-e", "stderr", "-g", "daemon off;", "-c"]);
+    let mut nginx = Process::spawn("nginx", command.arg(confdir.output("nginx.conf")));
+    wait::until("nginx", TIMEOUT, || http::get(address, "/"));
+    confdir.write(
+        "templates/nginx.conf.tera",
+        &format!("{template}mistake;\n"),
+    );
+    nginx.wait_line("unknown directive", TIMEOUT);
+    confdir.becomes("nginx.conf", &good);
+    confd.stop();
 }
 
 fn client(pod: &Pod) -> Etcdctl {

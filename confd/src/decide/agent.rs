@@ -222,6 +222,7 @@ impl Machine {
     pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let known = effects.len();
         self.blame_change(now, effects);
+        self.retry_change(now);
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
         self.record_reloads(now, &effects[known..]);
@@ -270,6 +271,7 @@ impl Machine {
         let waits = due().any(|due| due <= self.scheduled_at);
         due()
             .chain(slow.take_while(|_| waits))
+            .chain(self.exec.retry_at)
             .filter(|due| *due > self.scheduled_at)
             .chain(
                 self.groups
@@ -417,8 +419,9 @@ impl Machine {
             }
         }
         // Look at the whole group before any member advances.
+        let is_exit = matches!(done, Done::Verified(Err(fault)) if fault.is_exit);
         let at_least = match ended.len() {
-            1 => Peers::Uninvolved,
+            1 if !(is_exit && self.has_other_suspect(now, name)) => Peers::Uninvolved,
             _ => Peers::Involved,
         };
         let peers = ended.iter().map(|(name, _)| match done {

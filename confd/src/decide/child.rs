@@ -20,7 +20,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// An exit this soon after a change is attributed to the change. 30 s covers the start of a slow runtime.
 pub(crate) const TRIAL: Duration = Duration::from_secs(30);
 /// A child has recovered from one exit when it has run twice as long as before, and this much longer.
-const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
+pub(crate) const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
+/// A child that outlives a reload signal by this long handles that signal.
+const SIGNAL_SURVIVAL: Duration = Duration::from_secs(1);
 
 /// How a run ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +44,7 @@ pub struct Failure {
     pub cause: String,
     /// It waits for its restart.
     pub is_down: bool,
-    /// It is down, and it failed after a start with the current files.
+    /// It is down, and it failed after it had read the current files.
     pub blames_files: bool,
 }
 
@@ -109,6 +111,8 @@ pub struct Machine {
     notified: u64,
     /// The version that the child was last started with.
     started_with: u64,
+    /// When this run got its first reload signal.
+    signalled_at: Option<Duration>,
     /// Unrequested exits since the last change or the last run that outlasted [`TRIAL`].
     exits: u32,
     /// The length of the last run that ended by itself, until the child has recovered.
@@ -128,6 +132,7 @@ impl Machine {
             version: 0,
             notified: 0,
             started_with: 0,
+            signalled_at: None,
             exits: 0,
             failed_after: None,
             blames_files: false,
@@ -210,16 +215,19 @@ impl Machine {
         }
     }
 
-    /// Only a start with the current files can blame them: a program without a handler exits at the reload signal, and
-    /// then starts well. An exit that another process may have caused has to repeat itself.
-    fn judge(&mut self, ran: Duration, ending: Ending) {
+    /// Only a child that has read the current files can blame them: a program without a handler exits at the reload signal,
+    /// and then starts well. An exit that another process may have caused has to repeat itself.
+    fn judge(&mut self, now: Duration, ran: Duration, ending: Ending) {
+        let has_handler = self
+            .signalled_at
+            .is_some_and(|at| now > at + SIGNAL_SURVIVAL);
         self.exits = match ran < TRIAL {
             true => self.exits.saturating_add(1),
             false => 1,
         };
         self.is_short_lived |= ending == Ending::Success && self.version == 1;
         self.failed_after = (ending != Ending::Detached).then_some(ran);
-        self.blames_files = self.started_with == self.version
+        self.blames_files = (self.started_with == self.version || has_handler)
             && match ending {
                 Ending::Error => true,
                 Ending::Interrupted => self.exits > 1,
@@ -232,7 +240,7 @@ impl Machine {
         self.phase = match self.phase {
             Phase::Running { since } => {
                 let ran = now.saturating_sub(since);
-                self.judge(ran, ending);
+                self.judge(now, ran, ending);
                 if ran >= STABLE_AFTER {
                     self.backoff.reset();
                 }
@@ -257,6 +265,7 @@ impl Machine {
             Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
                 self.notified = self.version;
                 self.started_with = self.version;
+                self.signalled_at = None;
                 self.phase = Phase::Running { since: now };
                 effects.push(Effect::Start);
             }
@@ -265,6 +274,7 @@ impl Machine {
                 match self.settings.reload_signal {
                     Some(signal) => {
                         self.notified = self.version;
+                        self.signalled_at.get_or_insert(now);
                         effects.push(Effect::Signal(signal));
                     }
                     None => self.stop_child(now, effects),
@@ -415,6 +425,20 @@ mod tests {
                 assert_eq!(blames, *expected, "{signal:?} {exits:?}");
                 effects_of(&mut child, &[(at * 2 + 1, Input::Tick)]);
             }
+        }
+    }
+
+    #[test]
+    fn an_error_after_a_signal_blames_the_files_if_the_child_handles_that_signal() {
+        for (signals, exit, expected) in [(&[5][..], 5, false), (&[5], 8, true), (&[5, 9], 9, true)]
+        {
+            let mut child = machine(Some("HUP"));
+            for at in [0].iter().chain(signals) {
+                effects_of(&mut child, &[(*at, Input::Changed)]);
+            }
+            effects_of(&mut child, &[(exit, CRASHED)]);
+            let blames = child.failure("").is_some_and(|one| one.blames_files);
+            assert_eq!(blames, expected, "{signals:?} {exit}");
         }
     }
 

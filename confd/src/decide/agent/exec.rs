@@ -11,7 +11,7 @@ use store_client::mirror::Snapshot;
 
 use super::reconciler::{Peers, Reconciler};
 use super::{Effect, Fault, Machine, Phase, Report, Step};
-use crate::decide::child::Failure;
+use crate::decide::child::{Failure, RECOVERY_MARGIN, TRIAL};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ExecState {
@@ -44,6 +44,10 @@ pub(super) struct Exec {
     stand_in: Option<Snapshot>,
     /// The service's failure, and since when it has been failing.
     failure: Option<(Failure, Duration)>,
+    /// When the next of the files that were rolled back together is applied again.
+    pub(super) retry_at: Option<Duration>,
+    /// The time between those attempts: longer than the service took to exit.
+    retry_pause: Duration,
 }
 
 impl Exec {
@@ -143,31 +147,80 @@ impl Machine {
         self.exec.failure = failure.map(|failure| (failure, since));
     }
 
-    /// While the service is down because of its files, undoes the newest change that is still on trial. If the service
-    /// exits again, the next older one follows.
+    /// While the service is down because of its files, undoes all changes that are still on trial. Undoing them one by one
+    /// would cost a failed start for each.
     pub(super) fn blame_change(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(failure) = self.service_failure().filter(|one| one.blames_files) else {
             return;
         };
         let fault = Fault::exited(failure);
         // Such a pass is about to start the service again.
-        let is_applying =
-            |one: &Reconciler| one.is_busy() && one.involvement() != Peers::Uninvolved;
+        let is_applying = |one: &Reconciler| {
+            one.is_busy() && one.involvement() != Peers::Uninvolved && !one.is_restoring()
+        };
         if self.reconcilers.values().any(is_applying) {
             return;
         }
-        let all = self.reconcilers.values_mut();
-        let mut suspects: Vec<_> = all.filter(|one| one.trial_since(now).is_some()).collect();
+        let is_suspect = |one: &Reconciler| one.is_suspect(now, &self.manifest);
+        let all = self.reconcilers.values();
+        let causes = all
+            .filter(|one| one.is_restoring() || is_suspect(one))
+            .count();
+        // Without a cause, the service has exited on content that was restored.
+        let mut suspects = Vec::from_iter(self.reconcilers.values_mut().filter(|one| {
+            one.trial_since(now).is_some()
+                && !one.is_restoring()
+                && (causes == 0 || is_suspect(one))
+        }));
         suspects.sort_by_key(|one| one.trial_since(now));
-        for suspect in suspects.into_iter().rev().take_while(|one| !one.is_busy()) {
-            self.passes += 1;
-            let undo = suspect.fail_trial(now, self.passes, fault.clone(), &mut self.manifest);
-            let manifest = Arc::new(self.manifest.clone());
-            effects.push(Effect::Save { manifest });
-            if let Some(undo) = undo {
-                return effects.push(undo);
-            }
+        if suspects.last().is_none_or(|newest| newest.is_busy()) {
+            return;
         }
+        if causes > 1 {
+            let delay = now.saturating_sub(suspects[0].trial_since(now).unwrap_or(now));
+            self.exec.retry_pause = (delay * 2 + RECOVERY_MARGIN).min(TRIAL);
+            self.exec.retry_at = Some(now + self.exec.retry_pause);
+        }
+        let mut undone = Vec::new();
+        for suspect in suspects.into_iter().filter(|one| !one.is_busy()) {
+            self.passes += 1;
+            let exit = (fault.clone(), causes > 1);
+            undone.extend(suspect.fail_trial(now, self.passes, exit, &mut self.manifest));
+        }
+        let manifest = Arc::new(self.manifest.clone());
+        effects.push(Effect::Save { manifest });
+        effects.extend(undone);
+    }
+
+    /// Applies the files that were rolled back together again: the oldest change first, and the next when the service has
+    /// survived that one.
+    pub(super) fn retry_change(&mut self, now: Duration) {
+        if self.exec.retry_at.is_none_or(|at| at > now) {
+            return;
+        }
+        let pause = self.exec.retry_pause;
+        let is_involved = |one: &Reconciler| one.involvement() != Peers::Uninvolved;
+        self.exec.retry_at = match self.reconcilers.values().any(is_involved) {
+            true => Some(now + RECOVERY_MARGIN),
+            false => self
+                .reconcilers
+                .values_mut()
+                .filter_map(|one| one.end_retry(now, pause))
+                .max(),
+        };
+        let all = self.reconcilers.values_mut();
+        let waiting = all.filter_map(|one| Some((one.awaits_retry(&self.manifest)?, one)));
+        let next = waiting.min_by_key(|(applied_at, _)| *applied_at);
+        if let (None, Some((_, next))) = (self.exec.retry_at, next) {
+            next.start_retry(now, &mut self.manifest);
+            self.exec.retry_at = Some(now + pause);
+        }
+    }
+
+    /// Whether a file other than this resource's may have made the service exit.
+    pub(super) fn has_other_suspect(&self, now: Duration, name: &str) -> bool {
+        let mut all = self.reconcilers.iter();
+        all.any(|(other, one)| other != name && one.is_suspect(now, &self.manifest))
     }
 
     pub(super) fn service_started(&mut self, now: Duration) {

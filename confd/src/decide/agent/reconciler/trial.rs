@@ -4,11 +4,12 @@
 //!   applied ─ exit ─► previous content ─ exit ─► the last content that outlived its trial ─ exit ─► applied again, later
 //! ```
 //! A service that exits on the old content too has another problem, so the new content does not stay marked bad.
+//! If several files are on trial, all are rolled back at once, and each is later applied again by itself (`exec.rs`).
 
 use std::time::Duration;
 
 use super::rollback::Cause;
-use super::{FirstFile, Peers, Reconciler};
+use super::{FirstFile, PassState, Peers, Reconciler};
 use crate::decide::agent::{Effect, Fault, Step};
 use crate::decide::child::TRIAL;
 use crate::decide::plan::{Generation, Manifest};
@@ -17,9 +18,11 @@ use crate::render::hash::ContentHash;
 /// The wait before the new content is applied again. It doubles each time, up to 32 s.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const DOUBLINGS_MAX: u32 = 5;
+/// As many as the manifest has generations. The oldest is forgotten.
+const REPLACED_MAX: usize = 10;
 
 /// The last change of a file.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Trial {
     content: ContentHash,
     /// When it was applied or rolled back; `None` once exits no longer concern it.
@@ -30,6 +33,17 @@ pub(super) struct Trial {
     is_created: bool,
     /// How often the service has exited on both this and the old content.
     rounds: u32,
+    /// The contents of the overlapping changes, each with the time for which the service had it.
+    replaced: Vec<(ContentHash, Duration)>,
+    retry: Retry,
+}
+
+/// The second attempt of content that was rolled back together with other files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Retry {
+    No,
+    Due { applied_at: Duration },
+    Running,
 }
 
 impl Reconciler {
@@ -39,70 +53,158 @@ impl Reconciler {
             return;
         }
         let previous = manifest.last_good(&self.resource().dest, content);
-        let overlapping = self.trial.filter(|_| self.trial_since(now).is_some());
+        let is_overlapping = self.trial_since(now).is_some();
+        let before = self.trial.take();
+        let overlapping = before.as_ref().filter(|_| is_overlapping);
         let proven = overlapping.and_then(|trial| trial.proven);
-        let repeated = self.trial.filter(|trial| trial.content == content);
+        let mut replaced = Vec::new();
+        if let Some(trial) = overlapping {
+            let lasted = now.saturating_sub(trial.since.unwrap_or(now));
+            replaced.push((trial.content, lasted));
+            replaced.extend(trial.replaced.iter().take(REPLACED_MAX - 1));
+        }
+        let repeated = before.filter(|trial| trial.content == content);
         self.trial = self.resource().rollback.then_some(Trial {
             content,
             since: Some(now),
             proven: proven.or(previous.map(|good| good.hash)),
             is_created: self.first_file == FirstFile::Created && !self.exec.read_at_start,
-            rounds: repeated.map_or(0, |trial| trial.rounds),
+            rounds: repeated.as_ref().map_or(0, |trial| trial.rounds),
+            replaced,
+            retry: repeated.map_or(Retry::No, |trial| trial.retry),
         });
     }
 
     /// When the file last changed, if an exit now may be due to that.
     pub(in crate::decide::agent) fn trial_since(&self, now: Duration) -> Option<Duration> {
-        self.trial?.since.filter(|since| now < *since + TRIAL)
+        let since = self.trial.as_ref()?.since;
+        since.filter(|since| now < *since + TRIAL)
+    }
+
+    /// Whether the file is on trial, and its change has not been undone.
+    pub(in crate::decide::agent) fn is_suspect(&self, now: Duration, manifest: &Manifest) -> bool {
+        let is_applied = |trial: &Trial| !manifest.is_bad(&self.resource().dest, trial.content);
+        self.trial_since(now).is_some() && self.trial.as_ref().is_some_and(is_applied)
+    }
+
+    /// Whether a pass is putting the old content back, and has not asked for a reload yet.
+    pub(in crate::decide::agent) fn is_restoring(&self) -> bool {
+        matches!(
+            self.state,
+            PassState::Restoring(_) | PassState::Withdrawing(_)
+        )
     }
 
     /// Handles an exit during the trial. Returns the first step of a pass that undoes the change, if that is possible.
+    /// With `is_shared`, another file may be the cause.
     pub(in crate::decide::agent) fn fail_trial(
         &mut self,
         now: Duration,
         pass: u64,
-        fault: Fault,
+        (mut fault, is_shared): (Fault, bool),
         manifest: &mut Manifest,
     ) -> Option<Effect> {
-        let trial = self.trial?;
-        self.trial = Some(Trial {
-            since: None,
-            ..trial
-        });
+        let since = self.trial.as_mut()?.since.take()?;
+        let mut trial = self.trial.clone()?;
         let dest = self.resource().dest.clone();
         let good = if manifest.is_bad(&dest, trial.content) {
-            let Some(good) = self.proven_generation(trial, manifest) else {
+            let Some(good) = self.proven_generation(&trial, manifest) else {
                 manifest.clear_bad(&dest);
                 self.retry_trial(now, fault);
                 return None;
             };
             Some(good)
         } else {
-            let good = manifest.last_good(&dest, trial.content);
+            let good = self.outlasting_generation(&trial, now.saturating_sub(since), manifest);
             let is_running = self.running(manifest) == Some(trial.content);
+            trial.retry = match is_shared && trial.retry != Retry::Running {
+                true => Retry::Due { applied_at: since },
+                false => Retry::No,
+            };
             (is_running && (good.is_some() || trial.is_created)).then_some(good)?
         };
-        self.trial = Some(Trial {
-            since: Some(now),
-            ..trial
-        });
+        if trial.retry != Retry::No {
+            fault = fault.with_hint("several files had changed, so each is tried again by itself");
+        }
+        let content = trial.content;
+        trial.since = Some(now);
+        self.trial = Some(trial);
         self.pass = pass;
         self.status.trigger = "the service exited".to_owned();
         manifest.mark_unconfirmed(&dest);
         let (step, peers) = (Step::Reload, Peers::Uninvolved);
         Some(match good {
             Some(good) => self.restore(
-                trial.content,
+                content,
                 good,
                 Cause::Rejected { step, fault, peers },
                 manifest,
             ),
-            None => self.withdraw(trial.content, fault, peers),
+            None => self.withdraw(content, fault, peers),
         })
     }
 
+    /// The newest content that the service had for longer than it has just taken to exit.
+    fn outlasting_generation(
+        &self,
+        trial: &Trial,
+        delay: Duration,
+        manifest: &Manifest,
+    ) -> Option<Generation> {
+        let dest = &self.resource().dest;
+        let has_outlasted = |good: &&Generation| {
+            let own = trial.replaced.iter().filter(|(hash, _)| *hash == good.hash);
+            let longest = own.map(|(_, lasted)| *lasted).max();
+            good.hash != trial.content
+                && (trial.proven == Some(good.hash) || longest.is_none_or(|time| time > delay))
+        };
+        let found = manifest.record(dest)?.good.iter().rev().find(has_outlasted);
+        found
+            .copied()
+            .or_else(|| manifest.last_good(dest, trial.content))
+    }
+
+    /// When the content that waits for its second attempt was first applied.
+    pub(in crate::decide::agent) fn awaits_retry(&self, manifest: &Manifest) -> Option<Duration> {
+        let trial = self.trial.as_ref()?;
+        match trial.retry {
+            Retry::Due { applied_at } if manifest.is_bad(&self.resource().dest, trial.content) => {
+                Some(applied_at)
+            }
+            _ => None,
+        }
+    }
+
+    pub(in crate::decide::agent) fn start_retry(&mut self, now: Duration, manifest: &mut Manifest) {
+        manifest.clear_bad(&self.resource().dest);
+        if let Some(trial) = &mut self.trial {
+            (trial.retry, trial.since) = (Retry::Running, None);
+            self.schedule.retry_at = Some(now);
+        }
+    }
+
+    /// Ends the trial of a second attempt that the service has survived for `pause`. Otherwise returns when that will be.
+    pub(in crate::decide::agent) fn end_retry(
+        &mut self,
+        now: Duration,
+        pause: Duration,
+    ) -> Option<Duration> {
+        let trial = self
+            .trial
+            .as_mut()
+            .filter(|trial| trial.retry == Retry::Running)?;
+        let end = trial
+            .since
+            .map(|since| since + pause)
+            .filter(|end| *end > now);
+        if end.is_none() {
+            (trial.retry, trial.since) = (Retry::No, None);
+        }
+        end
+    }
+
     /// The proven content, unless the service runs on it already.
-    fn proven_generation(&self, trial: Trial, manifest: &Manifest) -> Option<Generation> {
+    fn proven_generation(&self, trial: &Trial, manifest: &Manifest) -> Option<Generation> {
         let record = manifest.record(&self.resource().dest)?;
         let proven = trial
             .proven
@@ -114,6 +216,7 @@ impl Reconciler {
         let Some(trial) = &mut self.trial else { return };
         self.schedule.retry_at = Some(now + RETRY_MIN * (1 << trial.rounds));
         trial.rounds = (trial.rounds + 1).min(DOUBLINGS_MAX);
+        trial.retry = Retry::No;
         fault.message += ", also with the old content";
         self.status.mark_stale(now, Step::Reload, fault);
     }
