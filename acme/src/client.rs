@@ -10,7 +10,9 @@ use bytes::Bytes;
 use certs::SealingKey;
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
-use instant_acme::{Account, BodyWrapper, BytesResponse, Error, HttpClient, NewAccount, Problem};
+use instant_acme::{
+    Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, NewAccount, Problem,
+};
 use store_client::failure::TlsProblem;
 
 use crate::fault::{Fault, Scope};
@@ -20,6 +22,8 @@ use crate::https::Https;
 tokio::task_local! {
     /// The `Retry-After` of the last response that this task got.
     pub(crate) static RETRY_AFTER: Cell<Option<Duration>>;
+    /// The body of the last successful response, during [`download`].
+    static BODY: Cell<Option<Bytes>>;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +61,9 @@ impl HttpClient for Transport {
             if matches!(response.status, 404 | 429 | 500..) {
                 return Err(outage(Outage::Status(response)));
             }
+            if response.status == 200 {
+                let _ = BODY.try_with(|last| last.set(Some(response.body.clone())));
+            }
             let mut answer = http::Response::builder()
                 .status(response.status)
                 .body(Full::new(response.body))?;
@@ -66,15 +73,37 @@ impl HttpClient for Transport {
     }
 }
 
+fn builder(options: &Options) -> AccountBuilder {
+    let https = Arc::new(Https::new(options.ca_file.clone()));
+    Account::builder_with_http(Box::new(Transport(https)))
+}
+
+/// Opens an earlier account at its own CA.
+pub(crate) async fn reopen(options: &Options, key: &SealingKey, sealed: &str) -> Option<Account> {
+    let credentials = serde_json::from_str(&key.open(sealed).ok()?).ok()?;
+    builder(options).from_credentials(credentials).await.ok()
+}
+
+/// Downloads a certificate without its order. The library has no call for that, but asks for an order in the same way.
+pub(crate) async fn download(account: &Account, url: String) -> Result<String, Error> {
+    let request = async {
+        let result = account.order(url).await;
+        let body = BODY.with(Cell::take).filter(|body| !body.is_empty());
+        match body {
+            Some(body) => Ok(String::from_utf8_lossy(&body).into_owned()),
+            None => result.map(|_| String::new()),
+        }
+    };
+    BODY.scope(Cell::new(None), request).await
+}
+
 /// Opens the stored account, or registers one. Returns it with its sealed credentials.
 pub(crate) async fn open(
     options: &Options,
     key: &SealingKey,
     stored: Option<&str>,
 ) -> Result<(Account, String), Fault> {
-    let builder = Account::builder_with_http(Box::new(Transport(Arc::new(Https::new(
-        options.ca_file.clone(),
-    )))));
+    let builder = builder(options);
     let of_all = |error: Error| Fault {
         scope: Scope::Authority,
         ..fault("", &error)

@@ -7,6 +7,8 @@ use catalog::certificate::is_within;
 const PROBLEM_PREFIX: &str = "urn:ietf:params:acme:error:";
 /// The wait after a limit for which the CA names none.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(3_600);
+/// The words by which a CA says that a limit counts all requests of this client.
+const CLIENT_WORDS: [&str; 3] = ["account", "ip address", "ipv6"];
 /// Leaves room for Let's Encrypt's link that ends a pause: with the longest name, that message has 1,100 characters.
 const TEXT_CHARS_MAX: usize = 2_000;
 
@@ -33,6 +35,8 @@ pub(crate) struct Fault {
     pub(crate) retry_after: Option<Duration>,
     /// The least wait if the CA names none. A user's request ends it.
     pub(crate) rest: Duration,
+    /// A limit that names neither a domain nor the client, and so may concern all names.
+    pub(crate) is_vague_limit: bool,
 }
 
 impl Fault {
@@ -45,6 +49,7 @@ impl Fault {
                 .collect(),
             retry_after: None,
             rest: Duration::ZERO,
+            is_vague_limit: false,
         }
     }
 
@@ -105,7 +110,8 @@ impl Fault {
             .then(|| Self::new(Scope::Order, summary, detail))
     }
 
-    /// Only the text tells a limit of the account from one of the name or of a domain above it.
+    /// Only the text tells a limit of the account from one of the name or of a domain above it. If it says
+    /// neither, only this name waits.
     fn from_limit(name: &str, detail: &str) -> Self {
         let words =
             detail.split(|char: char| !char.is_ascii_alphanumeric() && !".-".contains(char));
@@ -116,9 +122,12 @@ impl Fault {
             true => "the CA has paused this name; open its link, then run `muster certs renew`",
             false => "a limit of the CA is reached",
         };
-        match is_own {
+        let lower = detail.to_lowercase();
+        let is_clients = name.is_empty() || CLIENT_WORDS.iter().any(|word| lower.contains(word));
+        match is_own || !is_clients {
             true => Self {
                 rest: LIMIT_DEFAULT,
+                is_vague_limit: !is_own,
                 ..Self::new(Scope::Step, summary, detail)
             },
             false => Self {
@@ -151,12 +160,13 @@ mod tests {
 
     /// The texts have the form of Boulder's `ratelimits/limiter.go`.
     #[test]
-    fn a_limit_concerns_one_name_only_if_the_ca_names_it_or_a_parent() {
+    fn a_limit_concerns_all_names_only_if_the_ca_names_the_client() {
         let domain = |domain| format!("certificates (50) already issued for \"{domain}\"");
         let account = || "new orders (300) from this account".to_owned();
         for (name, limit, scope) in [
             ("a.example.co.uk", account(), Scope::Authority),
             ("crypt.org", account(), Scope::Authority),
+            ("abc.de", "requests".to_owned(), Scope::Step),
             (
                 "",
                 "new registrations (10) from this IP address".to_owned(),

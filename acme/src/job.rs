@@ -1,6 +1,8 @@
 //! Performs one step of the plan for one name. An order follows the status that the CA reports, so any orderer can
 //! continue it from its stored URL and key.
 
+mod uncollected;
+
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,7 @@ use crate::flags::Config;
 use crate::ledger::{self, Ledger, now};
 use crate::schedule::{self, DAY, HOUR, Step};
 use crate::self_check;
+use crate::trust::Trust;
 use crate::view::validity;
 
 /// How long an order keeps its place while the CA works on it. It is continued later.
@@ -42,16 +45,19 @@ pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) ledger: Ledger,
     pub(crate) front_ends: watch::Receiver<Vec<FrontEnd>>,
+    pub(crate) trust: Trust,
 }
 
 pub(crate) struct Job {
     pub(crate) context: Arc<Context>,
     pub(crate) account: Account,
+    /// Those of `account`, sealed.
+    pub(crate) credentials: Option<String>,
     pub(crate) name: String,
     pub(crate) order: Order,
     /// The name's certificate from this CA.
     pub(crate) own: Option<Leaf>,
-    /// Its certificate from another CA.
+    /// Its certificate from another CA, if clients trust it.
     pub(crate) foreign: Option<Leaf>,
 }
 
@@ -74,7 +80,7 @@ impl From<Error> for Stop {
 }
 
 impl Job {
-    /// Returns a fault that concerns all names; the others are stored with this one. Fails if the store refuses a write.
+    /// Returns a fault that may concern all names, and stores one that concerns this name. Fails if the store refuses a write.
     pub(crate) async fn run(mut self, step: Step) -> Result<Option<Fault>, Error> {
         let result = match step {
             Step::Ask => self.ask().await,
@@ -104,7 +110,8 @@ impl Job {
             );
         }
         schedule::record_failure(&mut self.order, &fault, own, now);
-        self.save(Vec::new()).await.map(|()| None)
+        self.save(Vec::new()).await?;
+        Ok(Some(fault).filter(|fault| fault.is_vague_limit))
     }
 
     async fn save(&self, further: Vec<Operation>) -> Result<(), Error> {
@@ -175,7 +182,14 @@ impl Job {
     async fn obtain(&mut self, step: Step) -> Result<(), Stop> {
         let name = self.name.clone();
         let doubt = |error: instant_acme::Error| client::fault(&name, &error).doubted();
+        if self.continued(step).is_none() && Box::pin(self.collect()).await? {
+            return Ok(());
+        }
         let key = self.begin(step).await?;
+        if let Some(url) = self.pending().certificate.clone() {
+            let chain = client::download(&self.account, url).await.map_err(doubt)?;
+            return self.store(&chain, &key, Vec::new()).await;
+        }
         let mut order = match self.pending().url.clone() {
             Some(url) => self.account.order(url).await.map_err(doubt)?,
             None => {
@@ -201,8 +215,13 @@ impl Job {
                 return Err(Fault::new(Scope::Doubt, summary, order.url()).into());
             }
         }
+        self.pending()
+            .certificate
+            .clone_from(&order.state().certificate);
+        self.save(Vec::new()).await?;
         let chain = order.certificate().await.map_err(doubt)?;
-        self.store(&chain.unwrap_or_default(), &key).await
+        self.store(&chain.unwrap_or_default(), &key, Vec::new())
+            .await
     }
 
     /// Stores that a certificate may exist, and asks for it unless an earlier attempt has.
@@ -214,6 +233,7 @@ impl Job {
         let (status, is_repeated) = (order.state().status, self.pending().finalized_at.is_some());
         if status == OrderStatus::Ready || (status != OrderStatus::Invalid && !is_repeated) {
             schedule::record_finalize(self.pending(), now());
+            self.pending().credentials = self.credentials.clone();
             self.save(Vec::new()).await?;
         }
         if status == OrderStatus::Ready
@@ -230,7 +250,13 @@ impl Job {
         Ok(())
     }
 
-    async fn store(&mut self, chain: &str, key: &KeyPair) -> Result<(), Stop> {
+    /// Stores the new certificate, and makes the `further` changes in the same transaction.
+    async fn store(
+        &mut self,
+        chain: &str,
+        key: &KeyPair,
+        further: Vec<Operation>,
+    ) -> Result<(), Stop> {
         let (name, config) = (self.name.clone(), self.context.config.clone());
         let unusable =
             |detail: &str| Fault::new(Scope::Doubt, "the CA sent an unusable certificate", detail);
@@ -246,9 +272,12 @@ impl Job {
                 .map_err(|error| key_fault(&error).doubted())?
         };
         schedule::record_certificate(&mut self.order, validity(&bundle.leaf), now());
-        let is_better = |held: &Leaf| held.may_be_trusted() && now() <= held.not_after;
-        let writes =
-            match !bundle.leaf.may_be_trusted() && self.foreign.as_ref().is_some_and(is_better) {
+        let has_trusted = self
+            .foreign
+            .as_ref()
+            .is_some_and(|held| now() <= held.not_after);
+        let mut writes =
+            match has_trusted && !self.context.trust.accepts(&bundle.leaf, &stored.chain) {
                 // Front ends prefer the trusted one while it is valid.
                 true => vec![ledger::put(&untrusted_key(&name), &stored, 0)],
                 false => vec![
@@ -256,6 +285,7 @@ impl Job {
                     ops::delete(untrusted_key(&name)),
                 ],
             };
+        writes.extend(further);
         self.save(writes).await?;
         match &self.order.error {
             Some(error) => tracing::warn!("got a certificate for {name}, but {error}"),
@@ -264,21 +294,20 @@ impl Job {
         Ok(())
     }
 
+    /// The order that this step continues. One of an earlier account cannot be continued.
+    fn continued(&self, step: Step) -> Option<&Pending> {
+        let pending = self.order.pending.as_ref()?;
+        let is_own = pending
+            .account
+            .as_ref()
+            .is_none_or(|id| id == self.account.id());
+        (step == Step::Continue && is_own).then_some(pending)
+    }
+
     /// Stores the start of the attempt, and returns the key of the new certificate.
     async fn begin(&mut self, step: Step) -> Result<KeyPair, Stop> {
         let sealing = self.context.config.key.clone();
-        let pending = self
-            .order
-            .pending
-            .as_ref()
-            .filter(|_| step == Step::Continue)
-            // An order of an earlier account cannot be continued.
-            .filter(|pending| {
-                pending
-                    .account
-                    .as_ref()
-                    .is_none_or(|id| id == self.account.id())
-            });
+        let pending = self.continued(step);
         let earlier =
             pending.and_then(|pending| KeyPair::from_pem(&sealing.open(&pending.key).ok()?).ok());
         let key = match earlier {

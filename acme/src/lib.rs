@@ -19,6 +19,7 @@ mod plan;
 mod plan_tests;
 mod schedule;
 mod self_check;
+mod trust;
 mod view;
 
 pub use flags::{Args, Config, Options};

@@ -27,13 +27,14 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use crate::client;
-use crate::fault::{Fault, Scope};
+use crate::fault::{Fault, Scope, registered_domain};
 use crate::flags::Config;
 use crate::forward_proxy::ForwardProxy;
 use crate::job::{Context, Job};
 use crate::ledger::{self, Ledger, now};
 use crate::plan::{Plan, State};
 use crate::schedule::{self, Step};
+use crate::trust::Trust;
 use crate::view::{self, View};
 
 /// How long orders wait after the ordering host has died.
@@ -43,6 +44,8 @@ const CHALLENGE_SECONDS: i64 = 3_600;
 /// How often that lease is renewed and the folder is read. A jump of the clock is noticed as soon.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// A limit that this many domains meet in a row is taken for one of the account, so that the CA is not asked for every name.
+const LIMITED_DOMAINS_MAX: usize = 3;
 
 /// The running task.
 pub struct Orderer {
@@ -122,6 +125,7 @@ async fn campaign(
         config: config.clone(),
         ledger: Ledger::new(link.clone(), held),
         front_ends: announced,
+        trust: Trust::new(&config.options),
     });
     let scope = view::Scope {
         registry: &config.registry,
@@ -129,6 +133,7 @@ async fn campaign(
         private_domains: &config.private_domains,
         domains: &config.options.domains,
         key: &config.key,
+        trust: &context.trust,
     };
     let settings = State {
         is_lets_encrypt: config.options.is_lets_encrypt(),
@@ -146,6 +151,7 @@ async fn campaign(
         client: None,
         running: BTreeMap::new(),
         jobs: JoinSet::new(),
+        limited_domains: BTreeSet::new(),
     };
     tokio::select! {
         // Both are safe to cancel. Dropping the term aborts its jobs.
@@ -169,6 +175,8 @@ struct Term<'a> {
     /// The names with a job. A finished one stays until the mirror has reached the revision of its last write.
     running: BTreeMap<String, Option<i64>>,
     jobs: JoinSet<Outcome>,
+    /// The domains that have met a vague limit since the CA last answered otherwise.
+    limited_domains: BTreeSet<String>,
 }
 
 impl Term<'_> {
@@ -434,12 +442,13 @@ impl Term<'_> {
             let job = Job {
                 context: self.context.clone(),
                 account,
+                credentials: self.account.credentials.clone(),
                 order: Order {
                     refusal: None,
                     ..self.order(&name)
                 },
                 own: self.view.of(&name).1.cloned(),
-                foreign: self.view.foreign(&name).cloned(),
+                foreign: self.view.trusted_foreign(&name).cloned(),
                 name: name.clone(),
             };
             self.running.insert(name.clone(), None);
@@ -457,12 +466,22 @@ impl Term<'_> {
     }
 
     async fn finish(&mut self, (name, step, result): Outcome) -> Result<(), Error> {
+        let domain = registered_domain(&name).to_owned();
         self.running
             .insert(name, Some(self.context.ledger.written()));
         let before = self.account.clone();
         match result? {
+            Some(fault) if fault.is_vague_limit => {
+                self.limited_domains.insert(domain);
+                if self.limited_domains.len() >= LIMITED_DOMAINS_MAX {
+                    self.record_outage(&fault);
+                }
+            }
             Some(fault) => self.record_outage(&fault),
-            None if step != Step::Ask => schedule::record_answer(&mut self.account, now()),
+            None if step != Step::Ask => {
+                self.limited_domains.clear();
+                schedule::record_answer(&mut self.account, now());
+            }
             None => {}
         }
         self.save_account(&before).await

@@ -149,9 +149,34 @@ pub(crate) fn pause(account: &Account, is_requested: bool, now: i64) -> i64 {
 
 /// Whether an unclaimed name's history has no effect any more.
 pub(crate) fn is_obsolete(order: &Order, now: i64) -> bool {
-    let since = order.pending.iter().map(|pending| &pending.since);
+    let orders = order.pending.iter().chain(&order.uncollected);
+    let since = orders.map(|pending| &pending.since);
     let times = order.failed_at.iter().chain(&order.issued_at).chain(since);
     times.max().is_none_or(|last| now > last + WEEK)
+}
+
+/// The part of a stored history that counts at this CA. Of another CA's, that is only a certificate that was not collected.
+pub(crate) fn at_directory(mut order: Order, directory: &str) -> Option<Order> {
+    if order.directory == directory {
+        return Some(order);
+    }
+    set_aside(&mut order);
+    Some(Order {
+        version: order.version,
+        directory: directory.to_owned(),
+        uncollected: Some(order.uncollected?),
+        ..Order::default()
+    })
+}
+
+/// Ends the order in progress if it may have a certificate, and keeps what is needed to collect that.
+pub(crate) fn set_aside(order: &mut Order) {
+    if let Some(pending) = order.pending.take_if(|one| one.credentials.is_some()) {
+        order.uncollected = Some(Pending {
+            directory: Some(order.directory.clone()),
+            ..pending
+        });
+    }
 }
 
 /// Stored before the CA is asked, so that a process that cannot write, or has lost the election, orders nothing.
@@ -218,6 +243,7 @@ pub(crate) fn record_failure(order: &mut Order, fault: &Fault, own: Option<Valid
     order.limited_until = retry_after(fault, now).unwrap_or(0);
     let count = order.failures as usize;
     let wait = if is_lost(order, fault, own, now) {
+        set_aside(order);
         order.pending = None;
         push(&mut order.failed_at, now);
         nth(&ORDER_RETRIES, count).min(patience(own, now))

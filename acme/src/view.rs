@@ -1,6 +1,6 @@
 //! Turns the store's keys into the [`State`] that plans are made from. Each value is parsed once, when it changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{ORDER_PREFIX, Order, REQUEST_PREFIX};
@@ -13,7 +13,8 @@ use store_client::mirror::KeyState;
 
 use crate::names;
 use crate::plan::State;
-use crate::schedule::Validity;
+use crate::schedule::{self, Validity};
+use crate::trust::Trust;
 
 pub(crate) struct Scope<'a> {
     /// The prefix of the records, with a slash at its end.
@@ -23,6 +24,7 @@ pub(crate) struct Scope<'a> {
     /// Those of `--acme-domains`.
     pub(crate) domains: &'a [String],
     pub(crate) key: &'a SealingKey,
+    pub(crate) trust: &'a Trust,
 }
 
 pub(crate) struct View<'a> {
@@ -32,6 +34,8 @@ pub(crate) struct View<'a> {
     records: BTreeMap<String, (i64, Record)>,
     /// Imported certificates and those of another CA, by key.
     stored: BTreeMap<String, Leaf>,
+    /// The keys in `stored` whose certificate is from a test CA.
+    untrusted: BTreeSet<String>,
     files: Vec<Leaf>,
     front_ends: BTreeMap<String, Vec<FrontEnd>>,
     /// The certificates from this CA, by key.
@@ -50,6 +54,7 @@ impl<'a> View<'a> {
             state,
             records: BTreeMap::new(),
             stored: BTreeMap::new(),
+            untrusted: BTreeSet::new(),
             files: Vec::new(),
             front_ends: BTreeMap::new(),
             own: BTreeMap::new(),
@@ -67,7 +72,7 @@ impl<'a> View<'a> {
             set(
                 &mut self.state.orders,
                 name,
-                order.filter(|order: &Order| order.directory == self.scope.directory),
+                order.and_then(|order| schedule::at_directory(order, self.scope.directory)),
             );
         } else if let Some(name) = key.strip_prefix(REQUEST_PREFIX) {
             self.state.requests.remove(name);
@@ -108,6 +113,13 @@ impl<'a> View<'a> {
             (None, usable)
         };
         self.are_others_stale |= other.is_some() || self.stored.contains_key(key);
+        self.untrusted.remove(key);
+        if let Some((leaf, stored)) = other.as_ref().zip(stored)
+            && key.starts_with(ORDERED_PREFIX)
+            && !self.scope.trust.accepts(leaf, &stored.chain)
+        {
+            self.untrusted.insert(key.to_owned());
+        }
         set(&mut self.stored, key, other);
         if let Some(rest) = key.strip_prefix(ORDERED_PREFIX) {
             set(&mut self.own, key, own);
@@ -142,7 +154,11 @@ impl<'a> View<'a> {
         }
         if std::mem::take(&mut self.are_others_stale) {
             self.state.others.clear();
-            let all = self.stored.values().chain(&self.files);
+            let trusted = self
+                .stored
+                .iter()
+                .filter(|(key, _)| !self.untrusted.contains(*key));
+            let all = trusted.map(|(_, leaf)| leaf).chain(&self.files);
             for leaf in all.filter(|leaf| leaf.not_before <= now && leaf.may_be_trusted()) {
                 for name in &leaf.names {
                     let until = self.state.others.entry(name.clone()).or_default();
@@ -161,6 +177,13 @@ impl<'a> View<'a> {
     /// The name's certificate from another CA.
     pub(crate) fn foreign(&self, name: &str) -> Option<&Leaf> {
         self.stored.get(&format!("{ORDERED_PREFIX}{name}"))
+    }
+
+    /// The same, if clients trust it.
+    pub(crate) fn trusted_foreign(&self, name: &str) -> Option<&Leaf> {
+        let key = format!("{ORDERED_PREFIX}{name}");
+        self.foreign(name)
+            .filter(|_| !self.untrusted.contains(&key))
     }
 
     pub(crate) fn front_ends(&self) -> Vec<FrontEnd> {

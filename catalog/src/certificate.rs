@@ -90,6 +90,13 @@ pub fn untrusted_key(name: &str) -> String {
     format!("{ORDERED_PREFIX}{name}/untrusted")
 }
 
+/// Whether a key is an [`untrusted_key`].
+#[must_use]
+pub fn is_untrusted_key(key: &str) -> bool {
+    let rest = key.strip_prefix(ORDERED_PREFIX);
+    rest.is_some_and(|rest| rest.ends_with("/untrusted"))
+}
+
 /// Whether a certificate's name is valid for a host. Unlike a route's wildcard, a certificate's covers one label.
 #[must_use]
 pub fn covers(name: &str, host: &str) -> bool {

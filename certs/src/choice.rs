@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::certificate::names_for;
+use catalog::certificate::{is_untrusted_key, names_for};
 
 use crate::bundle::Bundle;
 
@@ -33,7 +33,10 @@ impl<'a> Index<'a> {
             .rev()
             .filter_map(|name| self.by_name.get(name.as_str()))
             .flatten();
-        let class = |one: &Bundle| (one.leaf.is_valid_at(now), one.leaf.may_be_trusted());
+        let class = |one: &Bundle| {
+            let is_trusted = one.leaf.may_be_trusted() && !is_untrusted_key(&one.origin);
+            (one.leaf.is_valid_at(now), is_trusted)
+        };
         let mut ranked: Vec<&Bundle> = covering.copied().collect();
         ranked.sort_by_key(|one| (class(one), one.leaf.not_after));
         let Some(&best) = ranked.last() else {

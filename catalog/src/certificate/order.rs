@@ -22,6 +22,9 @@ pub struct Order {
     pub directory: String,
     /// The order in progress.
     pub pending: Option<Pending>,
+    /// An order that cannot be continued, and for which a certificate may exist. It is looked up before each new order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uncollected: Option<Pending>,
     /// Why the last attempt failed, in plain words.
     pub error: Option<String>,
     /// Why the last request of a user was not followed.
@@ -58,6 +61,15 @@ pub struct Pending {
     /// When the CA was last asked to issue. From then on, a certificate for `key` may exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finalized_at: Option<i64>,
+    /// From then on, [`Account::credentials`] of the owner. No other account may download the certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<String>,
+    /// The URL of the issued certificate, which outlasts that of the order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    /// The CA of an [`Order::uncollected`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
     /// Since when the CA has denied the order or garbled its answers, without a break.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub doubted_since: Option<i64>,

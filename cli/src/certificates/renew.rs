@@ -40,10 +40,10 @@ pub(super) async fn run(link: &Link, name: &str) -> Result<(), Failure> {
         Failure::error(format!("{name}: the order has not ended"))
             .hint("it goes on; `muster certs` shows the result")
     };
-    let leaf = tokio::time::timeout(WAIT_MAX, result)
+    let (leaf, is_set_aside) = tokio::time::timeout(WAIT_MAX, result)
         .await
         .map_err(late)??;
-    if !leaf.may_be_trusted() {
+    if is_set_aside || !leaf.may_be_trusted() {
         eprintln!("note: {UNTRUSTED}; it is served only while the name has no trusted one");
     }
     write(&format!(
@@ -53,13 +53,14 @@ pub(super) async fn run(link: &Link, name: &str) -> Result<(), Failure> {
     ))
 }
 
-/// `None` until the orderer has taken the request of revision `asked` and has a result.
+/// `None` until the orderer has taken the request of revision `asked` and has a result: the certificate, and whether it
+/// was stored beside a trusted one.
 fn outcome(
     snapshot: &Snapshot,
     name: &str,
     account: &[u8],
     asked: i64,
-) -> Option<Result<Leaf, String>> {
+) -> Option<Result<(Leaf, bool), String>> {
     let get = |prefix: &str| snapshot.get(format!("{prefix}{name}").as_bytes());
     if snapshot.revision() < asked || get(REQUEST_PREFIX).is_some() {
         return None;
@@ -69,16 +70,14 @@ fn outcome(
         return Some(Err(refusal));
     }
     if order.pending.is_none() && order.failures == 0 {
-        let both = [
-            get(ORDERED_PREFIX),
-            snapshot.get(untrusted_key(name).as_bytes()),
-        ];
-        let newest = both
+        let aside = snapshot.get(untrusted_key(name).as_bytes());
+        let both = [get(ORDERED_PREFIX).zip(Some(false)), aside.zip(Some(true))];
+        let (newest, is_set_aside) = both
             .into_iter()
             .flatten()
-            .max_by_key(|one| one.mod_revision)?;
+            .max_by_key(|(one, _)| one.mod_revision)?;
         let stored: Stored = serde_json::from_slice(&newest.value).ok()?;
-        return Leaf::from_pem(&stored.chain).map(Ok);
+        return Leaf::from_pem(&stored.chain).map(|leaf| Ok((leaf, is_set_aside)));
     }
     // An attempt begins by clearing `retry_at`.
     if order.retry_at != 0 {

@@ -9,7 +9,7 @@ use catalog::agent::{CERTIFICATE_FILES_MAX, CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
 use catalog::certificate::{
     CHALLENGE_KEY, Challenge, IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed,
-    is_within, names_for,
+    is_untrusted_key, is_within, names_for,
 };
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Claim, Table, Tls, lock};
@@ -144,7 +144,12 @@ impl Survey {
         let files = BTreeSet::from_iter(proxies.clone().flat_map(|one| &one.files));
         let files = Vec::from_iter(files.into_iter().filter_map(|pem| Leaf::from_pem(pem)));
         let mut leaves = Vec::from_iter(files.iter().chain(facts.stored.values()));
-        leaves.sort_by_key(|leaf| (leaf.is_valid_at(now), leaf.may_be_trusted(), leaf.not_after));
+        let untrusted = facts.stored.iter().filter(|(key, _)| is_untrusted_key(key));
+        let untrusted = BTreeSet::from_iter(untrusted.map(|(_, leaf)| &leaf.der));
+        leaves.sort_by_key(|leaf| {
+            let is_trusted = leaf.may_be_trusted() && !untrusted.contains(&leaf.der);
+            (leaf.is_valid_at(now), is_trusted, leaf.not_after)
+        });
         let mut ranks = BTreeMap::new();
         for (rank, leaf) in leaves.iter().enumerate() {
             ranks.extend(leaf.names.iter().map(|name| (name, rank)));

@@ -80,6 +80,55 @@ fn an_issued_certificate_outlasts_failed_downloads_a_restart_and_a_lost_election
 }
 
 #[test]
+fn an_issued_certificate_outlasts_its_order_its_account_and_a_change_of_the_ca() {
+    let (mut host, gate) = started();
+    for (at, ended) in ["order", "account", "ca"].into_iter().enumerate() {
+        let name = format!("{ended}.example.com");
+        gate.clear();
+        gate.set("/certZ", Fault::Always(page("500 Internal Server Error")));
+        claim(&host.store, ended, &[&name]);
+        host.problem(&name, "internal error");
+        if ended == "account" {
+            let _ = host.client().run(&["del", "--prefix", ACCOUNT_PREFIX]);
+        }
+        host.muster = None;
+        gate.clear();
+        let mut directory = gate.directory.clone();
+        match ended {
+            "order" => gate.set(
+                "/my-order",
+                Fault::Always(boulder::not_found("No order for ID 1")),
+            ),
+            "ca" => directory = host.pebble.directory(),
+            _ => {}
+        }
+        host.start(&mut host.with_acme(&directory));
+        host.serves(&name);
+        assert_eq!(host.pebble.counts(), (at + 1, at + 1), "{ended}");
+    }
+    assert_eq!(gate.requests("/sign-me-up"), 2);
+}
+
+#[test]
+fn a_limit_that_names_nothing_pauses_all_names_only_after_three_domains() {
+    let (mut host, gate) = started();
+    let limit = || page("429 Too Many Requests\r\nRetry-After: 3600");
+    gate.set("/order-plz", Fault::Answer(limit()));
+    claim(&host.store, "app", &["app.abc.de"]);
+    host.problem("app.abc.de", "a limit of the CA");
+    claim(&host.store, "shop", &[SHOP]);
+    host.serves(SHOP);
+    gate.set("/order-plz", Fault::Always(limit()));
+    claim(
+        &host.store,
+        "more",
+        &["example.de", "example.net", "example.org"],
+    );
+    let muster = &mut host.muster.as_mut().unwrap().0;
+    muster.wait_line("no certificate can be ordered", wait::LONG);
+}
+
+#[test]
 fn the_limit_of_a_short_domain_stops_no_other_domain() {
     let (host, gate) = started();
     let limit = boulder::limit("certificates (50) already issued for \"abc.de\"", 10_800);
@@ -159,15 +208,20 @@ fn an_account_is_kept_until_another_exists() {
     assert_ne!(credentials(), first);
 }
 
-/// Gives the leaf an issuer like those of Let's Encrypt's staging CA. muster checks no signature.
+/// Gives the leaf an issuer like those of Let's Encrypt's staging CA.
 fn as_staging() -> Fault {
-    Fault::Edit(Box::new(|text| {
+    issued_by(b"(STAGING)")
+}
+
+/// Replaces the start of the issuer's name, so that the leaf has no root.
+fn issued_by(start: &'static [u8; 9]) -> Fault {
+    Fault::Edit(Box::new(move |text| {
         let mut der = Leaf::from_pem(&text).unwrap().der;
         let at = der
             .windows(9)
             .position(|part| part == b"Pebble In")
             .unwrap();
-        der[at..at + 9].copy_from_slice(b"(STAGING)");
+        der[at..at + 9].copy_from_slice(start);
         response("200 OK", &Leaf::parse(&der).unwrap().to_pem())
     }))
 }
@@ -198,6 +252,41 @@ fn a_staging_certificate_does_not_displace_a_trusted_one() {
     assert_eq!((host.leaf(SHOP), host.pebble.counts()), (trusted, (4, 4)));
     assert_eq!(host.certs(&["delete", SHOP]).0, 0);
     assert!(!host.certs(&[]).1.contains("STAGING"));
+}
+
+#[test]
+fn a_certificate_without_a_root_of_the_system_counts_as_one_of_a_test_ca() {
+    let (mut host, gate) = behind_gate();
+    let roots = host.folder.path().join("roots.pem");
+    let files = [host.pebble.api_ca(), host.pebble.root()].map(|file| std::fs::read(file).unwrap());
+    std::fs::write(&roots, files.join(&b'\n')).unwrap();
+    let start = |host: &mut Host, directory: &str| {
+        let mut command = host.command();
+        command.args(["--acme=ann@example.com", "--acme-directory", directory]);
+        host.start(
+            command
+                .env("SSL_CERT_FILE", &roots)
+                .env_remove("SSL_CERT_DIR"),
+        );
+    };
+    let production = host.pebble.directory();
+    start(&mut host, &production);
+    claim(&host.store, "shop", &[SHOP]);
+    host.serves(SHOP);
+    let trusted = host.leaf(SHOP);
+    start(&mut host, &gate.directory);
+    gate.set("/certZ", issued_by(b"Other  In"));
+    claim(&host.store, "blog", &["blog.example.com"]);
+    host.row("blog.example.com", |row| {
+        row["source"] == "acme" && row["front_ends"] != json!([])
+    });
+    gate.set("/certZ", issued_by(b"Other  In"));
+    let (_, text) = host.certs(&["renew", SHOP]);
+    assert!(text.contains("clients do not trust"), "{text}");
+    start(&mut host, &production);
+    host.serves("blog.example.com");
+    host.serves(SHOP);
+    assert_eq!((host.leaf(SHOP), host.pebble.counts()), (trusted, (4, 4)));
 }
 
 #[test]
