@@ -134,21 +134,23 @@ impl Process {
 
     /// Whether the master handles signals and has a worker. A reload before that would kill it.
     pub(crate) fn is_ready(&self) -> bool {
-        self.has_in("SigCgt:", Signal::HUP) && self.has_master() && self.members().count() > 1
+        has_in(&self.status(), "SigCgt:", Signal::HUP)
+            && self.has_master()
+            && self.members().count() > 1
     }
 
-    /// haproxy's master blocks its signals during a reload. nginx's blocks them at other times too.
-    fn is_reloading(&self) -> bool {
-        self.proxy == Proxy::Haproxy && self.has_master() && self.has_in("SigBlk:", Signal::USR1)
+    /// Whether haproxy's master may have a reload before it. It blocks its signals during one, and does not sleep while one is
+    /// ordered, however long it waits for a processor. nginx's master ignores a reload after its stop signal.
+    fn may_reload(&self) -> bool {
+        let is_idle = |status: &str| {
+            status.contains("\nState:\tS") && !has_in(status, "SigBlk:", Signal::USR1)
+        };
+        self.proxy == Proxy::Haproxy && self.has_master() && !is_idle(&self.status())
     }
 
-    /// Whether a mask in the master's status has the signal (proc_pid_status(5)).
-    fn has_in(&self, field: &str, signal: Signal) -> bool {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid));
-        let status = status.unwrap_or_default();
-        let mask = status.lines().find_map(|line| line.strip_prefix(field));
-        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-        mask.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
+    /// The master's status (proc_pid_status(5)).
+    fn status(&self) -> String {
+        std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default()
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -186,7 +188,8 @@ impl Process {
             Proxy::Nginx => Signal::QUIT,
             Proxy::Haproxy => Signal::USR1,
         };
-        let is_released = || (self.has_closed_ports() && !self.is_reloading()) || self.is_gone();
+        // The ports come last, because a reload that ends between the two looks has opened them again.
+        let is_released = || (!self.may_reload() && self.has_closed_ports()) || self.is_gone();
         // haproxy's master ignores the signal while it reloads. A reload that it has not begun yet opens the ports again.
         let stops = |_| {
             match self.has_master() {
@@ -229,6 +232,13 @@ impl Process {
             .spawn(move || shell.wait())
             .map(drop)
     }
+}
+
+/// Whether a mask in a process's status has the signal.
+fn has_in(status: &str, field: &str, signal: Signal) -> bool {
+    let mask = status.lines().find_map(|line| line.strip_prefix(field));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
 }
 
 fn is_free(address: &SocketAddr) -> bool {
@@ -283,10 +293,31 @@ mod tests {
         command.args(["--block-signal=USR1", "sleep", "60"]);
         let mut child = command.process_group(0).spawn().unwrap();
         let process = process_of(&child, Proxy::Haproxy);
-        assert!(wait_until(STOP_TIMEOUT, || process.is_reloading()));
+        let is_blocked = || has_in(&process.status(), "SigBlk:", Signal::USR1);
+        assert!(wait_until(STOP_TIMEOUT, is_blocked));
         process.retire(Duration::ZERO);
         assert!(process.is_gone());
         child.wait().unwrap();
+    }
+
+    /// A stopped `sleep` stands for a master that gets no processor, with a reload before it.
+    #[test]
+    fn the_closed_ports_of_a_haproxy_that_has_yet_to_run_do_not_count_as_its_stop() {
+        let mut child = Command::new("sleep")
+            .arg("60")
+            .process_group(0)
+            .spawn()
+            .unwrap();
+        let process = process_of(&child, Proxy::Haproxy);
+        process.signal(Signal::STOP);
+        assert!(wait_until(STOP_TIMEOUT, || process
+            .status()
+            .contains("State:\tT")));
+        process.retire(Duration::ZERO);
+        let is_gone = process.is_gone();
+        process.signal(Signal::KILL);
+        child.wait().unwrap();
+        assert!(is_gone);
     }
 
     #[test]
