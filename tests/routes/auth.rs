@@ -169,7 +169,7 @@ fn haproxy_checks_passwords() {
 
 #[test]
 #[ignore = "run by `make peers`"]
-fn envoy_checks_passwords() {
+fn envoy_checks_passwords_and_limits_internal_names() {
     let (store, confdir) = (
         Store::start(StoreKind::Muster(MUSTER.into())),
         Confdir::new(),
@@ -207,4 +207,28 @@ fn envoy_checks_passwords() {
     ]);
     let _envoy = Process::spawn("envoy", &mut command);
     Site::start("auth.envoy.test").is_served_by(address, &["sha1"], 403);
+
+    let echo = super::echo::service("api");
+    super::echo::register(&store.endpoint(), "api", echo, &["api.internal/"]);
+    let status = |client: &str| {
+        let headers = format!("Host: api.internal\r\nX-Envoy-External-Address: 10.0.0.1{client}");
+        super::echo::send(address, "/", &[&headers])
+            .err()
+            .unwrap_or(200)
+    };
+    wait::until("the internal name", wait::LONG, || {
+        (status("") == 200).then_some(()).ok_or_else(String::new)
+    });
+    let private = "10.1.2.3 172.31.0.2 192.168.1.5 100.127.0.1 169.254.1.1 ::1 fd00::1 fe80::1";
+    let public =
+        "203.0.113.9 100.128.0.1 172.32.0.1 110.0.0.1 2001:db8::1 fd0::1 10.0.0.1,203.0.113.9";
+    for (clients, expected) in [(private, 200), (public, 403)] {
+        for client in clients.split(' ') {
+            assert_eq!(
+                status(&format!("\r\nX-Forwarded-For: {client}")),
+                expected,
+                "{client}"
+            );
+        }
+    }
 }

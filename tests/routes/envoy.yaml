@@ -15,6 +15,7 @@ static_resources:
                 merge_slashes: true
                 path_with_escaped_slashes_action: UNESCAPE_AND_REDIRECT
                 use_remote_address: true
+                xff_num_trusted_hops: 1 # so that a test can name its client
                 rds: {route_config_name: muster, config_source: {path_config_source: {path: FOLDER/rds.yaml}}}
                 http_filters:
                   - name: envoy.filters.http.basic_auth

@@ -9,6 +9,8 @@ use super::{Output, Route, SideFileKind, Tuning, folder_name};
 
 const ALLOW: &str = "allow";
 const FORWARD_AUTH: &str = "forward-auth";
+/// For a proxy that takes no address lists, but limits internal names to the networks that are always private.
+const INTERNAL: &str = "internal";
 
 /// The protection that a template declares to implement.
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ impl AuthSupport {
         Ok(Self {
             kinds: words(kinds, "hash kind", &HASH_KINDS)?,
             folder: folder.map(folder_name).transpose()?.map(str::to_owned),
-            enforces: words(enforces, "protection", &[ALLOW, FORWARD_AUTH])?,
+            enforces: words(enforces, "protection", &[ALLOW, FORWARD_AUTH, INTERNAL])?,
         })
     }
 
@@ -99,9 +101,17 @@ impl AuthSupport {
         self.enforces.iter().any(|one| one == ALLOW)
     }
 
+    /// Whether the proxy limits internal names by a list of its own.
+    pub(crate) fn enforces_internal(&self) -> bool {
+        self.enforces.iter().any(|one| one == INTERNAL)
+    }
+
     /// Notes that the proxy cannot limit the clients of its internal names.
     pub(super) fn note_internal(&self, all: &[Route], output: &mut Output) {
-        if !self.enforces_allow() && all.iter().any(|route| route.internal) {
+        if !self.enforces_allow()
+            && !self.enforces_internal()
+            && all.iter().any(|route| route.internal)
+        {
             output.note(unenforced_note());
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::middlewares::{self, Fields};
-use crate::route::{ANY_HOST, Route, Sticky, Tls, lock};
+use crate::route::{ANY_HOST, Route, Sticky, Tls, internal, lock};
 
 /// Prefix of generated names. They cannot collide with service labels, which have no underscore.
 pub(super) const PREFIX: &str = "route_";
@@ -37,6 +37,12 @@ pub(super) fn keys(
     service: &str,
     server: Server<'_>,
 ) -> Fields {
+    // Traefik reads no records, so the limit of an internal name has to be in its keys.
+    let mut route = route.clone();
+    if route.is_internal() {
+        route.options.allow = internal::networks(&[]);
+    }
+    let route = &route;
     let default = [TraefikRouter {
         tls: route.options.tls == Tls::Required,
         ..TraefikRouter::default()
@@ -227,6 +233,33 @@ mod tests {
                 .map(|text| priority(&Route::parse(text).unwrap()))
                 .is_sorted_by(|a, b| a < b)
         );
+    }
+
+    #[test]
+    fn an_internal_name_without_an_address_list_gets_the_private_networks() {
+        let list = |text: &str, own: &[&str]| {
+            let mut route = Route::parse(text).unwrap();
+            route.options.allow = own.iter().map(ToString::to_string).collect();
+            let keys = keys(
+                &route,
+                None,
+                "shop",
+                (1, "http", "10.0.0.1:80".parse().unwrap()),
+            );
+            let found = keys
+                .into_iter()
+                .find(|(key, _)| key.ends_with("/ipwhitelist/sourcerange"));
+            found.map(|(_, value)| value)
+        };
+        assert_eq!(
+            list("api.internal", &[]),
+            Some(internal::networks(&[]).join(","))
+        );
+        assert_eq!(
+            list("api.internal", &["0.0.0.0/0"]).as_deref(),
+            Some("0.0.0.0/0")
+        );
+        assert_eq!(list("shop.test", &[]), None);
     }
 
     #[test]

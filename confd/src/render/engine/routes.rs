@@ -118,8 +118,11 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     if let Some(own) = worker {
         reader.record_interest(Interest::new(&own.name, &registry.records));
     }
+    let private_networks = &globals.route_defaults.private_networks;
     if request.support.enforces_allow() {
-        reader.record_private_networks(&globals.route_defaults.private_networks);
+        reader.record_private_networks(private_networks);
+    } else if request.support.enforces_internal() && !private_networks.is_empty() {
+        reader.record_private_networks(&catalog::route::internal::networks(&[]));
     }
     if let Some((served, supply)) = routing.served.take().zip(supply) {
         supply.set_served(served.ids);

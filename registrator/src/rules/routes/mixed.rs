@@ -29,6 +29,8 @@ pub(super) struct Guard {
     place: Route,
     /// `None` if that kind has no route there.
     port: Option<PortSelector>,
+    /// The only port that a guard without a route concerns; `None` for all.
+    only_port: Option<PortSelector>,
     binds: Binds,
     /// Whether that proxy would not know the address, so that an open route is left out rather than closed. A closed
     /// route would keep the address from the container that serves it.
@@ -49,6 +51,7 @@ impl Guard {
             kind: LabelKind::default(),
             place,
             port: None,
+            only_port: None,
             binds: Binds::All,
             hides: false,
         }
@@ -79,6 +82,17 @@ impl Claims {
                 options: options.clone(),
                 ..all
             })
+        });
+        self.guards.extend(all);
+    }
+
+    /// Notes protections for every route to one port. Closed ones keep the public from that port.
+    pub(super) fn guard_port(&mut self, port: &PortSelector, options: Options, binds: Binds) {
+        let all = Route::new("", "/").map(|all| Guard {
+            only_port: Some(port.clone()),
+            binds,
+            hides: options.is_closed(),
+            ..Guard::new(Route { options, ..all })
         });
         self.guards.extend(all);
     }
@@ -273,6 +287,11 @@ fn applying<'a>(
 ) -> Vec<(&'a Guard, Route)> {
     let (route, port) = (&claim.route, port_of(&claim.port, registered));
     let port_at = |guard: &Guard| port_of(guard.port.as_ref()?, registered);
+    // That port need not be registered.
+    let is_for_port = |guard: &Guard| {
+        let only = guard.only_port.as_ref();
+        only.is_none_or(|only| port_of(only, registered) == port)
+    };
     let rank = |guard: &Guard| {
         let place = &guard.place;
         let host = (place.host == route.host, place.host.len());
@@ -295,7 +314,7 @@ fn applying<'a>(
     let further = guards.iter().filter_map(|guard| {
         let (place, ports) = (&guard.place, port_at(guard).zip(port));
         let is_other_port = ports.is_some_and(|(one, other)| one != other);
-        if guard.kind == claim.kind || is_other_port || !serves(place) {
+        if guard.kind == claim.kind || is_other_port || !is_for_port(guard) || !serves(place) {
             return None;
         }
         let mut same_kind = nearest.iter().filter(|one| one.kind == guard.kind);

@@ -64,6 +64,42 @@ fn a_container_that_one_proxy_keeps_private_gets_no_route_from_another() {
 }
 
 #[test]
+fn a_tcp_router_protects_the_routes_of_other_kinds_to_its_port() {
+    let table = "N; TCP; X.middlewares=m; LIST=::1 -> box.lan ::1/128
+        muster.route=box.lan; TCP; X.middlewares=m@docker; LIST=::1; PORT=80 -> box.lan ::1/128
+        N; TCP; X.middlewares=m; LIST=::1; PORT=22 -> box.lan
+        N; TCP; X.middlewares=m; LIST=::1; PORT=80; X.service=other@file -> box.lan
+        N; TCP; X.middlewares=m; LIST=nonsense ->
+        N; TCP; X.middlewares=lan@file ->
+        N; TCP; X.middlewares=m; traefik.tcp.middlewares.m.inflightconn.amount=9 -> box.lan
+        N; X.rule=HostSNI(`*`) && ClientIP(`10.0.0.0/8`) ->
+        N; TCP; X.tls.options=clients@file ->
+        N; TCP; X.tls.passthrough=true; X.entrypoints=websecure -> box.lan
+        N; TCP; X.entrypoints=vpn ->
+        P; caddy=o.test; TCP; X.entrypoints=vpn ->
+        N; TCP; X.entrypoints=ssh; PORT=22 -> box.lan
+        muster.route=box.lan; TCP; X.entrypoints=vpn -> box.lan
+        T; TCP; X.entrypoints=vpn -> o.test
+        T; VIRTUAL_HOST=o.test; TCP; X.entrypoints=vpn -> o.test";
+    let expand = |table: &str| {
+        table
+            .replace("TCP;", "X.rule=HostSNI(`*`);")
+            .replace(" X.", " traefik.tcp.routers.t.")
+            .replace("LIST", "traefik.tcp.middlewares.m.ipallowlist.sourcerange")
+            .replace("PORT", "traefik.tcp.services.s.loadbalancer.server.port")
+    };
+    check(&Context::default(), &expand(table));
+    let context = Context {
+        needs_traefik_enable: true,
+        ..Context::default()
+    };
+    check(
+        &context,
+        &expand("N; TCP; PORT=80 ->\nN; TCP; PORT=22 -> box.lan"),
+    );
+}
+
+#[test]
 fn the_protection_of_an_entry_point_holds_without_traefik_enable() {
     let text = "entryPoints: {websecure: {http: {middlewares: [lan@file]}}}\npolicies: {lan: {allow: '::1'}}";
     let context = Context {

@@ -6,6 +6,7 @@ mod entry_points;
 mod hidden;
 pub(super) mod neighbours;
 mod service;
+mod tcp;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,6 +104,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
             if !routers.is_empty() {
                 found.hide(Vec::new(), "traefik.enable is missing", Binds::Foreign);
             }
+            tcp::guard(&settings, context, false, found);
             // That is how a container is left out on purpose, so it does not count as asking for a route.
             let text =
                 "no route from traefik.enable: it is missing, and --require-traefik-enable is set";
@@ -110,6 +112,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         }
         _ => {}
     }
+    tcp::guard(&settings, context, true, found);
     let guards = neighbours::guards(labels, context, found);
     for name in &routers {
         found.notes.insert(NOTE.to_owned());
