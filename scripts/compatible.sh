@@ -14,6 +14,10 @@ cd "$(dirname "$0")/.."
 
 # These tests build a program, image or package from their own source tree, so they say nothing about the current program.
 readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|package|release|up_compose|up_unit)::|deploy::kubernetes::the_pods)'
+# Tests of a default that two releases chose differently. Each runs with the variable that gives its release's behaviour.
+declare -rA SETTINGS=(
+    ['3bd33fb routes::hosts::no_request_waits_on_a_connection_to_a_vanished_host']=MUSTER_PROXY_NO_REUSE=true
+)
 # Ends a suite in which a test hangs.
 readonly SUITE_TIMEOUT=45m
 
@@ -35,7 +39,7 @@ build_tests() {
     (cd "$tree" && cargo fetch --locked --quiet)
     # The earlier program is not built, so no test can run it by mistake.
     echo 'fn main() {}' >"$tree/src/main.rs"
-    sed -i -E '/^\[dependencies\]/,/^$/{/^(clap|confd|dns|mimalloc|registrator|store-)/d}' "$tree/Cargo.toml"
+    sed -i -E '/^\[dependencies\]/,/^$/{/^store-proto/b;/^(clap|confd|dns|mimalloc|registrator|store-)/d}' "$tree/Cargo.toml"
     grep -rlF --include='*.rs' CARGO_BIN_EXE_muster "$tree/tests" | xargs sed -i 's/CARGO_BIN_EXE_muster/MUSTER_UNDER_TEST/g'
     # The tests expect the program to have the version of their own package.
     find "$tree/tests" -name '*.rs' -exec sed -i "s/env!(\"CARGO_PKG_VERSION\")/\"$version\"/g" {} +
@@ -60,22 +64,30 @@ install_program() {
 
 # run_suite EXECUTABLE FILTER…: appends `ok NAME` or `FAILED NAME` to $results for each selected test.
 run_suite() {
-    local suite=${1##*/} executable=$1 prefix='' listed name names=() log
+    local suite=${1##*/} executable=$1 prefix='' listed name names=() setting
     shift
     # Later releases have one executable, whose test names begin with the suite.
     [ "$suite" = all ] || prefix=$suite::
     listed=$("$executable" --list --format terse | sed -n "s/^\(.*\): test$/$prefix\1/p")
     "$executable" --list --format terse --ignored | sed -n "s/^\(.*\): test$/$prefix\1/p" >"$logs/ignored"
     sed -n 's/ *Not run: .*//p' <<<"$listing" >>"$logs/ignored"
-    while read -r name; do names+=("${name#"$prefix"}"); done < <(
+    while read -r name; do
+        setting=${SETTINGS["${commit:0:7} $name"]-}
+        name=${name#"$prefix"}
+        if [ -z "$setting" ]; then names+=("$name"); else run_tests "$suite.${name##*:}" "$setting" "$name"; fi
+    done < <(
         grep -vxFf "$logs/ignored" <<<"$listed" | grep -vE "$OWN_BUILD" | grep -Ff <(printf '%s\n' "$@") | grep .
     )
-    [ ${#names[@]} != 0 ] || return 0
-    log=$logs/$suite.log
-    echo "$suite: ${#names[@]} tests" >&2
+    [ ${#names[@]} = 0 ] || run_tests "$suite" '' "${names[@]}"
+}
+
+# run_tests LOG-NAME [VARIABLE=VALUE] TEST…: runs tests of run_suite's $executable, whose names lack its $prefix.
+run_tests() {
+    local log=$logs/$1.log setting=$2 names=("${@:3}") name
+    echo "$1: ${#names[@]} tests" >&2
     # The tests mostly wait, as in scripts/run-built.sh.
     local threads=$(($(nproc) * 3))
-    (cd "$work/tree" && env -u CARGO_TARGET_DIR RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" \
+    (cd "$work/tree" && env -u CARGO_TARGET_DIR ${setting:+"$setting"} RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" \
         timeout --foreground $SUITE_TIMEOUT "$executable" --exact "${names[@]}") >"$log" 2>&1 </dev/null || true
     # Output of child processes can break up a test's own line, so read the summary. Without one, no test has passed.
     local failed
